@@ -38,7 +38,11 @@ from dualmode.rpc.audit.writer import AuditLog
 from dualmode.rpc.calls import ClientCall
 from dualmode.rpc.departed_clients import waits_for_lock
 from dualmode.rpc.loop_monitor import LOOP_MONITOR
-from dualmode.runtime import log
+from dualmode.runtime import log, platform
+from dualmode.runtime.memory_budget import (
+    MemoryBudget,
+    Pool,
+)
 from dualmode.status.metrics import Bindings
 from dualmode.urls import Url
 
@@ -66,10 +70,12 @@ class Serving:
         peer_tls: TlsSettings | None = None,
         other_certificates: tuple[str, ...] = (),
         peer_write_seconds: float = 0.0,
+        processes: int = 1,
     ) -> None:
         """Bind the sockets and load the certificates, including those for peers if `peer_tls` is given.
 
         Raises StartError and leaves nothing open. `other_certificates` are further files for the certificate monitor.
+        `processes` is the number of workers that share the memory limit.
         """
         self._settings = settings
         self._flusher = flusher
@@ -86,10 +92,13 @@ class Serving:
         engine, http2_options = ENGINES[settings.http2_engine].server, _http2_options(settings)
         #: Applies to client listeners only. Peers and metrics scrapers are always admitted.
         self._admission = Admission(settings.max_connections, settings.max_connections_per_address)
+        self.budget = MemoryBudget((settings.memory_limit_bytes or platform.memory_limit_bytes()) // processes)
         self._options = ServerOptions(
             http2=lambda classify: engine(classify, http2_options),
             http1=partial(new_http1_engine, date=http2_options.date),
             tls=tls,
+            budget=self.budget,
+            waits_indefinitely=waits_for_lock,
             enforces_revocation=settings.enforces_revocation,
             max_age_seconds=settings.max_connection_age_seconds,
             max_age_grace_seconds=settings.max_connection_age_grace_seconds,
@@ -146,11 +155,17 @@ class Serving:
 
     def bindings(self) -> Bindings:
         """Return the metrics of the listeners."""
+        pools: list[tuple[tuple[str, ...], Pool]] = [((name,), pool) for name, pool in self.budget.pools().items()]
         return {
             "dualmode_audit_records_dropped_total": lambda: 0 if self._audit_log is None else self._audit_log.dropped,
             "dualmode_connections": lambda: self._admission.open,
             "dualmode_connections_refused_total": lambda: self._admission.refused,
             "dualmode_certificate_expiry_timestamp_seconds": self.certificates.metric,
+            "dualmode_memory_limit_bytes": lambda: self.budget.limit_bytes,
+            "dualmode_memory_budget_bytes": lambda: {labels: pool.limit_bytes for labels, pool in pools},
+            "dualmode_memory_budget_used_bytes": lambda: {labels: pool.used_bytes for labels, pool in pools},
+            "dualmode_memory_budget_waiting": lambda: {labels: pool.waiting_claims for labels, pool in pools},
+            "dualmode_memory_budget_refused_total": lambda: {labels: pool.refusals for labels, pool in pools},
             "dualmode_loop_longest_turn_seconds": LOOP_MONITOR.longest_seconds,
         }
 
@@ -167,6 +182,7 @@ class Serving:
 
         See `ServerOptions` for `on_tick` and `on_reset`.
         """
+        on_tick = (*on_tick, self.budget.tick)
         options = replace(self._options, on_tick=on_tick, on_reset=on_reset, admission=self._admission)
         client_mux, metrics_mux = self._readiness.wrap(client_mux), self._readiness.wrap(metrics_mux)
         muxes = {
@@ -275,7 +291,6 @@ def _http2_options(settings: ServingSettings) -> Http2Options:
         keepalive_timeout_seconds=settings.keepalive_timeout_seconds,
         keepalive_without_streams=settings.keepalive_without_streams,
         date=HttpClock(),
-        waits_indefinitely=waits_for_lock,
     )
 
 

@@ -19,7 +19,6 @@ RAISED_ONCE = {
     "http/native/connection.py: reader.error",
     "member/replica/replica.py: self._error",
     "peer/inbound_stream.py: self._error",
-    "proxy/forwarding/call_turns.py: self._error",
     "storage/failures.py: self._fatal",
 }
 

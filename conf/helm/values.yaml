@@ -11,6 +11,8 @@ antiAffinity: required
 nodeSelector: {}
 tolerations: []
 clusterDomain: cluster.local
+# Members and proxies size their buffers from `limits.memory`. No limit is set by default, because an upgrade would
+# impose it on a running cluster whose connections may need more.
 resources:
   requests: {cpu: 500m, memory: 512Mi}
 

@@ -153,21 +153,13 @@ class LargeUnaryCall(UnaryCall):
         super().__init__(connection)
         self._least_bytes = least_bytes
         self._lent: list[bytearray] = []
-        #: While true, the server gets no credit for a response beyond `least_bytes`. `resume` clears it.
-        self.pauses_if_large = False
-        self._withheld_bytes = 0
+        #: If set, it receives each chunk of the response with its flow-control bytes, and must acknowledge them.
+        self.on_chunk: Callable[[bytes, int], None] | None = None
 
-    async def until_paused(self) -> bool:
-        """Wait until the call has paused (return True) or ended (return False)."""
-        while not self.is_ended and not self._withheld_bytes:
-            await self._changed.wait()
-        return not self.is_ended
-
-    def resume(self) -> None:
-        """Let the server send the rest of the response."""
-        self.pauses_if_large = False
-        self.connection.acknowledge(self.stream_id, self._withheld_bytes)
-        self._withheld_bytes = 0
+    def on_data(self, data: bytes, flow_bytes: int) -> None:
+        if self.on_chunk is not None and self.http_status == 200:
+            self.on_chunk(data, flow_bytes)
+        super().on_data(data, flow_bytes)
 
     async def large_result(self) -> bytes | bytearray:
         """Wait for the response and return it, as `result` does."""
@@ -184,9 +176,8 @@ class LargeUnaryCall(UnaryCall):
         return []
 
     def _take(self, messages: list[bytes], flow_bytes: int) -> None:
-        if self.pauses_if_large and self._unframer.buffered_bytes >= self._least_bytes:
-            self._withheld_bytes += flow_bytes
-            self._changed.set()
+        if self.on_chunk is not None:
+            self._messages += messages
         else:
             super()._take(messages, flow_bytes)
 

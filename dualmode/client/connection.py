@@ -1,7 +1,8 @@
 """A raw HTTP/2 client connection on trio, which delivers responses through callbacks.
 
 It deals in headers, bytes and trailers, and knows nothing of gRPC. The proxy forwards on it without a task per call,
-and `calls.py` builds calls on it. Sending never blocks.
+and `calls.py` builds calls on it. Sending never blocks, and the socket is always read (RFC 9113 section 5.2.2): a
+server that waits for its output to be read might otherwise never read the requests.
 
 A request may be sent again only if it provably has not reached the server: its bytes were still unsent when the
 connection failed, the server refused the stream (RFC 9113 section 8.7), or the server's GOAWAY names a lower last
@@ -124,7 +125,10 @@ class UpstreamConnection(FlusherMember):
         #: If set, the connection joins these rounds after its next read. It must not be changed afterwards.
         self.rounds: SharedRounds | None = None
         self._handover: trio.Event | None = None
-        self._polled_result: bool | Exception = False
+        self._polling_error: Exception | None = None
+        #: The number of responses that wait for memory. The connection stays narrow while there are any.
+        self.withheld_responses = 0
+        self._is_narrow = self._was_memory_short = False
         self._is_greeted = False
         self._reason = "transport is closing"
         #: When bytes last arrived from the server.
@@ -216,6 +220,20 @@ class UpstreamConnection(FlusherMember):
         self._http.acknowledge(stream_id, flow_bytes)
         self._flusher.mark(self)
 
+    def narrow(self) -> None:
+        """Let responses send only their first bytes before they are acknowledged, until memory is no longer short."""
+        self._was_memory_short = True
+        if not self._is_narrow:
+            self._is_narrow = True
+            self._http.set_narrow(True)
+            self._flusher.mark(self)
+
+    def _widen_if_calm(self) -> None:
+        if self._is_narrow and not self._was_memory_short and not self.withheld_responses:
+            self._is_narrow = False
+            self._http.set_narrow(False)
+        self._was_memory_short = False
+
     def unsent_bytes(self, stream_id: int) -> int:
         """Return the bytes queued for a stream plus those in the socket's send queue."""
         return self._http.unsent_bytes(stream_id) + self._socket_stream.unsent_bytes
@@ -253,7 +271,7 @@ class UpstreamConnection(FlusherMember):
         """Abort the connection immediately."""
         self._reason = reason or self._reason
         self.leaving.set()
-        self._stop_polling(False)
+        self._stop_polling()
         self._socket_stream.abort()
 
     # --- The task --------------------------------------------------------------------------------------------
@@ -278,15 +296,11 @@ class UpstreamConnection(FlusherMember):
     async def _receive(self, first: bytes) -> None:
         data: bytes | None = first
         while self._process(data, trio.current_time()):
-            if self._socket_stream.unsent_bytes > limits.CONNECTION_UNSENT_BYTES:
-                await self._socket_stream.wait_for_capacity()
             rounds = self.rounds
-            if rounds is None:
-                data = await self._socket_stream.receive()
-            elif await self._receive_polled(rounds.polling):
-                data = b""
-            else:
+            if rounds is not None:
+                await self._receive_polled(rounds.polling)
                 return
+            data = await self._socket_stream.receive()
 
     def _process(self, data: bytes | None, now: float) -> bool:
         """Handle one read, which is None at the end of the stream. Return whether to keep reading."""
@@ -303,38 +317,31 @@ class UpstreamConnection(FlusherMember):
             self.greeted.set()
         return True
 
-    async def _receive_polled(self, polling: Polling) -> bool:
-        """Let `polling` handle the reads until output piles up (return True) or the connection ends (return False)."""
+    async def _receive_polled(self, polling: Polling) -> None:
+        """Let `polling` handle the reads until the connection ends."""
         handover = self._handover = trio.Event()
-        self._polled_result = False
         polling.watch(self._socket_stream.sock, self._on_readable, is_urgent=True)
         try:
             await handover.wait()
         finally:
-            self._stop_polling(False)
-        return self._take_polled_result()
-
-    def _take_polled_result(self) -> bool:
-        result = self._polled_result
-        if isinstance(result, Exception):
-            raise result
-        return result
+            self._stop_polling()
+        error = self._polling_error
+        if error is not None:
+            raise error
 
     def _on_readable(self) -> None:
         assert self.rounds is not None
         try:
             if not self._process(self._socket_stream.receive_now(), self.rounds.polling.now):
-                self._stop_polling(False)
-            elif self._socket_stream.unsent_bytes > limits.CONNECTION_UNSENT_BYTES:
-                self._stop_polling(True)
+                self._stop_polling()
         except Exception as error:
             self._stop_polling(error)
 
-    def _stop_polling(self, result: bool | Exception) -> None:
+    def _stop_polling(self, error: Exception | None = None) -> None:
         """Hand the connection back to its task, if it is being polled."""
         handover, rounds = self._handover, self.rounds
         if handover is not None and rounds is not None:
-            self._handover, self._polled_result = None, result
+            self._handover, self._polling_error = None, error
             rounds.polling.forget(self._socket_stream.sock)
             handover.set()
 
@@ -470,6 +477,7 @@ class UpstreamConnection(FlusherMember):
                 continue
             with self._flusher:
                 try:
+                    self._widen_if_calm()
                     self._handle(self._http.tick(now))
                 except Exception:
                     _log.exception(

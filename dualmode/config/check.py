@@ -305,6 +305,12 @@ for _name in ("max-txn-ops", "max-learners"):
 _at_least_one("max-request-bytes", BOTH)
 
 
+@_register("memory-limit-bytes", modes=BOTH)
+def _memory_limit(values: Values) -> Errors:
+    if 0 < values["memory-limit-bytes"] < 64 * 1024 * 1024:
+        yield f"--memory-limit-bytes must be 0 or at least 67108864 (set to {values['memory-limit-bytes']})"
+
+
 def _not_negative(name: str, modes: tuple[Mode, ...]) -> None:
     @_register(name, modes=modes)
     def _(values: Values) -> Errors:

@@ -122,6 +122,9 @@ GROUPS: Final = (
             Option("max-connections-per-address", COUNT, "0",
                    "Maximum number of client connections from one IP address. Unix sockets are exempt. 0 means no "
                    "limit.", BOTH, DUALMODE),
+            Option("memory-limit-bytes", COUNT, "0",
+                   "Memory from which the buffers for clients and the caches are sized. With 0, the memory limit of "
+                   "the cgroup is used, if there is one.", BOTH, DUALMODE),
             Option("max-connection-age", DURATION, "0",
                    "Age, give or take 10%, at which a client connection is closed gracefully so that the client "
                    "reconnects. 0 means no limit.", BOTH, DUALMODE),

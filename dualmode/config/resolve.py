@@ -289,6 +289,7 @@ def _serving(values: Values) -> ServingSettings:
         concurrent_streams=_or_default(values, "max-concurrent-streams"),
         max_connections=values["max-connections"],
         max_connections_per_address=values["max-connections-per-address"],
+        memory_limit_bytes=values["memory-limit-bytes"],
         rates=RateSettings(
             values["max-requests-per-second"], values["max-bytes-per-second"], values["unlimited-clients"]
         ),

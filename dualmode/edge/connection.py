@@ -8,6 +8,9 @@ for a peer that is not reading.
 A large read is handled in chunks. If it takes too long, the rest waits in the server's backlog, and the socket is not
 read meanwhile. An unexpected exception in any of a connection's work aborts that connection and goes no further.
 
+With a memory budget (`runtime/memory_budget.py`), large output stays in the engine's queues, where streams can share
+it, and is written in slices as the socket takes them.
+
 There is no timer per connection or per read. The server calls `tick` every second or two instead.
 
 A connection is first opening (`edge/handshake.py`), then open, then ending (the write side is shut down and input is
@@ -36,10 +39,17 @@ from dualmode.edge.socket_stream import SocketStream
 from dualmode.edge.streams import Streams
 from dualmode.edge.work_queue import SLICE_SECONDS, WorkQueue
 from dualmode.errors import PeerError
+from dualmode.http.intake import Intake
 from dualmode.http.interface import ErrorCode, Fields, HttpServerConnection, RequestHead
 from dualmode.http.native import ServerConnection as Http2ServerConnection
 from dualmode.http.routing import Mux, PeerIdentity, Sink
 from dualmode.runtime import log
+from dualmode.runtime.memory_budget import (
+    SMALL_RESPONSE_BYTES,
+    Account,
+    Claim,
+    Share,
+)
 from dualmode.runtime.waking import Signal
 
 if TYPE_CHECKING:
@@ -56,6 +66,7 @@ class Host(Protocol):
     flusher: Flusher
     handshakes: WorkQueue
     backlog: WorkQueue
+    writes: WorkQueue
     polling: Polling
     now: Callable[[], float]
 
@@ -68,6 +79,14 @@ class Host(Protocol):
 
 #: Responses of at least this size are written immediately. Smaller ones are written together.
 LARGE_RESPONSE_BYTES: Final = 64 * 1024
+#: The queued data that is written at a time. What the socket does not take is a private copy, so slices are small when
+#: memory is short.
+_SLICE_BYTES: Final = 128 * 1024
+_SMALL_SLICE_BYTES: Final = 8 * 1024
+#: The queued data of a stream that counts as sent while it waits only for its slices, and not for the client.
+_IN_TRANSIT_BYTES: Final = 1024 * 1024
+#: A socket with less input is read even when memory is short, so that keep-alives and health checks never wait.
+_BULK_INPUT_BYTES: Final = 8 * 1024
 #: Spreads the reconnects of clients that connected together.
 _MAX_AGE_JITTER: Final = (0.9, 1.1)
 
@@ -81,7 +100,9 @@ class Connection(FlusherMember):
     """An accepted connection, and the `Link` that routes respond on. It is open from `begin` to `Host.forget`."""
 
     __slots__ = (
+        "_account",
         "_age_limit",
+        "_charged_bytes",
         "_chunk_bytes",
         "_deadline",
         "_deferred",
@@ -89,10 +110,13 @@ class Connection(FlusherMember):
         "_handshake",
         "_http",
         "_http1",
+        "_intake",
         "_is_in_backlog",
         "_is_past_max_age",
+        "_is_write_deferred",
         "_left_at_deadline",
         "_polling",
+        "_read_claim",
         "_server",
         "_socket_stream",
         "_streams",
@@ -118,6 +142,14 @@ class Connection(FlusherMember):
         #: The same engine if it is HTTP/1.1, which needs extra handling in `_pause` and `flush`.
         self._http1: Http1ServerConnection | None = None
         self._wanted = Signal()
+        #: Set once the connection is open, if the server has a memory budget.
+        self._account: Account | None = None
+        self._intake: Intake | None = None
+        #: The memory for the next read, while the connection waits for it.
+        self._read_claim: Claim | None = None
+        #: The charge for the socket's send queue.
+        self._charged_bytes = 0
+        self._is_write_deferred = False
         self._chunk_bytes = server.options.chunk_bytes
         self._is_in_backlog = False
         #: The input that waits in the server's backlog.
@@ -139,10 +171,12 @@ class Connection(FlusherMember):
     # --- The Link interface --------------------------------------------------------------------------------------
 
     def respond(self, stream_id: int, head: Fields, body: bytes, trailers: Fields | None = None) -> None:
+        if len(body) >= SMALL_RESPONSE_BYTES and self._refuses_output(stream_id, body, ErrorCode.ENHANCE_YOUR_CALM):
+            return
         self._http.respond(stream_id, head, body, trailers)  # type: ignore[union-attr]
         if self._streams.sinks:
             self._streams.sinks.pop(stream_id, None)
-        if len(body) >= LARGE_RESPONSE_BYTES:
+        if len(body) >= LARGE_RESPONSE_BYTES and (self._http1 is not None or self._account is None):
             self.send_now()  # joining many large responses would only copy them
         if not self.is_dirty:
             self._flusher.mark(self)
@@ -153,6 +187,8 @@ class Connection(FlusherMember):
             self._flusher.mark(self)
 
     def send_data(self, stream_id: int, data: bytes, end: bool = False) -> None:
+        if len(data) >= SMALL_RESPONSE_BYTES and self._refuses_output(stream_id, data, ErrorCode.INTERNAL_ERROR):
+            return
         self._http.send_data(stream_id, data, end)  # type: ignore[union-attr]
         if end:
             self._streams.sinks.pop(stream_id, None)
@@ -178,7 +214,12 @@ class Connection(FlusherMember):
 
     def unsent_bytes(self, stream_id: int) -> int:
         """Return the unsent bytes of a stream, including everything in the socket's send queue."""
-        return self._http.unsent_bytes(stream_id) + self._socket_stream.unsent_bytes  # type: ignore[union-attr]
+        http = self._http
+        assert http is not None
+        queued_bytes, blocked_bytes = http.unsent_bytes(stream_id), self._socket_stream.unsent_bytes
+        if queued_bytes and not blocked_bytes and self._account is not None:
+            return max(queued_bytes - min(http.send_window(stream_id), _IN_TRANSIT_BYTES), 0)
+        return queued_bytes + blocked_bytes
 
     def attach(self, stream_id: int, sink: Sink) -> None:
         if self._is_open(stream_id):
@@ -218,6 +259,8 @@ class Connection(FlusherMember):
             self._resume_requests()
             with self._flusher:
                 self._streams.drained(self)
+                if self._account is not None:
+                    self._flusher.mark(self)
         except Exception:
             self._fail()
 
@@ -275,6 +318,9 @@ class Connection(FlusherMember):
             if self._http1 is not None and not self._wants_input and not self.is_ending:
                 self._wait_in_task(self._pause)  # earlier requests come before new input and before end of file
                 return
+            if self._account is not None and self._account.arrivals.pool.is_full and self._must_wait_for_memory():
+                self._wait_in_task(self._read_with_memory)
+                return
             if not self.is_ending:
                 data = self._socket_stream.receive_now()
                 if self._http is None:
@@ -312,8 +358,11 @@ class Connection(FlusherMember):
         if protocol is WireProtocol.UNKNOWN or (protocol is WireProtocol.HTTP2 and not options.serves_http2):
             self._end()
             return
-        self.peer = handshake.peer
+        peer = self.peer = handshake.peer
         self._handshake = None
+        if options.budget is not None:
+            self._account = Account(options.budget, peer.address)
+            self.peer = PeerIdentity(peer.address, peer.is_tls, peer.common_name, self._account)
         classify = partial(_classify, self._server.mux, self.peer)
         if protocol is WireProtocol.HTTP2:
             http = options.http2(classify)
@@ -321,6 +370,9 @@ class Connection(FlusherMember):
             scheme = b"https" if self.peer.is_tls else b"http"
             http = self._http1 = options.http1(classify, scheme)
         self._http = http
+        if self._account is not None:
+            self._account.wake = self._on_admitted
+            self._intake = http.use_budget(self._account, options.waits_indefinitely)
         self._deadline = None  # the engine's own timers apply from here on
         now = self._server.now()
         http.start(now)
@@ -430,6 +482,97 @@ class Connection(FlusherMember):
         await self._socket_stream.wait_until_sent()
         self.abort()
 
+    # --- The memory budget ---------------------------------------------------------------------------------------
+
+    def _on_admitted(self) -> None:
+        self._flusher.mark(self)
+        self._wanted.set()
+
+    def _must_wait_for_memory(self) -> bool:
+        """Return whether to leave the input in the socket. A connection that owes admitted bytes is always read."""
+        account, intake, http = self._account, self._intake, self._http
+        if account is None or intake is None or http is None or self.is_ending or self._read_claim is not None:
+            return False
+        if intake.due_bytes or http.is_narrowed or account.arrivals.has_room(limits.RECEIVE_BYTES):
+            return False
+        return self._socket_stream.has_input(_BULK_INPUT_BYTES)
+
+    async def _read_with_memory(self) -> None:
+        """Resume reading once there is memory for one read, or one of the connection's bodies has been admitted."""
+        account, intake = self._account, self._intake
+        assert account is not None
+        assert intake is not None
+        claim = self._read_claim = account.arrivals.claim(limits.RECEIVE_BYTES, self._wanted.set)
+        try:
+            while not (claim.is_granted or intake.due_bytes or self.is_ending):
+                await self._wanted.wait()
+            if not self._socket_stream.is_closed and self.begin():
+                self._read()
+        finally:
+            self._read_claim = None
+            claim.release()
+
+    def _schedule_write(self) -> None:
+        """Write a slice of the queued data now, or in a later iteration if this one has written enough."""
+        if self._is_write_deferred or self._socket_stream.unsent_bytes or self._socket_stream.is_broken:
+            return
+        if self._server.writes.has_time:
+            self._server.writes.perform(self._write_slice)
+        else:
+            self._is_write_deferred = True
+            self._server.writes.defer(self._write_deferred, is_started=True)
+
+    def _write_deferred(self) -> None:
+        self._is_write_deferred = False
+        with self._flusher:
+            try:
+                self._write_slice()
+            except Exception:
+                self._fail()
+
+    def _write_slice(self) -> None:
+        account, http = self._account, self._http
+        if account is None or http is None or self.is_ending:
+            return
+        pool = account.responses.pool
+        size_bytes = _SLICE_BYTES if pool.used_bytes < 2 * pool.limit_bytes else _SMALL_SLICE_BYTES
+        events = http.write_queued(size_bytes)
+        self.send_now()
+        self._streams.handle(self, events)
+        self._flusher.mark(self)
+
+    def _charge_send_queue(self) -> None:
+        change_bytes = self._socket_stream.unsent_bytes - self._charged_bytes
+        self._charged_bytes += change_bytes
+        if self._account is not None:
+            self._account.responses.moved_bytes += max(-change_bytes, 0)
+            self._account.responses.change(change_bytes)
+
+    def _refuses_output(self, stream_id: int, data: bytes, error_code: int) -> bool:
+        """Reset a stream and return True if there is no memory for `data`, which could not be made to wait."""
+        if self._account is None:
+            return False
+        share = self._account.responses
+        if not share.pool.is_overflowing or share.has_room(len(data)) or id(data) in share.pool.buffers:
+            return False
+        share.pool.refusals += 1
+        self._streams.cancel(self, stream_id, error_code)
+        return True
+
+    def _drop_unread_output(self, share: Share, http: HttpServerConnection, now: float) -> None:
+        """Free the output of a client that has stopped reading, if the memory is needed."""
+        stream_ids = http.queued_streams() if share.held_bytes else []
+        unread_bytes = self._socket_stream.unsent_bytes + sum([http.unsent_bytes(one) for one in stream_ids])
+        if not share.must_yield(max(unread_bytes, share.held_bytes) if unread_bytes else 0, now):
+            return
+        share.pool.refusals += max(len(stream_ids), 1)
+        _log.warning("dropped responses that a client is not reading, to free memory", peer=self.peer.address)
+        if self._socket_stream.unsent_bytes:
+            self.abort()
+            return
+        for stream_id in stream_ids:  # Clients resume a watch after this code.
+            self._streams.cancel(self, stream_id, ErrorCode.INTERNAL_ERROR)
+
     # --- Sending, timers and closing -----------------------------------------------------------------------------
 
     def send_now(self) -> None:
@@ -441,6 +584,8 @@ class Connection(FlusherMember):
             data = self._http.take_output()  # type: ignore[union-attr]
             if data:
                 self._socket_stream.send(data)
+            if self._socket_stream.unsent_bytes != self._charged_bytes:
+                self._charge_send_queue()
         except Exception:
             self._fail()
 
@@ -452,6 +597,8 @@ class Connection(FlusherMember):
         try:
             if self._http1 is not None:
                 self._advance(self._http1)
+            if self._account is not None and http.can_write:
+                self._schedule_write()
             self.send_now()
             if self._streams.are_over or http.is_finished:
                 if self._streams.sinks:  # the engine gave up on the peer while sending
@@ -484,8 +631,8 @@ class Connection(FlusherMember):
 
     @property
     def is_urgent(self) -> bool:
-        """Whether the connection has a deadline, and so must be checked at every tick."""
-        return self._deadline is not None
+        """Whether the connection has a deadline or unfinished requests, and so must be checked at every tick."""
+        return self._deadline is not None or (self._intake is not None and self._intake.is_active)
 
     def tick(self, now: float) -> None:
         """Check the timers. The server calls this and flushes afterwards. Never raises."""
@@ -499,9 +646,11 @@ class Connection(FlusherMember):
             if now >= self._deadline and not self._is_still_sending(now):
                 self.abort()
         elif self._http is not None and self._enforce_lifetime(now):
-            http1 = self._http1
-            events = self._http.tick(now) if http1 is None else http1.tick(now, self._has_capacity)
-            self._streams.handle(self, events)
+            http, http1 = self._http, self._http1
+            if self._read_claim is None:  # A client that is not being read cannot meet the engine's deadlines.
+                self._streams.handle(self, http.tick(now) if http1 is None else http1.tick(now, self._has_capacity))
+            if self._account is not None:
+                self._drop_unread_output(self._account.responses, http, now)
             self._flusher.mark(self)
 
     def _enforce_lifetime(self, now: float) -> bool:
@@ -570,6 +719,10 @@ class Connection(FlusherMember):
                     peer=self.peer.address,
                 )
         self._streams.abort(self)
+        if self._account is not None and self._http is not None:
+            self._http.release_memory()
+            self._charge_send_queue()
+            self._account.close()
         self._server.forget(self)
 
     def _end(self) -> None:

@@ -14,6 +14,9 @@ from dualmode.http.interface import Classifier, HttpServerConnection
 from dualmode.http.native import ServerConnection
 from dualmode.runtime import platform
 from dualmode.runtime.frozen import frozen
+from dualmode.runtime.memory_budget import (
+    MemoryBudget,
+)
 
 if TYPE_CHECKING:
     from dualmode.http.h1 import Http1ServerConnection
@@ -64,6 +67,10 @@ class ServerOptions:
     connections: int = field(default_factory=connection_limit)
     #: Enforces `--max-connections` and `--max-connections-per-address`. The default has no limits.
     admission: Admission = field(default_factory=Admission)
+    #: Pays for the connections' requests and output. With None, as for peers, nothing is counted and nothing waits.
+    budget: MemoryBudget | None = None
+    #: Returns whether a request for a path may wait indefinitely for other requests, as for a lock.
+    waits_indefinitely: Callable[[bytes], bool] | None = None
     #: Called with the time at every tick, before the connections are checked. They expire call deadlines.
     on_tick: tuple[Callable[[float], None], ...] = ()
     #: Called when a client may have abandoned a request, so that queued work can be skipped.

@@ -79,6 +79,8 @@ class Server:
         self.handshakes = WorkQueue()
         #: The connections whose input took too long to handle in one iteration.
         self.backlog = WorkQueue()
+        #: The connections whose large output is ready to be written.
+        self.writes = WorkQueue()
         #: The number of connections accepted since start-up, for the metrics.
         self.accepted = 0
         self._listeners = listeners
@@ -105,6 +107,7 @@ class Server:
             nursery.start_soon(self._tick)
             nursery.start_soon(self.handshakes.run)
             nursery.start_soon(self.backlog.run)
+            nursery.start_soon(self.writes.run)
             nursery.start_soon(self._accept_on_all)
             task_status.started()
 

@@ -29,6 +29,16 @@ from dualmode.runtime.waking import Signal
 CHUNKS_PER_SEND: Final = 64
 #: Queued buffers are joined up to this size, because copying them costs less than keeping them apart.
 SMALL_CHUNK_BYTES: Final = 4 * 1024
+_TLS_RECORD_BYTES: Final = 16 * 1024
+
+
+def _encrypted(tls: TlsSession, data: bytes) -> bytes:
+    """Encrypt `data` one record at a time, because OpenSSL's buffer keeps its largest size. Raises PeerError."""
+    if len(data) <= _TLS_RECORD_BYTES:
+        tls.send(data)
+        return tls.take_output()
+    starts = range(0, len(data), _TLS_RECORD_BYTES)
+    return b"".join([_encrypted(tls, data[start : start + _TLS_RECORD_BYTES]) for start in starts])
 
 
 class SocketStream:
@@ -97,6 +107,13 @@ class SocketStream:
     def _opened(self, data: bytes) -> bytes | None:
         return data or None if self.tls is None else self.decrypt(data)
 
+    def has_input(self, size_bytes: int) -> bool:
+        """Return whether at least `size_bytes` are ready to be read. Raises OSError after a reset."""
+        try:
+            return len(self.sock.recv(size_bytes, socket.MSG_PEEK)) == size_bytes
+        except BlockingIOError:
+            return False
+
     def has_been_left(self, timeout_seconds: float) -> bool:
         """Return whether the peer has half-closed and has sent nothing for `timeout_seconds`.
 
@@ -157,11 +174,10 @@ class SocketStream:
             return
         if self.tls is not None:
             try:
-                self.tls.send(data)
+                data = _encrypted(self.tls, data)
             except PeerError:
                 self._break()
                 return
-            data = self.tls.take_output()
         self._send_raw(data)
 
     async def wait_for_capacity(self) -> None:

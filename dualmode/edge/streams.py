@@ -129,8 +129,12 @@ class Streams:
         _log.exception(
             "a call failed; this is a bug in dualmode, please report it", peer=link.peer.address, stream_id=stream_id
         )
-        self._reset(link, stream_id, ErrorCode.INTERNAL_ERROR)
-        link.reset_stream(stream_id, ErrorCode.INTERNAL_ERROR)
+        self.cancel(link, stream_id, ErrorCode.INTERNAL_ERROR)
+
+    def cancel(self, link: Link, stream_id: int, error_code: int) -> None:
+        """Reset a stream, and notify its sink."""
+        self._reset(link, stream_id, error_code)
+        link.reset_stream(stream_id, error_code)
 
     def _reset(self, link: Link, stream_id: int, error_code: int) -> None:
         """Remove a stream's sink and notify it of the reset, logging any exception that it raises."""

@@ -29,6 +29,7 @@ class MemberOptions(TypedDict, total=False):
     http2_engine: Literal["native", "h2"]
     max_connections: int
     max_connections_per_address: int
+    memory_limit_bytes: int
     max_connection_age: str | float
     max_connection_age_grace: str | float
     drain_delay: str | float

@@ -39,6 +39,10 @@ from dualmode.http.events import (
     StreamReset,
 )
 from dualmode.http.heads import Fields, Pairs, RequestHead
+from dualmode.http.intake import Intake
+from dualmode.runtime.memory_budget import (
+    Account,
+)
 
 __all__ = [
     "BODY_START_BYTES",
@@ -113,7 +117,7 @@ class HttpConnection(Protocol):
         """Whether nothing is in flight and the socket should be closed once the output has been sent."""
 
     def unsent_bytes(self, stream_id: int) -> int:
-        """Return the number of bytes that flow control is holding back on a stream."""
+        """Return the number of bytes that are queued on a stream."""
 
     def acknowledge(self, stream_id: int, flow_bytes: int) -> None:
         """Report that the driver has consumed `flow_bytes` of a streamed body, so that the peer may send more."""
@@ -140,6 +144,34 @@ class HttpServerConnection(HttpConnection, Protocol):
     def is_awaited(self, stream_id: int, now: float) -> bool:
         """Return whether the client still appears to be waiting for the response on a stream."""
 
+    # --- With a memory budget ------------------------------------------------------------------------------------
+
+    def use_budget(self, account: Account, waits_indefinitely: Callable[[bytes], bool] | None = None) -> Intake:
+        """Charge requests and queued output to `account`. Call this before `start`, and `release_memory` at the end.
+
+        Large data then stays in its queue, uncopied, until `write_queued` moves it to the output.
+        """
+
+    def release_memory(self) -> None:
+        """Refund all charges, because the socket has closed."""
+
+    @property
+    def is_narrowed(self) -> bool:
+        """Whether the client has acknowledged that it may send only small messages and admitted bodies."""
+
+    @property
+    def can_write(self) -> bool:
+        """Whether `write_queued` has anything to do."""
+
+    def write_queued(self, size_bytes: int) -> list[Event]:
+        """Move up to `size_bytes` of queued data to the output, and return the events."""
+
+    def send_window(self, stream_id: int) -> int:
+        """Return how many bytes flow control permits on a stream now."""
+
+    def queued_streams(self) -> list[int]:
+        """Return the streams that have queued data."""
+
 
 class HttpClientConnection(HttpConnection, Protocol):
     """The client's side of an HTTP/2 connection."""
@@ -149,3 +181,6 @@ class HttpClientConnection(HttpConnection, Protocol):
 
     def open_stream(self, head: Fields, body: bytes = b"", end: bool = False) -> int:
         """Send a request head, with pseudo-headers first, and optionally its body. Return the stream ID."""
+
+    def set_narrow(self, is_narrow: bool) -> None:
+        """Shrink or restore the initial window. While it is small, a response continues only if it is acknowledged."""

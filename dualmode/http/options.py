@@ -20,27 +20,16 @@ HTTP2_DEBUG_BYTES: Final = 256
 
 #: The smallest permitted maximum frame size (RFC 9113 section 4.2). Larger frames gain nothing on a LAN.
 HTTP2_FRAME_BYTES: Final = 16 * 1024
-#: The receive window of a response, and of a request that has its turn (see `native/uploads.py`).
+#: The receive window of a stream.
 HTTP2_STREAM_WINDOW_BYTES: Final = 4 * 1024 * 1024
-#: The receive window of any other request. It is etcd's initial window; below the protocol's default of 65,535 bytes,
-#: windows could turn negative, which some clients mishandle.
-HTTP2_REQUEST_WINDOW_BYTES: Final = 64 * 1024
-#: The receive window of a connection, which bounds the data in transit. The streams' windows bound the memory.
+#: The initial window while a connection is narrowed for lack of memory. It holds a length prefix, or a small message.
+HTTP2_NARROW_WINDOW_BYTES: Final = 512
+#: The receive window of a connection, which bounds the data in transit.
 HTTP2_CONNECTION_WINDOW_BYTES: Final = 16 * 1024 * 1024
 #: The maximum uncompressed size of a header list (RFC 9113 section 6.5.2). Go's server allows 1 MiB.
 HTTP2_HEADER_LIST_BYTES: Final = 64 * 1024
 #: The time that a peer has to acknowledge SETTINGS (RFC 9113 section 6.5.3).
 HTTP2_SETTINGS_TIMEOUT_SECONDS: Final = 10.0
-#: The limit per connection on complete responses that wait for a flow-control window. Further responses that would have
-#: to wait are reset, so a client that requests much and reads nothing cannot exhaust memory.
-HTTP2_QUEUED_BYTES: Final = 256 * 1024 * 1024
-#: The same limit for streamed responses. One event of 1 MB on each of 1,000 watch streams fits. A client that exceeds
-#: it is disconnected, and can resume its watches from their revisions.
-HTTP2_STREAMED_BYTES: Final = 1024 * 1024 * 1024
-#: A client that reads nothing for this long is disconnected at a quarter of that limit.
-HTTP2_UNREAD_SECONDS: Final = 10.0
-#: The budget per connection for large request bodies, until their responses begin. Further ones wait.
-HTTP2_GATHERED_BYTES: Final = 64 * 1024 * 1024
 #: How long a client may keep sending a body after it has been responded to. Some clients discard a response if the
 #: stream is reset right after it.
 HTTP2_UNWANTED_BODY_SECONDS: Final = 5.0
@@ -54,7 +43,7 @@ class Http2Options(NamedTuple):
 
     #: The streams that the peer may have open concurrently (SETTINGS_MAX_CONCURRENT_STREAMS).
     concurrent_streams: int = limits.HTTP2_CONCURRENT_STREAMS
-    #: The receive window of each stream. A server grants it only to a request that has its turn.
+    #: The receive window of each stream.
     stream_window_bytes: int = HTTP2_STREAM_WINDOW_BYTES
     #: The receive window of the connection. It is never less than the protocol's initial 65,535 bytes.
     connection_window_bytes: int = HTTP2_CONNECTION_WINDOW_BYTES
@@ -62,15 +51,8 @@ class Http2Options(NamedTuple):
     frame_bytes: int = HTTP2_FRAME_BYTES
     #: The largest uncompressed header list that is accepted (SETTINGS_MAX_HEADER_LIST_SIZE).
     header_list_bytes: int = HTTP2_HEADER_LIST_BYTES
-    #: Server only, for all streams together: the budget for large request bodies, and the limits on complete and
-    #: streamed responses that wait for a window.
-    gathered_bytes: int = HTTP2_GATHERED_BYTES
-    queued_bytes: int = HTTP2_QUEUED_BYTES
-    streamed_bytes: int = HTTP2_STREAMED_BYTES
     #: Server only: returns the `date` header for non-gRPC responses. With None, they have no such header.
     date: Callable[[], bytes] | None = None
-    #: Server only: returns whether a request for a path may wait indefinitely for other requests, as for a lock.
-    waits_indefinitely: Callable[[bytes], bool] | None = None
     #: The time that the peer has to acknowledge SETTINGS.
     settings_timeout_seconds: float = HTTP2_SETTINGS_TIMEOUT_SECONDS
     #: Server only: a client that pings more often is disconnected with "too_many_pings". 0 allows any rate.
@@ -83,8 +65,3 @@ class Http2Options(NamedTuple):
     keepalive_without_streams: bool = False
     #: Client only: report the part of a response in one read as one `ResponseReceived`. Engines may ignore this.
     gathers_responses: bool = False
-
-
-def announced_by_server(options: Http2Options) -> Http2Options:
-    """Return `options` with the stream window that a server announces (SETTINGS_INITIAL_WINDOW_SIZE)."""
-    return options._replace(stream_window_bytes=min(options.stream_window_bytes, HTTP2_REQUEST_WINDOW_BYTES))

@@ -8,10 +8,14 @@ route responds inline (the hot path, without a task), keeps the call and respond
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from dataclasses import field
 from typing import Any, Protocol
 
 from dualmode.http.interface import Fields, Pairs, RequestHead
 from dualmode.runtime.frozen import frozen
+from dualmode.runtime.memory_budget import (
+    Account,
+)
 
 
 @frozen
@@ -21,6 +25,8 @@ class PeerIdentity:
     address: str
     is_tls: bool
     common_name: str | None = None
+    #: The memory that the connection holds. It is None for callers that are not charged, such as other members.
+    account: Account | None = field(default=None, compare=False, repr=False)
 
 
 class Sink(Protocol):
@@ -61,7 +67,7 @@ class Link(Protocol):
     def acknowledge(self, stream_id: int, flow_bytes: int) -> None: ...
 
     def unsent_bytes(self, stream_id: int) -> int:
-        """Return the bytes that the client has yet to read on a stream, or for stream 0 those of complete responses."""
+        """Return the bytes that the client has yet to read on a stream."""
 
     def attach(self, stream_id: int, sink: Sink) -> None:
         """Make `sink` the receiver of a stream's events, for a response that starts after `Route.serve` has returned.

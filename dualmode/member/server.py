@@ -261,6 +261,7 @@ class MemberServer:
             opened.log_snapshot,
             snapshot_count=settings.snapshot_count,
             snapshot_bytes=settings.snapshot_bytes,
+            memory_scale=settings.cache_scale,
             snapshot_catch_up_entries=settings.snapshot_catch_up_entries,
             wal_segments_kept=settings.wal_segments_kept,
             disk_full_retry_seconds=settings.disk_full_retry_seconds,
@@ -357,6 +358,7 @@ class MemberServer:
             scheduler=self.step_scheduler,
             range_limit=self.range_limit,
             flusher=self.flusher,
+            cache_scale=settings.cache_scale,
         )
         self.range_stream = RangeStream(replica, self.kv.large_responses)
         passwords = Passwords(settings.auth.bcrypt_cost, VerifiedPasswords(secrets.token_bytes(32)))

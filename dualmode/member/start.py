@@ -42,6 +42,7 @@ from dualmode.peer.routes import Endpoint
 from dualmode.peer.transport import PeerTransport
 from dualmode.runtime import log
 from dualmode.runtime.frozen import frozen
+from dualmode.runtime.memory_budget import cache_scale
 from dualmode.serving import Serving, until_cancelled
 from dualmode.version import ETCD_VERSION, __version__
 
@@ -167,7 +168,11 @@ async def _run_member(
     """Run a member on its open data until it is cancelled or removed, and close the data."""
     opened = data.member
     try:
-        core = replace(settings.core, snapshot_bytes=segment_bytes(settings.wal_dir))
+        core = replace(
+            settings.core,
+            snapshot_bytes=segment_bytes(settings.wal_dir),
+            cache_scale=cache_scale(network.serving.budget.limit_bytes),
+        )
         peer_urls = tuple(map(str, settings.cluster.advertise_peer_urls))
         transport = PeerTransport(
             PeerIdentity(opened.member_id, opened.cluster_id, peer_urls, ETCD_VERSION, data_dirs=data.data_dirs),

@@ -8,6 +8,8 @@ from dualmode.limits import GRPC_OVERHEAD_BYTES, MAX_REQUEST_BYTES
 
 #: The unsent data in one direction of a forwarded call, above which its sender gets no more flow-control credit.
 UNSENT_BYTES: Final = 256 * 1024
+#: How much a member may send on one stream before the client has read it.
+STREAM_WINDOW_BYTES: Final = 1024 * 1024
 #: The size of the largest streamed request that is retained for a retry. It equals etcd's default request limit.
 RETAINED_BYTES: Final = MAX_REQUEST_BYTES + GRPC_OVERHEAD_BYTES
 #: The delay between two failed connection rounds while calls are waiting, and the additional delay while none is.

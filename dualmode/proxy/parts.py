@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
 from dualmode.edge.mux import Guard
 from dualmode.proxy.endpoints.connecting import HttpTransports
 from dualmode.proxy.endpoints.failover import Upstreams
-from dualmode.proxy.forwarding.call_turns import CallTurns
 from dualmode.proxy.forwarding.read_timeout import ReadTimeouts
 from dualmode.proxy.identity.logins import Logins
 from dualmode.proxy.observability.observed_calls import CallObservers
@@ -41,7 +40,6 @@ class Parts:
     #: The long-lived client streams that the proxy serves itself and must end at shutdown.
     long_lived_streams: LongLivedStreams
     departed_clients: DepartedClients
-    call_turns: CallTurns = field(default_factory=CallTurns)
     logins: Logins | None = None
     registration: RegistrationService | None = None
     #: Metrics from the listeners, the limits and the call observers.

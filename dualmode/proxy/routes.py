@@ -38,7 +38,7 @@ from dualmode.throttling.guard import ClientLimits
 
 def muxes(settings: ProxySettings, parts: Parts) -> tuple[Mux, Mux]:
     """Return the mux of the client listeners and that of the metrics listeners."""
-    forward = GrpcForwardRoute(parts.upstreams, parts.deadlines, parts.call_turns)
+    forward = GrpcForwardRoute(parts.upstreams, parts.deadlines)
     forward_http = HttpForwardRoute(parts.upstreams, parts.transports, parts.departed_clients)
     builder = MuxBuilder()
     cached = None
@@ -87,12 +87,7 @@ def _namespace(settings: ProxySettings, parts: Parts) -> NamespaceRoutes:
         parts.long_lived_streams.held, ObserveService(parts.upstreams, parts.users, *observe_rewriters(space)).methods()
     )
     return NamespaceRoutes(
-        space,
-        parts.upstreams,
-        [*parts.own_methods(), *observing],
-        limit_bytes,
-        parts.departed_clients,
-        parts.call_turns,
+        space, parts.upstreams, [*parts.own_methods(), *observing], limit_bytes, parts.departed_clients
     )
 
 

@@ -36,6 +36,7 @@ from dualmode.proxy.forwarding.read_timeout import ReadTimeouts
 from dualmode.proxy.identity.limit_keys import known_user
 from dualmode.proxy.identity.logins import Logins
 from dualmode.proxy.identity.proxy_user import ProxyUser
+from dualmode.proxy.limits import STREAM_WINDOW_BYTES
 from dualmode.proxy.namespace.key_space import KeySpace
 from dualmode.proxy.namespace.service import NamespacedWatches
 from dualmode.proxy.observability.access_log import write_line
@@ -58,11 +59,9 @@ from dualmode.serving import Serving, until_cancelled
 from dualmode.status.metrics import Bindings
 from dualmode.throttling.guard import refusal_bindings
 
-#: How much a member may send on one stream before the client has read it.
-PROXY_STREAM_WINDOW_BYTES: Final = 1024 * 1024
-#: Streams share a connection, so its window is the protocol's maximum. Otherwise one slow client could block the
-#: others. The stream windows bound the memory.
-PROXY_CONNECTION_WINDOW_BYTES: Final = 2**31 - 1
+#: How much a member may send before it learns that memory is short. It is credited on receipt, so a slow client does
+#: not hold back the others.
+PROXY_CONNECTION_WINDOW_BYTES: Final = 8 * 1024 * 1024
 #: The interval between deadline checks. It is shorter than a member's, whose own delay may add to it.
 PROXY_DEADLINE_TICK_SECONDS: Final = 0.1
 
@@ -101,7 +100,11 @@ async def run(settings: ProxySettings, worker: Worker | None = None, *, ready: C
     if any(url.is_tls for url in targets):
         connector.tls.load()
     serving = Serving(
-        settings.serving, settings.data_dir, flusher, other_certificates=(settings.upstream_tls.cert_file,)
+        settings.serving,
+        settings.data_dir,
+        flusher,
+        other_certificates=(settings.upstream_tls.cert_file,),
+        processes=settings.workers,
     )
     try:
         if settings.keeps_cluster_file:
@@ -168,7 +171,6 @@ async def _serve_until_stopped(
         nursery.start_soon(serving.certificates.run)
         nursery.start_soon(_expire_deadlines, parts.deadlines)
         nursery.start_soon(parts.departed_clients.run)
-        nursery.start_soon(parts.call_turns.run)
         for part in (parts.watches, parts.logins, parts.keep_alives):
             if part is not None:
                 await nursery.start(part.run)
@@ -256,7 +258,7 @@ def client_engine(settings: ProxySettings) -> Callable[[], HttpClientConnection]
     """Return a factory for the HTTP/2 engines of upstream connections."""
     make = ENGINES[settings.serving.http2_engine].client
     options = Http2Options(
-        stream_window_bytes=PROXY_STREAM_WINDOW_BYTES,
+        stream_window_bytes=STREAM_WINDOW_BYTES,
         connection_window_bytes=PROXY_CONNECTION_WINDOW_BYTES,
         keepalive_interval_seconds=settings.keepalive_time_seconds,
         keepalive_timeout_seconds=settings.keepalive_timeout_seconds,

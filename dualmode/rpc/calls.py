@@ -14,7 +14,11 @@ from typing import Any, Protocol
 from dualmode.errors import RpcError
 from dualmode.http.interface import Pairs
 from dualmode.http.routing import PeerIdentity
+from dualmode.rpc.grpc.framing import SharedMessage
 from dualmode.runtime.frozen import frozen
+from dualmode.runtime.memory_budget import (
+    Claim,
+)
 
 #: Waits until incremental work may take its next step.
 Turn = Callable[[], Awaitable[None]]
@@ -86,6 +90,22 @@ class ReplyAround:
         self._reply.fail(error)
 
 
+class ReleasingReply(ReplyAround):
+    """A reply that releases a claim on the memory budget at its outcome."""
+
+    def __init__(self, reply: Reply, claim: Claim) -> None:
+        super().__init__(reply)
+        self._claim = claim
+
+    def reply(self, message: bytes) -> None:
+        self._claim.release()
+        self._reply.reply(message)
+
+    def fail(self, error: RpcError) -> None:
+        self._claim.release()
+        self._reply.fail(error)
+
+
 class UnaryCall(Reply, Protocol):
     """A unary call in progress. Responding after the client has left has no effect."""
 
@@ -94,10 +114,6 @@ class UnaryCall(Reply, Protocol):
 
     @property
     def peer(self) -> PeerIdentity: ...
-
-    @property
-    def unread_bytes(self) -> int:
-        """The bytes of earlier responses that the client's connection has not consumed."""
 
     def on_disconnect(self, callback: Callable[[], None]) -> None:
         """Set the function to call if the client leaves before the response.
@@ -146,6 +162,9 @@ class ServerStream(Protocol):
 
     def send_frames(self, data: bytes, count: int) -> None:
         """Queue `count` messages that are already gRPC-framed. This is cheaper than `send_now` for each."""
+
+    def send_shared(self, message: SharedMessage, middle: bytes) -> bool:
+        """Queue a large message by reference. Return whether repeating it with another `middle` needs no copy."""
 
     def send_now(self, message: bytes) -> None:
         """Queue a message without waiting. The caller must limit the queue by checking `unsent_bytes`."""

@@ -12,16 +12,12 @@ import trio
 
 from dualmode.errors import Code, RpcError, copy_of, fixed_error
 from dualmode.http.routing import Link
-from dualmode.rpc.connection_budget import ConnectionBudget
 from dualmode.runtime.waking import Signal
 
 #: The number of messages that a handler may receive before it yields to the event loop.
 MESSAGES_PER_TURN: Final = 32
 #: A handler yields before each message of at least this size.
 LARGE_MESSAGE_BYTES: Final = 4 * 1024
-#: The limit per connection on large, partly received stream messages, which flow control does not cover.
-PARTIAL_MESSAGES_BYTES: Final = 64 * 1024 * 1024
-
 _TOO_MANY_PARTIAL: Final = fixed_error(Code.RESOURCE_EXHAUSTED, "grpc: too many unfinished messages on this connection")
 
 
@@ -53,7 +49,6 @@ class Inbox:
         "_held_bytes",
         "_left",
         "_link",
-        "_partial",
         "_partial_bytes",
         "_splitter",
         "_stream_id",
@@ -62,9 +57,8 @@ class Inbox:
         "failure",
     )
 
-    def __init__(self, link: Link, stream_id: int, splitter: Splitter, partial: ConnectionBudget) -> None:
+    def __init__(self, link: Link, stream_id: int, splitter: Splitter) -> None:
         self._link = link
-        self._partial = partial
         self._partial_bytes = 0
         self._stream_id = stream_id
         self._splitter = splitter
@@ -149,7 +143,8 @@ class Inbox:
         if size_bytes < LARGE_MESSAGE_BYTES:
             size_bytes = 0
         if size_bytes != self._partial_bytes:
-            if not self._partial.try_change(self._link.peer, size_bytes - self._partial_bytes):
+            account = self._link.peer.account
+            if account is not None and not account.standing.try_change(size_bytes - self._partial_bytes):
                 raise _TOO_MANY_PARTIAL
             self._partial_bytes = size_bytes
 

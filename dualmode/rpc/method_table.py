@@ -10,9 +10,7 @@ from dualmode import limits
 from dualmode.api.methods import METHODS
 from dualmode.errors import Code, RpcError
 from dualmode.rpc.calls import ClientCall, Metadata, Method
-from dualmode.rpc.connection_budget import ConnectionBudget
 from dualmode.rpc.counters import MethodCounters
-from dualmode.rpc.inbox import PARTIAL_MESSAGES_BYTES
 from dualmode.rpc.timeouts import Deadlines
 
 #: The default limit for a request message. As in etcd, it is `--max-request-bytes` plus 512 KiB.
@@ -45,7 +43,6 @@ class Shared:
     check_identity: CheckIdentity = allow_anyone
     #: The limit on a transaction's comparisons and operations at all levels together.
     total_operations: int = limits.MAX_TXN_OPERATIONS * limits.NESTED_TXN_FACTOR
-    partial_messages: ConnectionBudget = field(default_factory=lambda: ConnectionBudget(PARTIAL_MESSAGES_BYTES))
 
 
 @dataclass(frozen=True, slots=True)

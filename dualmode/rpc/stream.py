@@ -10,7 +10,7 @@ from dualmode.errors import Code, RpcError, copy_of
 from dualmode.http.interface import Pairs
 from dualmode.http.routing import Link, PeerIdentity
 from dualmode.rpc.calls import StreamHandler
-from dualmode.rpc.grpc.framing import unframed
+from dualmode.rpc.grpc.framing import SharedMessage, unframed
 from dualmode.rpc.handler_errors import abandon
 from dualmode.rpc.inbox import Inbox, Splitter
 from dualmode.rpc.metadata import CallMetadata
@@ -26,7 +26,7 @@ class StreamBase:
     """The base of the `rpc.calls.ServerStream` implementations for gRPC and JSON.
 
     A stream ends exactly once: when its handler returns, raises or times out, when `end` is called, or when the client
-    leaves. Subclasses implement `_send_message` and `_send_end`.
+    leaves. Subclasses implement `_send_message`, `_send_shared` and `_send_end`.
     """
 
     __slots__ = (
@@ -48,7 +48,7 @@ class StreamBase:
         self.link: Connection | Link = link
         self.stream_id = stream_id
         self.metadata = metadata
-        self.inbox = Inbox(link, stream_id, splitter, entry.shared.partial_messages)
+        self.inbox = Inbox(link, stream_id, splitter)
         self.is_open = True
         self._scope = scope_for(metadata.timeout_seconds)
         self._drained = Signal()
@@ -63,6 +63,9 @@ class StreamBase:
     # --- Implemented by each transport ------------------------------------------------------------------------
 
     def _send_message(self, message: bytes) -> None:
+        raise NotImplementedError
+
+    def _send_shared(self, message: SharedMessage, middle: bytes) -> bool:
         raise NotImplementedError
 
     def _send_end(self, error: RpcError | None) -> None:
@@ -144,6 +147,15 @@ class StreamBase:
     def send_frames(self, data: bytes, count: int) -> None:
         for message in unframed(data):
             self.send_now(message)
+
+    def send_shared(self, message: SharedMessage, middle: bytes) -> bool:
+        if self.is_open:
+            self.entry.counters.sent_one(len(message.head) + len(middle) + len(message.tail))
+            try:
+                return self._send_shared(message, middle)
+            except Exception:
+                self._abandon()
+        return False
 
     async def send(self, message: bytes) -> None:
         self.send_now(message)

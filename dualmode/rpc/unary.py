@@ -17,6 +17,9 @@ from dualmode.rpc.large_response import LargeBody, LargeResponse, in_chunks
 from dualmode.rpc.metadata import CallMetadata
 from dualmode.rpc.method_table import Entry
 from dualmode.rpc.tasks import run_call, scope_for
+from dualmode.runtime.memory_budget import (
+    Claim,
+)
 
 if TYPE_CHECKING:
     from dualmode.edge.connection import Connection
@@ -73,10 +76,6 @@ class UnaryBase:
     def is_awaited(self) -> bool:
         """Whether the client is still waiting. A call without a Sink is not notified, so this asks the connection."""
         return not self.is_over and self.link.is_awaited(self.stream_id)
-
-    @property
-    def unread_bytes(self) -> int:
-        return self.link.unsent_bytes(0)
 
     def reply(self, message: bytes) -> None:
         raise NotImplementedError
@@ -167,7 +166,15 @@ class UnaryBase:
     def _reply_in_chunks(self, message: bytes) -> None:
         """Send a complete response that is too large for one event-loop iteration."""
         self._is_reply_queued = True
-        self.spawn(self.reply_large, len(message), in_chunks(message), trio.lowlevel.checkpoint)
+        account = self.peer.account
+        self.spawn(self._send_chunks, message, None if account is None else account.responses.take(len(message)))
+
+    async def _send_chunks(self, message: bytes, claim: Claim | None) -> None:
+        try:
+            await self.reply_large(len(message), in_chunks(message), trio.lowlevel.checkpoint)
+        finally:
+            if claim is not None:
+                claim.release()
 
     def _large_body(self, size_bytes: int) -> LargeBody:
         """Return the transport's encoder for a large message of `size_bytes`."""

@@ -39,6 +39,15 @@ class FairQueue(Generic[Waiting]):
             return None
         return self.take_from(next(iter(next(iter(self._users.values())))))
 
+    def rotate(self) -> Waiting | None:
+        """Return the next item and move it to the back, or return None if the queue is empty."""
+        if not self._users:
+            return None
+        party = next(iter(next(iter(self._users.values()))))
+        waiting = self.take_from(party)
+        self.add(party, waiting)
+        return waiting
+
     def next_party(self, is_eligible: Callable[[Party], bool]) -> Party | None:
         """Return the first eligible party in the order of service, or None."""
         return next((party for parties in self._users.values() for party in parties if is_eligible(party)), None)

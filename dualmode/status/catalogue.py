@@ -265,6 +265,11 @@ _PROCESS: Final = (
         "Number of client connections closed because of a connection limit.",
     ),
     Family("dualmode_loop_longest_turn_seconds", GAUGE, "Longest event-loop iteration in the last one to two minutes."),
+    Family("dualmode_memory_limit_bytes", GAUGE, "Memory limit from which the budget is sized, or 0 if there is none."),
+    Family("dualmode_memory_budget_bytes", GAUGE, "Memory use at which the heaviest clients wait.", ("pool",)),
+    Family("dualmode_memory_budget_used_bytes", GAUGE, "Memory that is held for clients.", ("pool",)),
+    Family("dualmode_memory_budget_waiting", GAUGE, "Number of calls or sockets that wait for memory.", ("pool",)),
+    Family("dualmode_memory_budget_refused_total", COUNTER, "Number of calls failed for lack of memory.", ("pool",)),
     Family("os_fd_used", GAUGE, "File descriptors in use."),
     Family("os_fd_limit", GAUGE, "Maximum number of open file descriptors."),
 )

@@ -4,6 +4,9 @@ Members and proxies use the same stage and differ only in how they identify the 
 
 Key, lease and lock operations count, as do logins. Keep-alives, health and status checks and member lists do not,
 because clients and clusters need them to stay up. Neither do calls that only root may make.
+
+A call over the limit is delayed, and refused only if its delay would exceed a bound or its deadline. etcd's Go client
+never retries a refusal, so one in the middle of a recipe leaves a lock held or a watch closed.
 """
 
 from __future__ import annotations
@@ -13,10 +16,12 @@ from collections.abc import Callable, Mapping
 from time import monotonic
 from typing import Final
 
+import trio
+
 from dualmode.api.methods import ROWS, Caller
 from dualmode.config.settings import RateSettings
 from dualmode.edge.mux import is_grpc
-from dualmode.errors import LimitReached
+from dualmode.errors import REQUEST_CANCELED, LimitReached, RpcError
 from dualmode.http.interface import Fields, RequestHead
 from dualmode.http.routing import Link, LinkAround, PeerIdentity, Route, RouteAround, Sink
 from dualmode.rpc.calls import Metadata
@@ -31,6 +36,7 @@ from dualmode.runtime import log
 from dualmode.runtime.log_limiter import LogLimiter
 from dualmode.status.metrics import Bindings
 from dualmode.status.prometheus_text import Labels
+from dualmode.throttling.delayed_call import DelayedCall
 from dualmode.throttling.token_buckets import TokenBuckets
 
 #: Anyone may log in, but it counts, because it costs a member about 0.1 s of CPU time.
@@ -45,6 +51,21 @@ _FREE_PATHS: Final = frozenset(path.partition("/v3")[2].lower().encode() for row
 #: These streams deliver other clients' writes, so their bytes are not charged to the receiver.
 _EVENTS: Final = frozenset((b"/etcdserverpb.Watch/Watch", b"/v3electionpb.Election/Observe"))
 _EVENT_PATHS: Final = frozenset((b"/watch", b"/election/observe"))
+
+#: The longest delay of a call.
+MAX_DELAY_SECONDS: Final = 15.0
+#: The longest delay of the calls that release what a client holds or resume its watches. They are still admitted while
+#: its other calls are refused, so that it can clean up after those.
+MAX_RELEASE_DELAY_SECONDS: Final = 60.0
+_RELEASES: Final = tuple(
+    row for row in ROWS if row.name.endswith(("/DeleteRange", "/LeaseRevoke", "/Unlock", "/Resign"))
+)
+_RELEASE_CALLS: Final = frozenset(f"/{row.name}".encode() for row in _RELEASES)
+_RELEASE_PATHS: Final = frozenset(
+    path.partition("/v3")[2].lower().encode() for row in _RELEASES for path in row.json_paths
+)
+#: The calls of one client that may be delayed at a time. Each has a task.
+_DELAYED_CALLS: Final = 8192
 
 #: Returns the key under which a call is counted, or None if its client is exempt.
 NameOf = Callable[[Metadata, PeerIdentity], str | None]
@@ -91,6 +112,11 @@ def brings_events(head: RequestHead) -> bool:
     return head.path in _EVENTS if is_grpc(head) else _gateway_path(head) in _EVENT_PATHS
 
 
+def _max_delay_seconds(head: RequestHead) -> float:
+    releases = head.path in _RELEASE_CALLS if is_grpc(head) else _gateway_path(head) in _RELEASE_PATHS
+    return MAX_RELEASE_DELAY_SECONDS if releases or brings_events(head) else MAX_DELAY_SECONDS
+
+
 def _gateway_path(head: RequestHead) -> bytes | None:
     path = resolved(head.path)
     for prefix in GATEWAY_PREFIXES:
@@ -106,26 +132,47 @@ class ClientLimits:
         self.buckets = TokenBuckets(rates.requests_per_second, rates.bytes_per_second)
         self.name_of = name_of
         self.now = now
+        self._delayed: Counter[str] = Counter()
         self._refusal_log = RefusalLog("a client has reached its rate limit", now)
 
     def __call__(self, head: RequestHead, peer: PeerIdentity, route: Route) -> Route:
         """Return a rate-limited form of `route`, or `route` itself if the request does not count."""
         return _LimitedRoute(route, self, head) if is_counted(head) else route
 
-    def refusal(self, name: str) -> LimitReached | None:
-        """Charge one request to the client `name`, or return the error if it is over its limit."""
-        refusal = self.buckets.take(name, self.now())
-        if refusal is not None:
-            self._refusal_log.record(refusal.option, client=name)
-        return refusal
+    def admit(self, name: str, patience_seconds: float) -> float | LimitReached:
+        """Charge one request to the client `name` and return its delay, or the error if that would be too long."""
+        may_wait = self._delayed.get(name, 0) < _DELAYED_CALLS
+        outcome = self.buckets.take(name, self.now(), patience_seconds if may_wait else 0.0)
+        if isinstance(outcome, LimitReached):
+            self._refusal_log.record(outcome.option, client=name)
+        return outcome
+
+    async def wait(self, name: str, seconds: float, patience_seconds: float) -> LimitReached | None:
+        """Wait out a delay and the bytes that the client uses meanwhile. Return the error if that takes too long."""
+        end = self.now() + patience_seconds
+        self._delayed[name] += 1
+        try:
+            while seconds:
+                await trio.sleep(seconds)
+                owed = self.buckets.debt(name, self.now(), end - self.now())
+                if isinstance(owed, LimitReached):
+                    self._refusal_log.record(owed.option, client=name)
+                    return owed
+                seconds = owed
+        finally:
+            self._delayed[name] -= 1
+            if not self._delayed[name]:
+                del self._delayed[name]
+        return None
 
 
 class _LimitedRoute(RouteAround):
-    """A route that serves a request through another route if its client is within its limits."""
+    """A route that serves a request through another route once its client is within its limits."""
 
     def __init__(self, route: Route, limits: ClientLimits, head: RequestHead) -> None:
         super().__init__(route)
         self._limits = limits
+        self._max_delay_seconds = _max_delay_seconds(head)
         self._counts_bytes = limits.buckets.counts_bytes and not brings_events(head)
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
@@ -134,11 +181,32 @@ class _LimitedRoute(RouteAround):
         else:  # a WebSocket that a proxy relays is still a handshake here
             metadata = json_metadata(as_post(head) if wants_websocket(head) else head)
         name = self._limits.name_of(metadata, link.peer)
-        refusal = None if name is None else self._limits.refusal(name)
-        if refusal is not None:
-            _refuse(link, stream_id, head, refusal)
+        if name is None:
+            return self.inner.serve(link, stream_id, head, body)
+        patience_seconds = self._max_delay_seconds
+        if metadata.timeout_seconds is not None:
+            patience_seconds = min(patience_seconds, metadata.timeout_seconds)
+        delay = self._limits.admit(name, patience_seconds)
+        if isinstance(delay, LimitReached):
+            _refuse(link, stream_id, head, delay)
             return None
-        if name is not None and self._counts_bytes:
+        if not delay:
+            return self._serve_now(name, link, stream_id, head, body)
+        call = DelayedCall(link, stream_id)
+
+        async def serve_later() -> None:
+            with call.scope:
+                refusal = await self._limits.wait(name, delay, patience_seconds)
+                if refusal is None and link.is_awaited(stream_id):
+                    call.hand_over(self._serve_now(name, link, stream_id, head, body))
+                else:
+                    _refuse(link, stream_id, head, refusal or REQUEST_CANCELED())
+
+        link.spawn(serve_later)
+        return call
+
+    def _serve_now(self, name: str, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
+        if self._counts_bytes:
             link = _CountingLink(link, self._limits, name)
             link.charge(len(body))
         return self.inner.serve(link, stream_id, head, body)
@@ -180,7 +248,7 @@ def refusal_bindings(*refusals: Mapping[str, int]) -> Bindings:
     return {"dualmode_requests_refused_total": by_limit} if refusals else {}
 
 
-def _refuse(link: Link, stream_id: int, head: RequestHead, error: LimitReached) -> None:
+def _refuse(link: Link, stream_id: int, head: RequestHead, error: RpcError) -> None:
     if is_grpc(head):
         link.respond(stream_id, error_only(error), b"")
     else:

@@ -1,8 +1,8 @@
 """Per-client token buckets for requests and bytes.
 
 Each bucket holds one second's allowance and is represented by the time at which it will be full again; taking tokens
-moves that time forward. The size of a response is known only afterwards, so a client can go into debt for bytes, and is
-refused until the debt is repaid.
+moves that time forward. The size of a response is known only afterwards, so a client can go into debt for bytes, and
+waits until the debt is repaid.
 """
 
 from __future__ import annotations
@@ -43,20 +43,33 @@ class TokenBuckets:
     def __len__(self) -> int:
         return len(self._clients)
 
-    def take(self, name: str, now: float) -> LimitReached | None:
-        """Charge one request, or return the error if the client is over a limit. A refused request costs nothing."""
+    def take(self, name: str, now: float, patience_seconds: float = 0.0) -> float | LimitReached:
+        """Charge one request and return its delay in seconds, or the error if that exceeds `patience_seconds`.
+
+        A refused request costs nothing.
+        """
+        owed = self.debt(name, now, patience_seconds)
+        if isinstance(owed, LimitReached):
+            return owed
         client = self._client(name, now)
-        owed_seconds = client.bytes_full_at - BURST_SECONDS - now
-        if owed_seconds > _ROUNDING_SECONDS:
-            return self._refusal("max-bytes-per-second", f"{self._bytes_per_second} bytes", name, owed_seconds)
         full_at = self._full_after_request(client, now)
         early_seconds = full_at - BURST_SECONDS - now
-        if early_seconds > _ROUNDING_SECONDS:
+        if early_seconds > patience_seconds + _ROUNDING_SECONDS:
             return self._refusal(
                 "max-requests-per-second", f"{self._requests_per_second} requests", name, early_seconds
             )
         client.requests_full_at = full_at
-        return None
+        return max(owed, early_seconds) if early_seconds > _ROUNDING_SECONDS else owed
+
+    def debt(self, name: str, now: float, patience_seconds: float) -> float | LimitReached:
+        """Return the seconds until a client has repaid its bytes, or the error if that exceeds `patience_seconds`."""
+        client = self._clients.get(name)
+        owed_seconds = 0.0 if client is None else client.bytes_full_at - BURST_SECONDS - now
+        if owed_seconds <= _ROUNDING_SECONDS:
+            return 0.0
+        if owed_seconds > patience_seconds:
+            return self._refusal("max-bytes-per-second", f"{self._bytes_per_second} bytes", name, owed_seconds)
+        return owed_seconds
 
     def reserve(self, name: str, now: float) -> float:
         """Charge one request that can be delayed, and return the delay in seconds."""

@@ -20,7 +20,7 @@ from dualmode.edge.tls import ClientTlsOptions, ServerTls, TlsOptions
 from dualmode.errors import Code, StartError
 from dualmode.http.interface import ErrorCode, Fields, RequestHead
 from dualmode.http.native import Http2Options, ServerConnection
-from dualmode.http.options import HTTP2_REQUEST_WINDOW_BYTES, HTTP2_STREAM_WINDOW_BYTES
+from dualmode.http.options import HTTP2_STREAM_WINDOW_BYTES
 from dualmode.http.routing import Link, Sink
 from dualmode.rpc.grpc.framing import frame
 from tests.client.channel import Channel, open_channel
@@ -222,11 +222,11 @@ async def test_a_stream_waits_while_the_server_does_not_read() -> None:
 
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(send_forever)
-                await until(lambda: bool(sinks) and sum(sinks[0].events) >= HTTP2_REQUEST_WINDOW_BYTES)
+                await until(lambda: bool(sinks) and sum(sinks[0].events) >= HTTP2_STREAM_WINDOW_BYTES)
                 await trio.testing.wait_all_tasks_blocked(0.1)
                 nursery.cancel_scope.cancel()
             received_bytes = sum(sinks[0].events)
-            assert received_bytes == HTTP2_REQUEST_WINDOW_BYTES
+            assert received_bytes == HTTP2_STREAM_WINDOW_BYTES
             assert sent <= received_bytes + CLIENT_UNSENT_BYTES + 100_005
             sinks[0].link.acknowledge(sinks[0].stream_id, received_bytes)
             await stream.send(b"more")

@@ -60,7 +60,7 @@ async def _fill(site: Site, writer: Client, keys: Sequence[bytes], **fields: Any
     await site.together(write() for _ in range(8))
 
 
-async def _connected(site: Site, connect: Any, client: str, count: int) -> list[Client]:
+async def connected(site: Site, connect: Any, client: str, count: int) -> list[Client]:
     """Return clients that have each made a call, so that handshakes and logins are behind them."""
     clients, numbers = [], iter(range(count))
 
@@ -78,8 +78,8 @@ async def _connected(site: Site, connect: Any, client: str, count: int) -> list[
 async def burst(site: Site, client: str, count: int, size_bytes: int, connections: int = 1, previous: int = 0) -> None:
     """Send `count` puts together, and then as many reads. With `previous`, each put returns the value it replaces."""
     key, value = site.prefix + b"value", Random(0).randbytes(size_bytes)
-    writers = await _connected(site, site.writer, client, connections)
-    readers = await _connected(site, site.reader, client, connections)
+    writers = await connected(site, site.writer, client, connections)
+    readers = await connected(site, site.reader, client, connections)
     await writers[0].call("Put", key=key, value=value)
 
     async def put(writer: Client) -> None:
@@ -99,7 +99,7 @@ async def burst(site: Site, client: str, count: int, size_bytes: int, connection
 async def watchers(site: Site, client: str, count: int, size_bytes: int, connections: int = 1, keys: int = 1) -> None:
     """Change and then delete keys that have `count` watches in all. Each watch must receive exactly those events."""
     watched, value, writer = _numbered(site.prefix, keys), Random(0).randbytes(size_bytes), await site.writer(client)
-    readers = await _connected(site, site.reader, client, connections)
+    readers = await connected(site, site.reader, client, connections)
     watches: list[tuple[bytes, Receive]] = []
 
     async def create(number: int) -> None:
@@ -181,7 +181,7 @@ async def clean_up(site: Site, client: str, keys: int, readers: int = 0) -> None
         await (await site.direct(member)).call("Range", key=jobs)
     reader, root = await site.reader(client), await site.writer(client, "root")
     watches = [await reader.watch(**under(prefix), prev_kv=True) for prefix in (jobs, services)]
-    pollers = await _connected(site, site.reader, "go", readers // 10) if readers else []
+    pollers = await connected(site, site.reader, "go", readers // 10) if readers else []
 
     async def expect(events: Receive, expected: list[bytes]) -> None:
         site.outcome.check([event.kv.key for event in await events()] == expected, "Watch returns wrong events")
@@ -242,7 +242,7 @@ async def expiry(site: Site, client: str, ttl_seconds: int) -> None:
 
 async def stale_tokens(site: Site, client: str, count: int) -> None:
     """Read beside clients whose simple tokens are from before a restore, and name an index that is yet to come."""
-    stale, reader = await _connected(site, site.reader, client, 1), await site.reader(client)
+    stale, reader = await connected(site, site.reader, client, 1), await site.reader(client)
     stale += [await site.reader(client) for _ in range(count - 1)]
     for one in stale:
         one.token = stale[0].token.partition(".")[0] + ".99999999"

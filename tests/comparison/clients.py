@@ -18,7 +18,7 @@ from google.protobuf.message_factory import GetMessageClass
 from dualmode.api import etcdserverpb as pb
 from dualmode.api.descriptors import POOL
 from tests.comparison.bridge import Bridge
-from tests.comparison.outcomes import CallError
+from tests.comparison.outcomes import CallError, Outcome
 from tests.comparison.timeouts import Watchdog
 from tests.interop.servers import Certificates
 
@@ -206,6 +206,16 @@ class GoClient(_BridgedClient):
     async def open(self) -> None:
         user = self._access.user
         await self._connect(Endpoints=self._access.targets, User=user, Password=f"{user}-password")
+
+    async def load(
+        self, outcome: Outcome, name: str, key: bytes, copies: int, size_bytes: int = 0, on_watch: Any = None
+    ) -> None:
+        """Run `copies` of a call or a recipe in `go/loads.go`, and record their errors in `outcome`."""
+        with self._command("load", key, Load=name, Copies=copies, ValueBytes=size_bytes) as replies:
+            while not (report := await replies.receive()):
+                on_watch()
+        if errors := json.loads(report):
+            outcome.failures[f"{name} fails"].update(errors)
 
     async def poll(self, key: bytes, copies: int) -> None:
         """Keep `copies` serializable reads in flight until cancelled."""

@@ -22,6 +22,7 @@ _CHOICES: Final = {
     "path": PATHS,
     "tokens": ("simple", "jwt"),
     "client": ("go", "grpcio", "json"),
+    "load": ("put", "get", "watch"),
     "faults": ("kill", "freeze", "partition"),
     "volume": ("empty", "older", "foreign"),
 }

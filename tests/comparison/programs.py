@@ -32,11 +32,13 @@ class Program:
     name: str
     #: The directory with the package `dualmode`, or None for etcd.
     source: Path | None = None
+    #: The command through which each of its processes is started.
+    wrapper: tuple[str, ...] = ()
 
     @property
     def command(self) -> tuple[str, ...]:
         """The command that runs dualmode from `source`, whichever version is installed."""
-        return ("env", f"PYTHONPATH={self.source}", sys.executable, "-P", "-m", "dualmode")
+        return (*self.wrapper, "env", f"PYTHONPATH={self.source}", sys.executable, "-P", "-m", "dualmode")
 
 
 CHECKOUT: Final = Program("checkout", ROOT)

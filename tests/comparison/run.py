@@ -18,6 +18,7 @@ from tests.comparison.activities import ACTIVITIES
 from tests.comparison.bridge import open_bridge
 from tests.comparison.days import Day
 from tests.comparison.events import EVENTS, FINAL_EVENTS
+from tests.comparison.loads import LOADS
 from tests.comparison.meter import IdleClock
 from tests.comparison.outcomes import Outcome
 from tests.comparison.programs import ROOT, Program
@@ -27,7 +28,7 @@ from tests.interop.namespaces import UNSHARE, require_own_namespaces
 from tests.interop.processes import environment
 from tests.interop.servers import make_certificates
 
-STEPS: Final = ACTIVITIES | EVENTS | FINAL_EVENTS
+STEPS: Final = ACTIVITIES | EVENTS | FINAL_EVENTS | LOADS
 _BUG_MARKERS: Final = ("this is a bug in dualmode", "Traceback (most recent call last)")
 
 
@@ -77,7 +78,7 @@ async def _run_step(site: Site, prefix: bytes, name: str, function: Callable[[],
         with site.outcome.recording():
             await function()
         site.meter.read_time(site.outcome)
-        if name in ACTIVITIES:
+        if name in ACTIVITIES | LOADS:
             site.outcome.check(site.pids() == site.meter.pids, "a server exits")
             if "a server exits" not in site.outcome.failures:
                 site.meter.read_usage(site.outcome)

@@ -10,6 +10,7 @@ import pytest
 from tests.comparison.days import Day, draw
 from tests.comparison.growth import check_growth
 from tests.comparison.known import KNOWN, Known
+from tests.comparison.loads import LOADS
 from tests.comparison.outcomes import CallError, Outcome, Usage
 from tests.comparison.programs import LAST_RELEASE
 from tests.comparison.report import Report, judge
@@ -43,7 +44,7 @@ def compare(here: Outcome, etcd: Outcome, release: Outcome, day: str = "; locks"
 def test_seeds_draw_every_step_and_their_text_replays_them() -> None:
     days = [draw(seed) for seed in range(100)]
     assert [Day.parse(str(draw(seed))) for seed in range(100)] == days
-    assert {step.name for day in days for step in day.steps} == set(STEPS)
+    assert {step.name for day in days for step in day.steps} == STEPS.keys() - LOADS.keys()
     for day in [*days, *(Day.parse(known.example) for known in KNOWN)]:
         for step in day.steps:
             inspect.signature(STEPS[step.name]).bind(None, **step.arguments)

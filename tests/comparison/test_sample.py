@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
 
+from tests.comparison import memory
 from tests.comparison.__main__ import main
 from tests.comparison.days import Day
 from tests.comparison.programs import CHECKOUT, ETCD, LAST_RELEASE, Program, missing_programs
@@ -18,7 +20,7 @@ from tools.released_tests import missing_commits
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(bool(missing_programs()), reason=missing_programs())]
 
 PATIENT = "timeout_seconds=120 token_seconds=300"
-#: More concurrent calls than a connection is given turns for. A long election timeout extends the member's timeouts.
+#: A long election timeout extends the member's timeouts.
 HEAVY_CLIENTS = """burst client=grpcio count=170 size_bytes=100000; burst client=json count=170 size_bytes=100000;
     burst client=grpcio count=170 size_bytes=10; burst client=json count=170 size_bytes=10;
     watchers client=grpcio count=170 size_bytes=100000"""
@@ -27,6 +29,12 @@ DAYS = {
         f"heavy-{path}": f"path={path} tls=1 election_ms=20000; {HEAVY_CLIENTS}"
         for path in ("direct", "proxy", "namespace")
     },
+    "haproxy": "election_ms=20000 path=haproxy; burst client=go count=60 size_bytes=1000000",
+    "rate-limit": "requests_per_second=50; locks client=go count=40; recipes count=3",
+    "no-quorum": "path=proxy members=3; quorum_loss client=grpcio reads=400",
+    "stale-tokens": "path=proxy etcd_members=1 tokens=simple; stale_tokens client=json count=20",
+    "large-in-both-directions": """path=namespace receive_buffer_mib=6 election_ms=20000;
+        burst client=go count=200 size_bytes=1000000 connections=16 previous=1""",
     "failovers": "path=proxy members=3; failovers client=grpcio faults=kill,freeze,partition count=3 applications=100",
     "nginx": """path=nginx tokens=jwt round_trip_ms=10 receive_buffer_mib=6; locks client=json count=10;
         sessions client=go leases=2; expiry client=go ttl_seconds=10; steady client=go seconds=1 per_second=20""",
@@ -54,6 +62,15 @@ def test_a_day_has_no_failure(name: str, tmp_path: Path) -> None:
     assert report.unexpected == [], "\n".join(report.lines)
     if report.expected:
         pytest.xfail(", ".join(sorted(report.expected)))
+
+
+@pytest.mark.parametrize(("load", "path"), [("large-puts", "direct"), ("watchers", "direct"), ("readers", "proxy")])
+def test_a_heavy_load_succeeds_within_a_real_memory_limit(load: str, path: str) -> None:
+    if not os.access(memory.own_cgroup() or "", os.W_OK):
+        pytest.skip("needs a writable memory cgroup of version 1")
+    arguments = ["--load", load, "--path", path, "--settings", f"{PATIENT} election_ms=20000"]
+    result = CliRunner().invoke(memory.main, arguments, catch_exceptions=False)
+    assert result.exit_code == 0, result.output
 
 
 def test_a_server_that_refuses_large_values_is_reported(tmp_path: Path) -> None:

@@ -27,7 +27,7 @@ from dualmode.errors import StartError
 from dualmode.http.engines import ENGINES
 from dualmode.http.h1.connection import HTTP1_UNREAD_BYTES
 from dualmode.http.interface import Classifier, ErrorCode, RequestHead
-from dualmode.http.native import Http2Options, ServerConnection
+from dualmode.http.native import ServerConnection
 from dualmode.http.routing import Link, Sink
 from tests.edge import peers
 from tests.edge.certificates import Certificates, context_trusting
@@ -633,40 +633,6 @@ async def test_bandwidth_pings_are_allowed_while_data_flows() -> None:
 
 
 # --- Time ----------------------------------------------------------------------------------------------------
-
-
-async def test_too_much_unread_data_across_streams_closes_the_connection() -> None:
-    """Each stream is within its own limit, but the total is not, so all streams are reset."""
-    sinks: list[RecordingSink] = []
-
-    def serve(link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
-        link.start_response(stream_id, OK)
-        sinks.append(RecordingSink(link, stream_id))
-        return sinks[-1]
-
-    def last_event(sink: RecordingSink) -> Any:
-        return sink.events[-1] if sink.events else None
-
-    async with serving(mux_with(feed=StreamedRoute(serve)), http2=Http2Options(streamed_bytes=500_000)) as (
-        server,
-        address,
-    ):
-        peer = H2Peer(await dial(address), auto_credit=False)
-        for _ in range(20):
-            peer.open(b"/feed", end=False)
-        await peer.flush()
-        await until(lambda: len(sinks) == 20)
-        for sink in sinks:
-            sink.link.send_data(sink.stream_id, bytes(100_000))
-            await trio.lowlevel.checkpoint()
-        await until(lambda: {last_event(sink) for sink in sinks} == {("reset", ErrorCode.ENHANCE_YOUR_CALM)})
-        assert {sink.link.unsent_bytes(sink.stream_id) for sink in sinks} == {0}
-        while not peer.is_ended:
-            await peer.pump()
-        ends = [event for event in peer.events if isinstance(event, h2.events.ConnectionTerminated)]
-        assert [event.error_code for event in ends] == [ErrorCode.ENHANCE_YOUR_CALM]
-        await peer.stream.aclose()
-        await until(lambda: not server.connections)
 
 
 async def test_a_silent_client_is_disconnected(tls_options: ServerOptions) -> None:

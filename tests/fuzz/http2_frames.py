@@ -5,6 +5,8 @@ from __future__ import annotations
 from dualmode.http.interface import STREAMED, WHOLE_OR_STREAMED, DataReceived, Fields
 from dualmode.http.native import ClientConnection
 from dualmode.http.options import Http2Options
+from dualmode.runtime.memory_budget import Account
+from tests.budgets import is_unused, small_budget
 from tests.fuzz.inputs import chunks, first_byte
 from tests.http import wire
 from tests.http.wire import PSEUDO, block, frame
@@ -12,9 +14,7 @@ from tests.http.wire import PSEUDO, block, frame
 _BODY_LIMITS = (8, 1000, STREAMED, WHOLE_OR_STREAMED)
 _IS_CLIENT, _RESPONDS = 4, 8
 #: Small limits, which short inputs can reach.
-_OPTIONS = Http2Options(
-    concurrent_streams=4, stream_window_bytes=200, header_list_bytes=600, gathered_bytes=100, queued_bytes=20
-)
+_OPTIONS = Http2Options(concurrent_streams=4, stream_window_bytes=200, header_list_bytes=600)
 
 
 def seeds() -> list[bytes]:
@@ -44,12 +44,20 @@ def check(data: bytes) -> None:
 
 
 def _check_server(variant: int, reads: list[bytes]) -> None:
-    client = wire.Wire(body_limit=_BODY_LIMITS[variant & 3], options=_OPTIONS, auto_respond=bool(variant & _RESPONDS))
+    budget = small_budget(100, 20_000)
+    client = wire.Wire(
+        account=Account(budget, "host:1"),
+        body_limit=_BODY_LIMITS[variant & 3],
+        options=_OPTIONS,
+        auto_respond=bool(variant & _RESPONDS),
+    )
     client.feed_separately(reads)
+    client.server.write_queued(1000)
     client.tick(30.0)
     client.feed(b"")
     assert client.server.is_finished
     assert client.server.open_streams == 0
+    assert is_unused(budget)
 
 
 def _check_client(variant: int, reads: list[bytes]) -> None:

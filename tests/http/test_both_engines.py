@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+import hpack
 import pytest
 
 from dualmode import limits
@@ -23,7 +24,6 @@ from dualmode.http.interface import (
     StreamEnded,
     StreamReset,
 )
-from dualmode.http.native.flow import HTTP2_QUEUED_CHUNK_BYTES
 from dualmode.http.options import (
     HTTP2_LOW_WATER_BYTES,
     HTTP2_SETTINGS_TIMEOUT_SECONDS,
@@ -32,6 +32,7 @@ from dualmode.http.options import (
 )
 from tests.http.wire import (
     ACK,
+    CONTINUATION,
     DATA,
     END_HEADERS,
     END_STREAM,
@@ -380,80 +381,11 @@ def test_a_flood_of_frames_that_make_no_progress_closes_the_connection(engine: s
     assert wire.ended.error_code == ErrorCode.ENHANCE_YOUR_CALM
 
 
-def test_the_total_size_of_unread_responses_is_limited(engine: str) -> None:
-    """With a window of 0, responses queue up. Once the queue exceeds `queued_bytes`, the next stream is reset.
-
-    Data that is sent or whose stream is reset frees its space.
-    """
-    wire = Wire(engine, options=Http2Options(queued_bytes=100))
-    wire.response_body = bytes(90)
-    wire.feed(settings((4, 0)), headers(1), headers(3), headers(5))  # setting 4 is INITIAL_WINDOW_SIZE
-    assert [(sent.stream_id, sent.code) for sent in wire.of_kind(RST_STREAM)] == [(5, ErrorCode.ENHANCE_YOUR_CALM)]
-    wire.feed(window_update(1, 90), headers(7), reset(3), headers(9))
-    assert len(wire.of_kind(RST_STREAM)) == 1
-    assert wire.server.unsent_bytes(9) == 90
-    wire.feed(settings((4, 1000)))
-    assert wire.server.open_streams == 0
-
-
-CHUNK_OVERHEAD_BYTES = HTTP2_QUEUED_CHUNK_BYTES
-
-
-def wire_with_stalled_streams(engine: str, *stream_ids: int, streamed_bytes: int) -> Wire:
-    """Set up streams whose responses have started but whose windows are empty."""
-    wire = Wire(engine, auto_respond=False, options=Http2Options(streamed_bytes=streamed_bytes))
-    wire.feed(settings((4, 0)), *map(headers, stream_ids))
-    for stream_id in stream_ids:
-        wire.server.start_response(stream_id, HEAD)
-    wire.collect()
-    return wire
-
-
-def test_too_much_unread_stream_data_closes_the_connection(engine: str) -> None:
-    """The client's windows are 0. Sending more while the queued data exceeds `streamed_bytes` is fatal."""
-    wire = wire_with_stalled_streams(engine, 1, 3, 5, 7, streamed_bytes=3 * (100 + CHUNK_OVERHEAD_BYTES))
-    for stream_id in (1, 3, 5):
-        wire.server.send_data(stream_id, bytes(100))
-    wire.server.send_data(7, bytes(10_000))  # one message may have any size
-    assert [sent.kind for sent in wire.collect()] == []
-    wire.server.send_data(1, b"more")
-    wire.server.send_data(3, b"more")
-    assert [(sent.kind, sent.code) for sent in wire.collect()] == [(GOAWAY, ErrorCode.ENHANCE_YOUR_CALM)]
-    assert wire.server.is_finished
-    assert (wire.server.open_streams, wire.server.unsent_bytes(7)) == (0, 0)
-    events = wire.tick(1.0)
-    assert [type(event) for event in events] == [StreamReset] * 4 + [ConnectionEnded]
-    assert (wire.tick(2.0), wire.feed(headers(9)), wire.collect()) == ([], [], [])
-
-
-def test_data_that_is_read_or_reset_stops_counting_toward_the_unread_data_limit(engine: str) -> None:
-    """The limit, `streamed_bytes`, fits about one round's queued data, so any leak would close the connection."""
-    wire = wire_with_stalled_streams(engine, 1, streamed_bytes=2 * (100 + CHUNK_OVERHEAD_BYTES))
-    for round_number in range(20):
-        other, third = 4 * round_number + 3, 4 * round_number + 5
-        wire.feed(headers(other), headers(third))
-        wire.server.start_response(other, HEAD)
-        wire.server.send_data(other, bytes(50))
-        wire.server.send_data(other, bytes(50))
-        wire.server.send_data(1, bytes(70))
-        wire.feed(window_update(1, 30), window_update(1, 40))
-        wire.server.respond(third, HEAD, bytes(1000), TRAILERS)  # complete responses have a separate limit
-        if round_number % 2:
-            wire.feed(reset(other), reset(third))
-        else:
-            wire.server.reset_stream(other, ErrorCode.CANCEL)
-            wire.feed(window_update(third, 1000))
-    assert (wire.ended, wire.server.open_streams) == (None, 1)
-
-
-def test_each_queued_chunk_counts_toward_the_unread_data_limit_with_a_fixed_overhead(engine: str) -> None:
-    """The client's window is 0, and the limit is the overhead of 10 chunks, so the 11th one-byte chunk is fatal."""
-    wire = wire_with_stalled_streams(engine, 1, streamed_bytes=10 * CHUNK_OVERHEAD_BYTES)
-    for _ in range(10):
-        wire.server.send_data(1, b"x")
-    assert not wire.server.is_finished
-    wire.server.send_data(1, b"x")
-    assert wire.server.is_finished
+def test_a_header_block_that_is_expensive_to_decode_closes_the_connection(engine):
+    block = hpack.Encoder().encode(PSEUDO) + b"\x00\x01x\x01y" * 5000
+    wire = Wire(engine)
+    wire.feed(frame(HEADERS, 0, 1, block[:16_000]), frame(CONTINUATION, END_HEADERS, 1, block[16_000:]))
+    assert wire.ended.error_code == ErrorCode.ENHANCE_YOUR_CALM
 
 
 # --- Client --------------------------------------------------------------------------------------------------------

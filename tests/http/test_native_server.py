@@ -88,7 +88,7 @@ def test_start_announces_settings_and_window() -> None:
     }
     assert first.kind == SETTINGS
     # The settings are MAX_CONCURRENT_STREAMS, INITIAL_WINDOW_SIZE, MAX_FRAME_SIZE and MAX_HEADER_LIST_SIZE.
-    assert values == {3: 7, 4: 65_536, 5: 20_000, 6: HTTP2_HEADER_LIST_BYTES}
+    assert values == {3: 7, 4: 4 << 20, 5: 20_000, 6: HTTP2_HEADER_LIST_BYTES}
     assert second.kind == WINDOW_UPDATE
     assert int.from_bytes(second.payload, "big") == HTTP2_CONNECTION_WINDOW_BYTES - 65_535
 
@@ -462,7 +462,7 @@ def test_buffered_bodies_trigger_a_window_update_when_half_a_window_is_used() ->
     wire.feed(OPEN)
     wire.feed_separately([data(1, bytes(10_000))] * 11)
     updates = [(sent.stream_id, int.from_bytes(sent.payload, "big")) for sent in wire.of_kind(WINDOW_UPDATE)]
-    assert updates == [(1, 100_000 - 25_536), (1, 60_000), (0, 110_000)]  # the first one is the stream's turn
+    assert updates == [(1, 60_000), (0, 110_000)]
 
 
 def test_streamed_bodies_trigger_a_window_update_only_after_the_application_acknowledges_them() -> None:
@@ -881,13 +881,12 @@ def test_queued_bytes_are_counted_exactly() -> None:
     for stream_id in (1, 3, 5):
         wire.server.start_response(stream_id, HEAD)
         wire.server.send_data(stream_id, bytes(100))
-    outgoing = wire.server._outgoing  # type: ignore[attr-defined]
-    assert outgoing.queued_bytes == 270
+    assert sum(map(wire.server.unsent_bytes, (1, 3, 5))) == 270
     wire.feed(window_update(1, 50), reset(3))
     wire.server.reset_stream(5, ErrorCode.CANCEL)
-    assert outgoing.queued_bytes == 40
+    assert sum(map(wire.server.unsent_bytes, (1, 3, 5))) == 40
     wire.feed(window_update(1, 50))
-    assert outgoing.queued_bytes == 0
+    assert sum(map(wire.server.unsent_bytes, (1, 3, 5))) == 0
 
 
 def test_the_history_of_reset_streams_is_bounded() -> None:

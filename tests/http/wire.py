@@ -23,6 +23,7 @@ from dualmode.http.interface import (
     StreamEnded,
 )
 from dualmode.http.options import Http2Options
+from dualmode.runtime.memory_budget import Account
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 DATA, HEADERS, PRIORITY, RST_STREAM, SETTINGS, PUSH_PROMISE, PING, GOAWAY, WINDOW_UPDATE, CONTINUATION = range(10)
@@ -124,6 +125,8 @@ class Wire:
         options: Http2Options | None = None,
         auto_respond: bool = True,
         handshake: bool = True,
+        account: Account | None = None,
+        waits_indefinitely: bool = False,
     ) -> None:
         self.server = ENGINES[engine].server(lambda head: body_limit, options or Http2Options())
         self.auto_respond = auto_respond
@@ -131,6 +134,8 @@ class Wire:
         self.frames: list[Frame] = []
         self.response_body = b"\0\0\0\0\x02hi"
         self.now = 0.0
+        if account is not None:
+            self.server.use_budget(account, lambda path: waits_indefinitely)
         self.server.start(self.now)
         if handshake:
             self.feed(PREFACE + settings() + frame(SETTINGS, ACK, 0))

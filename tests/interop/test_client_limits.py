@@ -21,10 +21,9 @@ from tests.interop.websocket import WebSocketClient
 
 pytestmark = pytest.mark.interop
 PER_SECOND = 10
-#: The load lasts for this many requests of the modest client, and until the greedy one has been refused as often.
+#: The load lasts for this many requests of the modest client, and until the greedy one has used 3 s of allowance.
 LEAST_REQUESTS = 5
 TIMEOUT_SECONDS = 30
-RESOURCE_EXHAUSTED = 8
 #: Makes one request and returns its status code and retry delay.
 SendRequest = Callable[[], tuple[int, float]]
 
@@ -105,8 +104,9 @@ def test_a_greedy_client_is_rate_limited_and_a_modest_one_is_not(
     greedy, modest, began_at = [], [], time.monotonic()
 
     def is_over() -> bool:
-        has_enough = min(len(modest), greedy.count(RESOURCE_EXHAUSTED)) >= LEAST_REQUESTS
-        return (has_enough and greedy.count(0) >= PER_SECOND) or time.monotonic() > began_at + TIMEOUT_SECONDS
+        return (
+            len(modest) >= LEAST_REQUESTS and len(greedy) >= 3 * PER_SECOND
+        ) or time.monotonic() > began_at + TIMEOUT_SECONDS
 
     with ThreadPoolExecutor(2) as pool:
         senders = [pool.submit(record_codes, transport(server, "greedy"), greedy, is_over) for _ in range(2)]
@@ -115,7 +115,7 @@ def test_a_greedy_client_is_rate_limited_and_a_modest_one_is_not(
             sender.result()
     elapsed_seconds = time.monotonic() - began_at
     assert set(modest) == {0}
-    assert set(greedy) == {0, RESOURCE_EXHAUSTED}
+    assert set(greedy) == {0}
     assert PER_SECOND <= greedy.count(0) <= PER_SECOND * (elapsed_seconds + 2), "the allowance, plus the initial burst"
 
 
@@ -137,7 +137,7 @@ def test_a_proxy_limits_each_client_separately_and_members_trust_it(tmp_path: Pa
 
     `count_statuses` sends that many reads from the given address and counts their HTTP statuses.
     """
-    flags = ("--max-requests-per-second=5",)
+    flags = ("--max-bytes-per-second=1",)
     with (
         start_dualmode(tmp_path, flags=(*flags, "--unlimited-clients=127.0.0.1")) as member,
         start_proxy(tmp_path, member.url, flags=flags) as proxy,
@@ -145,10 +145,10 @@ def test_a_proxy_limits_each_client_separately_and_members_trust_it(tmp_path: Pa
         for server in (member, proxy):
             statuses = count_statuses(server, "127.0.0.2", 100)
             assert statuses.keys() == {200, 429}
-            assert count_statuses(server, "127.0.0.3", 5) == {200: 5}
+            assert count_statuses(server, "127.0.0.3", 1) == {200: 1}
         connection = http.client.HTTPConnection(proxy.target, timeout=10)
         connection.request("GET", "/proxy/metrics")
-        refused = b'dualmode_requests_refused_total{limit="max-requests-per-second"} %d' % statuses[429]
+        refused = b'dualmode_requests_refused_total{limit="max-bytes-per-second"} %d' % statuses[429]
         assert refused in connection.getresponse().read().splitlines()
         connection.close()
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -14,12 +15,13 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.errors import Code, RpcError
 from dualmode.http.routing import PeerIdentity
 from dualmode.member.client_calls import MOST_VERSIONS, OTHER_VERSION, ClientCalls
-from dualmode.member.kv.read_queue import UNREAD_BYTES
 from dualmode.member.replica.reads import Read
 from dualmode.member.server import MemberServer
-from dualmode.member.watch.watcher import WatchBounds
 from dualmode.rpc.local_calls import AwaitableReply, LocalCall
 from dualmode.rpc.metadata import CallMetadata
+from dualmode.runtime.memory_budget import Account
+from tests.budgets import charged_peer, is_unused, small_budget
+from tests.edge.peers import until
 from tests.member.harness import read_round, running_member, submit
 from tests.member.watch.fakes import FakeStream
 from tests.rpc.calling import call_unary
@@ -35,8 +37,6 @@ READS = {
 
 class RecordingCall(LocalCall):
     """A call from `host` that appends its host to `served` when it succeeds."""
-
-    unread_bytes = 0
 
     def __init__(self, host: str, served: list[str]) -> None:
         super().__init__(peer=PeerIdentity(f"{host}:1", is_tls=False))
@@ -78,26 +78,44 @@ async def test_a_burst_of_reads_is_queued_and_another_client_overtakes_it(
 
 
 @pytest.mark.slow
-async def test_reads_wait_while_their_client_has_too_many_unread_response_bytes(tmp_path: Path) -> None:
-    """The first read is served and the other three wait, without blocking another client. One is then abandoned."""
+@pytest.mark.parametrize(("method", "message"), READS.values(), ids=READS)
+async def test_large_reads_wait_for_memory_and_small_ones_do_not(tmp_path: Path, method: str, message: bytes) -> None:
     async with running_member(tmp_path) as member:
         await put_large_value(member)
-        served: list[str] = []
-        calls = [RecordingCall("stalled", served) for _ in range(4)]
-        with read_round(member):
-            for call in calls:
-                call.unread_bytes = UNREAD_BYTES + 1
-                member.kv.range(call, GET)
+        budget = small_budget(100_000)
+        peer = charged_peer(budget)
+        held = peer.account.responses.take(100_000)
+        abandoned, large, small = (LocalCall(peer=peer) for _ in range(3))
+        for call in (abandoned, large):
+            getattr(member.kv, method)(call, message)
+        member.kv.range(small, pb.RangeRequest(key=b"other").SerializeToString())
         with trio.fail_after(20):
-            await call_unary(member.kv.range, GET)
-            await trio.testing.wait_all_tasks_blocked()
-            assert len(served) == 1
-            calls[1].is_awaited = False
-            for call in calls:
-                call.unread_bytes = 0
-            await calls[2].result()
-            await calls[3].result()
-        assert len(served) == 3
+            await small.result()
+            assert budget.responses.waiting_claims == 2
+            abandoned.is_awaited = False
+            held.release()
+            assert len(await large.result()) > 500_000
+        assert is_unused(budget)
+
+
+@pytest.mark.slow
+async def test_a_watch_waits_for_memory_and_then_receives_every_event(tmp_path: Path) -> None:
+    async with running_member(tmp_path) as member:
+        hub, client, budget = member.watch_hub, FakeStream(), small_budget(100_000)
+        stream = hub.open_stream(client)
+        stream.account, stream.on_memory = Account(budget, "a:1"), partial(hub.drained, stream)
+        hub.create(stream, pb.WatchCreateRequest(key=b"a"), 0.0)
+        held = stream.account.responses.take(100_000)
+        await put_large_value(member)
+        await submit(member, pb.PutRequest(key=b"a"))
+        assert len(client.sent) == 1
+        held.release()
+        with trio.fail_after(20):
+            await until(lambda: not stream.lagging)
+        events = [event for sent in client.sent for event in pb.WatchResponse.FromString(sent).events]
+        assert [len(event.kv.value) for event in events] == [500_000, 0]
+        hub.close_stream(stream)
+        assert is_unused(budget)
 
 
 async def test_an_exception_in_a_waiting_read_fails_only_that_read() -> None:
@@ -134,17 +152,20 @@ async def test_client_api_version_labels_are_limited_and_the_excess_is_counted_a
 
 @pytest.mark.slow
 async def test_the_memory_of_watches_is_limited_per_connection(tmp_path: Path) -> None:
-    """A watch with a 10,000-byte key fits twice into a connection's limit. "a:1" and "a:2" are two connections."""
-    async with running_member(tmp_path, watch_bounds=WatchBounds(connection_bytes=50_000)) as member:
-        hub = member.watch_hub
+    """A watch with a 10,000-byte key fits twice into the rest of the budget. Another connection uses the reserve."""
+    async with running_member(tmp_path) as member:
+        hub, budget = member.watch_hub, small_budget(100_000)
+        accounts = {address: Account(budget, address) for address in ("a:1", "a:2")}
+        accounts["a:1"].standing.take(60_000)
 
         def is_created(address: str) -> bool:
             client = FakeStream()
             stream = hub.open_stream(client)
-            stream.peer = PeerIdentity(address, is_tls=False)
+            stream.account = accounts[address]
             hub.create(stream, pb.WatchCreateRequest(key=bytes(10_000)), 0.0)
             return not pb.WatchResponse.FromString(client.sent[0]).canceled
 
         assert [is_created(address) for address in ("a:1", "a:1", "a:1", "a:2")] == [True, True, False, True]
-        hub.close_stream(hub.open_streams()[0])
+        for stream in hub.open_streams()[:2]:
+            hub.close_stream(stream)
         assert is_created("a:1")

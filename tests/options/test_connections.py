@@ -13,6 +13,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from dualmode.edge.flusher import Flusher
 from dualmode.errors import StartError
 from dualmode.serving import Serving
 from tests.edge.peers import H2Peer, dial
@@ -71,6 +72,13 @@ async def test_http2_engine_selects_the_server_implementation(
 async def test_max_concurrent_streams_is_advertised_to_clients(autojump_clock: MockClock, tmp_path: Path) -> None:
     async with connected(tmp_path, "--max-concurrent-streams=7") as (_, peer):
         assert peer.h2.remote_settings.max_concurrent_streams == 7
+
+
+def test_memory_limit_bytes_sizes_the_budget_of_each_worker(tmp_path: Path) -> None:
+    settings = proxy_settings(tmp_path, free_url(), f"--memory-limit-bytes={1 << 30}")
+    serving = Serving(settings.serving, tmp_path, Flusher(), processes=2)
+    serving.abandon()
+    assert serving.bindings()["dualmode_memory_budget_bytes"]()["responses",] == 32 << 20
 
 
 async def test_max_connections_per_address_closes_further_connections(

@@ -131,6 +131,11 @@ class FakeUpstreams:
     def reset_stream(self, stream_id: int, error_code: int = 8) -> None:
         self.received[stream_id - 1].reset_code = error_code
 
+    withheld_responses = 0
+
+    def narrow(self) -> None:
+        """Do nothing: tests decide how much of a response arrives."""
+
     def acknowledge(self, stream_id: int, flow_bytes: int) -> None:
         self.acknowledged_bytes += flow_bytes
 

@@ -7,14 +7,15 @@ from dualmode.edge.server import Server
 from dualmode.http.interface import ErrorCode, Fields, RequestHead
 from dualmode.http.native import Http2Options
 from dualmode.http.routing import Link, Sink
-from dualmode.proxy.start import PROXY_CONNECTION_WINDOW_BYTES, PROXY_STREAM_WINDOW_BYTES
+from dualmode.proxy.limits import STREAM_WINDOW_BYTES
+from dualmode.proxy.start import PROXY_CONNECTION_WINDOW_BYTES
 from dualmode.rpc.grpc.framing import frame
 from tests.edge.fakes import BufferedRoute, EchoSink, RecordingSink, StreamedRoute
 
 RESPONSE_HEAD = Fields((b":status", b"200"), (b"content-type", b"application/grpc"), (b"x-member", b"yes"))
 OK_TRAILERS = Fields((b"grpc-status", b"0"), (b"x-end", b"bye"))
 PROXY_OPTIONS = Http2Options(
-    stream_window_bytes=PROXY_STREAM_WINDOW_BYTES,
+    stream_window_bytes=STREAM_WINDOW_BYTES,
     connection_window_bytes=PROXY_CONNECTION_WINDOW_BYTES,
 )
 RANGE, PUT = "/etcdserverpb.KV/Range", "/etcdserverpb.KV/Put"

@@ -178,7 +178,7 @@ def test_another_site_cannot_use_a_browsers_certificate(tmp_path, members, certi
 
 @pytest.mark.parametrize("workers", [1, 2])
 def test_root_is_exempt_from_rate_limits_on_every_connection(tmp_path, members, workers):
-    flags = (f"--workers={workers}", "--max-requests-per-second=1")
+    flags = (f"--workers={workers}", "--max-bytes-per-second=1")
     with start_proxy(tmp_path, members["default"].url, flags=flags) as proxy:
         token = log_in(proxy)
         for _ in range(8):

@@ -14,7 +14,6 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.errors import Code, RpcError
 from dualmode.http.interface import ErrorCode, RequestHead
 from dualmode.rpc.calls import Kind, Method, ServerStream, UnaryCall
-from dualmode.rpc.connection_budget import ConnectionBudget
 from dualmode.rpc.decode import UNKNOWN_FIELD_BYTES, decode
 from dualmode.rpc.gateway.json_decode import TOO_MANY_VALUES
 from dualmode.rpc.gateway.json_split import MOST_SIGNS, JsonSplitter
@@ -24,6 +23,7 @@ from dualmode.rpc.grpc.framing import frame, prefix
 from dualmode.rpc.grpc.routes import grpc_routes
 from dualmode.rpc.grpc.status import STATUS_CHARACTERS, error_only
 from dualmode.rpc.method_table import MethodTable, Shared
+from tests.budgets import charged_peer, small_budget
 from tests.rpc.fake_link import FakeLink, grpc_head, present
 
 PATH = b"/test.Service/Call"
@@ -104,14 +104,14 @@ def test_identity_is_checked_before_a_large_or_compressed_request_is_read() -> N
     assert errors.USER_EMPTY.message.encode() in link.response(5).body
 
 
-async def test_unfinished_stream_messages_are_limited_per_connection(nursery: trio.Nursery) -> None:
-    """Each stream buffers 10 kB of a 20 kB message. The third exceeds the 25 kB limit, and a reset frees space."""
+async def test_unfinished_stream_messages_are_limited_by_the_budget(nursery: trio.Nursery) -> None:
+    """Each stream buffers 10 kB of a 20 kB message. The third exceeds the 20 kB limit, and a reset frees space."""
 
     async def receive(stream: ServerStream) -> None:
         await stream.receive()
 
-    route, _ = routes(receive, Shared(partial_messages=ConnectionBudget(25_000)), Kind.BIDI)
-    link, sinks = FakeLink(nursery), {}
+    route, _ = routes(receive, Shared(), Kind.BIDI)
+    link, sinks = FakeLink(nursery, charged_peer(small_budget(20_000))), {}
 
     async def begin(stream_id: int) -> None:
         sinks[stream_id] = present(route.serve(link, stream_id, grpc_head(PATH), b""))

@@ -9,7 +9,7 @@ from typing import Any
 import trio
 
 from dualmode.errors import RpcError
-from dualmode.rpc.grpc.framing import unframed
+from dualmode.rpc.grpc.framing import SharedMessage, unframed
 from tests.sim.credentials import AS_ROOT, credentials_of
 from tests.sim.node import MemberProcess
 from tests.sim.reference.accounts import Identity
@@ -109,6 +109,10 @@ class ClientStream:
 
     def respond_immediately(self, respond: Callable[[list[bytes]], int]) -> None:
         """Decline the fast path, so that the handler receives requests normally."""
+
+    def send_shared(self, message: SharedMessage, middle: bytes) -> bool:
+        self.send_now(message.head + middle + message.tail)
+        return False
 
     def send_frames(self, data: bytes, count: int) -> None:
         messages = list(unframed(data))

@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 import json
+from unittest.mock import Mock, call
 
 import pytest
+import trio
 
 from dualmode.config.settings import RateSettings
 from dualmode.http.interface import Fields, RequestHead
 from dualmode.http.routing import Link, PeerIdentity, Sink
 from dualmode.rpc.calls import Metadata
 from dualmode.throttling.clients import Clients
-from dualmode.throttling.guard import ClientLimits, refusal_bindings
+from dualmode.throttling.guard import MAX_DELAY_SECONDS, ClientLimits, refusal_bindings
+from tests.budgets import charged_peer, small_budget
+from tests.edge.fakes import StreamedRoute
 from tests.rpc.fake_link import FakeLink, grpc_head
 
 RANGE = b"/etcdserverpb.KV/Range"
@@ -49,7 +53,11 @@ class GuardHarness:
         self.limits = ClientLimits(RateSettings(requests_per_second, bytes_per_second), name_of, lambda: 0.0)
 
     def send(self, head: RequestHead, address: str = "192.0.2.1:1", body: bytes = b"response") -> FakeLink:
-        """Send a request through the guard to a route that responds with `body`, and return the link."""
+        """Send a request through the guard to a route that responds with `body`, and return the link.
+
+        Its deadline is too short for any delay.
+        """
+        head.fields += ((b"grpc-timeout", b"1m"),)
         link = FakeLink(peer=PeerIdentity(address, is_tls=False))
         self.limits(head, link.peer, FixedBodyRoute(body)).serve(link, 1, head, b"")
         return link
@@ -127,3 +135,57 @@ def test_keep_alive_and_cluster_requests_are_exempt(head: RequestHead) -> None:
 def test_authenticate_watch_and_unknown_methods_count_toward_the_limit(path: bytes) -> None:
     guard = GuardHarness(requests_per_second=1)
     assert [guard.is_served(grpc_head(path)) for _ in range(2)] == [True, False]
+
+
+def sender(nursery, route, rates):
+    """Return a link, and a function that starts a call on it under `rates` and returns its sink."""
+    limits, link = ClientLimits(rates, lambda metadata, peer: "client", trio.current_time), FakeLink(nursery)
+
+    def send(stream_id, path=RANGE):
+        return limits(grpc_head(path), link.peer, route).serve(link, stream_id, grpc_head(path), b"")
+
+    return link, send
+
+
+async def test_calls_are_delayed_up_to_a_bound_and_a_clean_up_beyond_it(autojump_clock, nursery):
+    link, send = sender(nursery, FixedBodyRoute(), RateSettings(1, 0))
+    refused = int(MAX_DELAY_SECONDS) + 1
+    sinks = [send(number) for number in range(refused + 1)]
+    send(99, b"/etcdserverpb.KV/DeleteRange")
+    sinks[2].on_reset(8)
+    await trio.sleep(3.5)
+    assert list(link.responses) == [0, refused, 1, 3]
+    assert link.response(refused).grpc_status[0] == 8
+    await trio.sleep(MAX_DELAY_SECONDS)
+    assert link.response(99).body == b"response"
+
+
+async def test_delayed_calls_also_wait_for_the_bytes_of_those_before_them(autojump_clock, nursery):
+    link, send = sender(nursery, FixedBodyRoute(bytes(10_000)), RateSettings(0, 1000))
+    for number in range(3):
+        send(number)
+    await trio.sleep(10)
+    assert sorted(len(response.body) for response in link.responses.values()) == [0, 10_000, 10_000]
+
+
+async def test_a_delayed_stream_receives_what_was_sent_meanwhile(autojump_clock, nursery):
+    inner = Mock()
+    _, send = sender(nursery, StreamedRoute(lambda *arguments: inner), RateSettings(1, 0))
+    send(1)
+    sink = send(3)
+    sink.on_data(b"a", 1)
+    sink.on_data(b"b", 2)
+    sink.on_end(())
+    assert not inner.mock_calls
+    await trio.sleep(2)
+    sink.on_reset(8)
+    assert inner.mock_calls == [call.on_data(b"ab", 3), call.on_end(()), call.on_reset(8)]
+
+
+async def test_a_delayed_request_leaves_its_memory_to_other_clients(autojump_clock, nursery):
+    link, send = sender(nursery, FixedBodyRoute(), RateSettings(1, 0))
+    link.peer = charged_peer(budget := small_budget(5000))
+    link.peer.account.request_claims[3] = link.peer.account.requests.take(5000)
+    send(1)
+    send(3)
+    assert (budget.requests.used_bytes, budget.standing.used_bytes) == (0, 5000)

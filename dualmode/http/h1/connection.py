@@ -31,6 +31,7 @@ from dualmode.http.h1.messages import (
     written_fields,
     written_head,
 )
+from dualmode.http.intake import Intake
 from dualmode.http.interface import (
     BODY_START_BYTES,
     DROPPED,
@@ -45,9 +46,17 @@ from dualmode.http.interface import (
     Pairs,
     RequestReceived,
     RequestStarted,
+    StreamDrained,
     StreamEnded,
     StreamReset,
     streamed_at_most,
+)
+from dualmode.http.native.flow import MAX_WINDOW, SendQueue
+from dualmode.runtime.memory_budget import (
+    SHARED_BYTES,
+    SMALL_REQUEST_BYTES,
+    Account,
+    Share,
 )
 
 #: The maximum size of a request line and its headers.
@@ -71,6 +80,10 @@ _LEADING_LINE_END: Final = b"\r\n"
 _QUOTED_BYTES: Final = ": bytearray("
 
 
+def _out_of_memory() -> RefusedRequestError:
+    return RefusedRequestError(HTTPStatus.TOO_MANY_REQUESTS, "the server has no memory for this request; try again")
+
+
 class Http1ServerConnection:
     """`HttpServerConnection` for HTTP/1.1 and HTTP/1.0."""
 
@@ -89,10 +102,14 @@ class Http1ServerConnection:
         self._input = bytearray()
         #: `_input` has been searched up to here without finding the end of a head.
         self._scanned = 0
-        self._output: list[bytes] = []
+        self._output: list[bytes | memoryview] = []
         self._events: list[Event] = []
         self._exchange: Exchange | None = None
         self._next_id = 1
+        #: Only with a memory budget: the request, the payer of the queue, and the unwritten part of a chunked response.
+        self._intake: Intake | None = None
+        self._share: Share | None = None
+        self._queue: SendQueue | None = None
         self._known = KnownHeads()
         self._is_tunnel = False
         self._is_closing = False
@@ -132,6 +149,7 @@ class Http1ServerConnection:
 
     def _end(self, error: str, error_code: int) -> None:
         self._is_ended = True
+        self.release_memory()
         exchange, self._exchange = self._exchange, None
         if exchange is not None and exchange.is_announced:
             lost_code = error_code or ErrorCode.CANCEL
@@ -172,6 +190,8 @@ class Http1ServerConnection:
         if self._is_ended:
             return []
         self._now = now
+        if self._intake is not None:
+            self._intake.tick(now)
         exchange = self._exchange
         if exchange is None and not reads_on:
             if now - self._waiting_since >= self._idle_timeout_seconds:
@@ -182,6 +202,8 @@ class Http1ServerConnection:
                 self._check_waiting(now - self._waiting_since)
         elif self._half_closed_at is not None and now - self._half_closed_at >= HALF_CLOSED_SECONDS:
             self._end("", ErrorCode.NO_ERROR)
+        elif self._is_waiting(exchange):
+            exchange.received_at = now
         elif not exchange.request_done and exchange.body_limit >= 0:
             self._check_body(now - exchange.received_at)
         return self._take_events()
@@ -246,6 +268,8 @@ class Http1ServerConnection:
             return False
         if exchange is None:
             return True
+        if self._is_waiting(exchange):
+            return False
         return exchange.unacknowledged < HTTP1_UNREAD_BYTES and len(self._input) < HTTP1_PIPELINED_BYTES // 2
 
     @property
@@ -263,14 +287,100 @@ class Http1ServerConnection:
         return self._current(stream_id) is not None and (since is None or now - since < limits.TYPICAL_RESPONSE_SECONDS)
 
     def unsent_bytes(self, stream_id: int) -> int:
-        """Return 0, because HTTP/1.1 queues nothing per stream. The owner watches the socket's queue."""
-        return 0
+        """Return the number of bytes that wait for `write_queued`."""
+        return 0 if self._queue is None else self._queue.size_bytes
 
     def acknowledge(self, stream_id: int, flow_bytes: int) -> None:
         """Record that the driver has consumed `flow_bytes` of a streamed body."""
         exchange = self._current(stream_id)
         if exchange is not None:
             exchange.unacknowledged -= flow_bytes
+
+    # --- The memory budget ---------------------------------------------------------------------------------------
+
+    def use_budget(self, account: Account, waits_indefinitely: Callable[[bytes], bool] | None = None) -> Intake:
+        """Charge requests and queued output to `account`."""
+        self._share = account.responses
+        intake = self._intake = Intake(account, self, waits_indefinitely)
+        return intake
+
+    def release_memory(self) -> None:
+        """Discard the queued data, and refund all charges."""
+        self._discard_queue()
+        if self._intake is not None:
+            self._intake.close()
+
+    def _discard_queue(self) -> None:
+        queue, self._queue = self._queue, None
+        if queue is not None:
+            queue.clear()
+
+    def _is_waiting(self, exchange: Exchange) -> bool:
+        return self._intake is not None and self._intake.is_waiting(exchange.stream_id)
+
+    def _charge(self, exchange: Exchange, is_complete: bool) -> None:
+        """Charge the body that has been received so far. Raises RefusedRequestError if there is no memory for it."""
+        intake, size_bytes = self._intake, exchange.received_bytes
+        length_bytes = -1 if exchange.remaining_bytes == CHUNKED else size_bytes + exchange.remaining_bytes
+        if intake is None or max(size_bytes, length_bytes) < SMALL_REQUEST_BYTES:
+            return
+        if exchange.response_started or exchange.body_limit == DROPPED:
+            return
+        if is_complete:
+            is_accepted = intake.on_complete(exchange.stream_id, size_bytes, exchange.head.path)
+        else:
+            is_accepted = intake.on_data(exchange.stream_id, size_bytes, length_bytes, exchange.body_limit)
+        if not is_accepted:
+            raise _out_of_memory()
+
+    def _release_request(self, exchange: Exchange) -> None:
+        if self._intake is not None:
+            self._intake.release(exchange.stream_id)
+
+    def resume_body(self, stream_id: int) -> None:
+        """Do nothing: `wants_input` is true again."""
+
+    def refuse_stream(self, stream_id: int) -> None:
+        """Respond with status 429, and end the connection."""
+        self._refuse(_out_of_memory())
+
+    def set_narrow(self, is_narrow: bool) -> None:
+        """Do nothing: HTTP/1.1 has no windows."""
+
+    def probe(self) -> None:
+        """Do nothing: with one request at a time, none can block another."""
+
+    @property
+    def is_narrowed(self) -> bool:
+        """False, because HTTP/1.1 has no windows."""
+        return False
+
+    @property
+    def can_write(self) -> bool:
+        """Whether data is queued."""
+        return self._queue is not None
+
+    def write_queued(self, size_bytes: int) -> list[Event]:
+        """Move up to `size_bytes` of queued data to the output, and report StreamDrained if none is left."""
+        queue, exchange = self._queue, self._exchange
+        if queue is None or exchange is None:
+            return []
+        while size_bytes and queue.chunks:
+            chunk = queue.take(size_bytes)
+            self._output.append(chunk)
+            size_bytes -= len(chunk)
+        if queue.chunks:
+            return []
+        self._queue = None
+        return [StreamDrained(exchange.stream_id)]
+
+    def send_window(self, stream_id: int) -> int:
+        """Return the largest window, because HTTP/1.1 has no flow control."""
+        return MAX_WINDOW
+
+    def queued_streams(self) -> list[int]:
+        """Return the current stream if it has queued data."""
+        return [] if self._queue is None or self._exchange is None else [self._exchange.stream_id]
 
     # --- Requests ------------------------------------------------------------------------------------------------
 
@@ -361,6 +471,8 @@ class Http1ServerConnection:
         self._next_id += 2
         exchange.raw = raw_head, body
         exchange.body_limit = body_limit
+        exchange.received_bytes = body_bytes
+        self._charge(exchange, is_complete=True)
         exchange.is_announced = exchange.request_done = True
         self._events.append(RequestReceived(exchange.stream_id, head, body))
 
@@ -390,6 +502,8 @@ class Http1ServerConnection:
                 return
 
     def _on_body(self, exchange: Exchange, data: bytes) -> None:
+        exchange.received_bytes += len(data)
+        self._charge(exchange, is_complete=False)
         if exchange.body_limit == STREAMED:
             exchange.unacknowledged += len(data)
             if exchange.unacknowledged > HTTP1_UNREAD_BYTES + HTTP1_PIPELINED_BYTES:
@@ -410,6 +524,7 @@ class Http1ServerConnection:
         self._events.append(BodyTooLarge(exchange.stream_id, exchange.head, bytes(start)))
 
     def _on_request_end(self, exchange: Exchange, trailers: Pairs) -> None:
+        self._charge(exchange, is_complete=True)
         exchange.request_done = True
         if exchange.body_limit >= 0:
             exchange.is_announced = True
@@ -449,6 +564,7 @@ class Http1ServerConnection:
         if self._date is not None and b"\r\nDate: " not in written:
             written = b"%bDate: %b\r\n" % (written, self._date())
         self._output.append(b"%bContent-Length: %d\r\n\r\n%b" % (written, len(body), body))
+        self._release_request(exchange)
         self._exchange = None
         self._waiting_since = self._now
         self._is_head_begun = bool(self._input)
@@ -461,6 +577,7 @@ class Http1ServerConnection:
             return
         assert not exchange.response_started, "a response has one head"
         exchange.response_started = True
+        self._release_request(exchange)
         status = status_of(head)
         fields = written_fields(head)
         if status == HTTPStatus.SWITCHING_PROTOCOLS:
@@ -488,6 +605,10 @@ class Http1ServerConnection:
             return
         if self._is_tunnel:
             self._output.append(data)
+        elif data and exchange.is_chunked and self._share is not None and (self.can_write or len(data) > SHARED_BYTES):
+            queue = self._queue = self._queue or SendQueue(self._share)
+            for part in (b"%x\r\n" % len(data), data, b"\r\n"):
+                queue.add(part)
         elif data and exchange.is_chunked:
             # The same bytes that h11 would write, without its overhead. Peer streams send thousands of chunks.
             self._output.append(b"%x\r\n%b\r\n" % (len(data), data))
@@ -502,6 +623,7 @@ class Http1ServerConnection:
         if exchange is None:
             return
         assert exchange.response_started, "a response must start before it ends"
+        self.write_queued(self.unsent_bytes(stream_id))
         self._exchange = None
         if self._is_tunnel:
             return
@@ -514,6 +636,9 @@ class Http1ServerConnection:
 
     def reset_stream(self, stream_id: int, error_code: int) -> None:
         """Close the connection, the only way to abort in HTTP/1.1. The framing shows the truncation."""
-        if self._current(stream_id) is not None:
+        exchange = self._current(stream_id)
+        if exchange is not None:
+            self._release_request(exchange)
+            self._discard_queue()
             self._exchange = None
             self._is_closing = True

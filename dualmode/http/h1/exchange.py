@@ -36,6 +36,7 @@ class Exchange:
         "parser",
         "raw",
         "received_at",
+        "received_bytes",
         "remaining_bytes",
         "request_done",
         "response_started",
@@ -56,6 +57,7 @@ class Exchange:
         self.body_limit = STREAMED
         self.body = bytearray()
         self.received_at = now
+        self.received_bytes = 0
         self.unacknowledged = 0
         #: Whether the driver has received an event for the request.
         self.is_announced = False

@@ -12,6 +12,7 @@ import h2.exceptions
 from dualmode import limits
 from dualmode.http.h2_engine.setup import set_up
 from dualmode.http.h2_engine.stream import Stream
+from dualmode.http.intake import FIRST_WINDOW_BYTES, Intake
 from dualmode.http.interface import (
     ConnectionEnded,
     DataReceived,
@@ -24,15 +25,27 @@ from dualmode.http.interface import (
     StreamReset,
 )
 from dualmode.http.keepalive import Due, Keepalive
+from dualmode.http.native import settings
 from dualmode.http.native.budgets import Budgets
 from dualmode.http.native.errors import Http2ConnectionError
-from dualmode.http.native.flow import SendQueue
-from dualmode.http.native.frames import MAX_STREAM_ID, build_goaway
-from dualmode.http.options import HTTP2_DEBUG_BYTES, HTTP2_IDLE_FRAMES_BUDGET, HTTP2_LOW_WATER_BYTES, Http2Options
+from dualmode.http.native.flow import MAX_WINDOW, SendQueue
+from dualmode.http.native.frames import MAX_STREAM_ID, SETTINGS, build, build_goaway
+from dualmode.http.options import (
+    HTTP2_DEBUG_BYTES,
+    HTTP2_IDLE_FRAMES_BUDGET,
+    HTTP2_LOW_WATER_BYTES,
+    HTTP2_NARROW_WINDOW_BYTES,
+    Http2Options,
+)
 from dualmode.http.validation import MalformedError, trailer_fields
+from dualmode.runtime.memory_budget import (
+    SHARED_BYTES,
+    Share,
+)
 
 #: The payload of a ping identifies its purpose.
 DRAIN_PING: Final = b"draining"
+PROBE_PING: Final = b"blocked?"
 _KEEPALIVE_PING: Final = b"keepaliv"
 _DEFAULT_WINDOW_BYTES: Final = 65_535
 
@@ -64,10 +77,14 @@ class Connection:
         self._highest = 0
         #: Whether a send window may have opened during this read.
         self._has_opened = False
-        #: The memory that the queues of streamed responses take.
-        self._streamed_bytes = 0
-        #: The number of frames that have left the queues, which grows while the peer is reading.
-        self._sent_from_queues = 0
+        #: The initial window of a stream, and the changes of it that the peer has yet to acknowledge.
+        self._stream_window = options.stream_window_bytes
+        self._unacknowledged_settings = 0
+        #: Server only, and only with a memory budget: the requests, the payer of the queues, and the streams whose
+        #: queued data may be within the windows.
+        self._intake: Intake | None = None
+        self._share: Share | None = None
+        self._writable: dict[int, Stream] = {}
         self._is_ended = False
         self._reads = 0
         self._now = 0.0
@@ -77,7 +94,10 @@ class Connection:
         self._now = self._settings_sent_at = now
         self._keepalive.last_received_at = self._budgets.refilled_at = now
         self._h2.initiate_connection()
-        extra_bytes = self._options.connection_window_bytes - _DEFAULT_WINDOW_BYTES
+        window_bytes = self._options.connection_window_bytes
+        extra_bytes = (
+            window_bytes if self._intake is None else min(window_bytes, FIRST_WINDOW_BYTES)
+        ) - _DEFAULT_WINDOW_BYTES
         if extra_bytes > 0:
             self._h2.increment_flow_control_window(extra_bytes)
 
@@ -99,6 +119,8 @@ class Connection:
             raise Http2ConnectionError(ErrorCode.SETTINGS_TIMEOUT, "SETTINGS were not acknowledged")
         if self._drain_since is not None and now - self._drain_since >= limits.HTTP2_GOAWAY_GRACE_SECONDS:
             self._finish_draining()
+        if self._intake is not None and self._intake.tick(now):
+            self._credit_connection(1)  # a sign of life, as in `native`
         may_ping = not self._is_client or bool(self._streams) or self._options.keepalive_without_streams
         due = self._keepalive.check(now, may_ping)
         if due is Due.PING:
@@ -128,6 +150,8 @@ class Connection:
         stream = self._streams.get(stream_id)
         if stream is not None and flow_bytes > 0:
             stream.unacknowledged -= min(flow_bytes, stream.unacknowledged)
+            if stream.is_charged and stream.head_sent and self._intake is not None:
+                self._intake.on_backlog(stream_id, stream.unacknowledged)
             self._credit_stream(stream)
 
     def reset_stream(self, stream_id: int, error_code: int) -> None:
@@ -141,7 +165,8 @@ class Connection:
         if stream is None:
             return None
         if stream.queue is not None:
-            self._streamed_bytes -= stream.queue.streamed_bytes
+            stream.queue.clear()
+        self._writable.pop(stream_id, None)
         return stream
 
     def _finish(self, stream: Stream) -> None:
@@ -153,20 +178,41 @@ class Connection:
         with suppress(h2.exceptions.NoSuchStreamError):
             self._h2.reset_stream(stream_id, error_code)
 
-    def _credit_connection(self, is_due: bool = False) -> None:
-        """Credit all received data once that is half the window. A stream whose data waits holds back no others."""
+    def set_narrow(self, is_narrow: bool) -> None:
+        """Shrink or restore the initial window, and give streams that are being consumed their credit back."""
+        full_bytes = self._options.stream_window_bytes
+        window_bytes = min(HTTP2_NARROW_WINDOW_BYTES, full_bytes) if is_narrow else full_bytes
+        self._stream_window = window_bytes
+        self._unacknowledged_settings += 1
+        # h2 keeps enforcing the full window, so data that was sent before the change is still accepted.
+        self._write_raw(build(SETTINGS, 0, 0, settings.initial_window(window_bytes)))
+        for stream in self._streams.values():
+            if stream.window_used >= window_bytes and not (self._is_client and stream.unacknowledged):
+                self._credit_stream(stream)
+
+    @property
+    def is_narrowed(self) -> bool:
+        """Whether the peer has acknowledged the small initial window."""
+        return self._stream_window < self._options.stream_window_bytes and not self._unacknowledged_settings
+
+    def _credit_connection(self, least_bytes: int = 0) -> None:
+        """Credit received data once that is worth a frame. A stream whose data waits holds back no others."""
         size_bytes = max(self._options.connection_window_bytes, _DEFAULT_WINDOW_BYTES)
-        spent = size_bytes - self._h2.inbound_flow_control_window
-        if spent > (0 if is_due else size_bytes // 2):
-            self._h2.increment_flow_control_window(spent)
+        left_bytes = self._h2.inbound_flow_control_window
+        if self._intake is None:
+            increment = size_bytes - left_bytes if left_bytes < size_bytes - size_bytes // 2 else 0
+        else:
+            increment = max(self._intake.connection_credit(left_bytes, size_bytes), least_bytes)
+        if increment:
+            self._h2.increment_flow_control_window(increment)
 
     def _credit_stream(self, stream: Stream) -> None:
         """Send a WINDOW_UPDATE for a stream once half of its window has been consumed, if the peer may still send."""
-        self._refill(stream, self._options.stream_window_bytes)
-
-    def _refill(self, stream: Stream, window_bytes: int) -> None:
-        spent = window_bytes - self._options.stream_window_bytes + stream.window_used - stream.unacknowledged
-        if spent > window_bytes // 2 and not stream.peer_ended:
+        window_bytes = self._options.stream_window_bytes
+        if self._intake is not None:
+            window_bytes = self._intake.stream_window(stream.stream_id, window_bytes)
+        spent = window_bytes - self._stream_window + stream.window_used - stream.unacknowledged
+        if window_bytes and spent > window_bytes // 2 and not stream.peer_ended:
             stream.window_used -= spent
             known = self._h2.streams.get(stream.stream_id)  # a later frame of the same read may have closed it
             if known is not None and not known.closed:
@@ -205,12 +251,21 @@ class Connection:
 
     def _end(self, error: str, error_code: int, lost_code: int) -> None:
         self._is_ended = True
+        self.release_memory()
         for stream in self._streams.values():
             if stream.is_announced:
                 self._events.append(StreamReset(stream.stream_id, lost_code, by_peer=not error))
         self._streams.clear()
-        self._streamed_bytes = 0
         self._events.append(ConnectionEnded(error, error_code))
+
+    def release_memory(self) -> None:
+        """Discard all queued data, and refund all charges."""
+        if self._intake is not None:
+            self._intake.close()
+        for stream in self._streams.values():
+            if stream.queue is not None:
+                stream.queue.clear()
+        self._writable.clear()
 
     def _take_events(self) -> list[Event]:
         events = self._events
@@ -220,7 +275,7 @@ class Connection:
     # --- Sending -------------------------------------------------------------------------------------------------
 
     def unsent_bytes(self, stream_id: int) -> int:
-        """Return the number of bytes on a stream that wait for a window."""
+        """Return the number of bytes that are queued on a stream."""
         stream = self._streams.get(stream_id)
         return 0 if stream is None or stream.queue is None else stream.queue.size_bytes
 
@@ -231,12 +286,10 @@ class Connection:
             return
         self._note_useful_output()
         if stream.queue is None:
-            stream.queue = SendQueue(stream.is_whole)
-        self._streamed_bytes -= stream.queue.streamed_bytes
+            stream.queue = SendQueue(self._share)
         stream.queue.add(b"" if stream.is_head_method else data)
-        self._streamed_bytes += stream.queue.streamed_bytes
         stream.queue.ends = end
-        self._pump(stream)
+        self._pump(stream, MAX_WINDOW if self._share is None or stream.queue.size_bytes <= SHARED_BYTES else 0)
 
     def end_stream(self, stream_id: int, trailers: Fields | None = None) -> None:
         """End the local half of a stream after its queued data."""
@@ -248,7 +301,7 @@ class Connection:
             stream.queue = SendQueue()
         stream.queue.ends = True
         stream.queue.trailers = None if stream.is_head_method else trailers
-        self._pump(stream)
+        self._pump(stream, 0)
 
     def _sendable(self, stream_id: int) -> Stream | None:
         stream = self._streams.get(stream_id)
@@ -256,8 +309,8 @@ class Connection:
             return None
         return stream
 
-    def _pump(self, stream: Stream) -> None:
-        """Send a stream's queued data within the windows, and remove the queue once it is empty."""
+    def _pump(self, stream: Stream, most_bytes: int) -> None:
+        """Send up to `most_bytes` of queued data within the windows, and remove the queue once it is empty."""
         queue = stream.queue
         if queue is None:
             return
@@ -266,10 +319,11 @@ class Connection:
             capacity = min(self._h2.local_flow_control_window(stream_id), self._h2.max_outbound_frame_size)
             if capacity <= 0:
                 break
-            self._streamed_bytes -= queue.streamed_bytes
-            chunk = queue.take(capacity)
-            self._streamed_bytes += queue.streamed_bytes
-            self._sent_from_queues += 1
+            if not most_bytes:
+                self._writable[stream_id] = stream
+                break
+            chunk = queue.take(min(capacity, most_bytes))
+            most_bytes -= len(chunk)
             ends = queue.ends and not queue.chunks and queue.trailers is None
             self._h2.send_data(stream_id, bytes(chunk), end_stream=ends)
             if ends:
@@ -286,16 +340,20 @@ class Connection:
                 return
 
     def _pump_all(self) -> None:
-        """Send queued data on all streams, and report StreamDrained where little is left."""
+        """Send or schedule the queued data of all streams, because a window has opened."""
         for stream in [stream for stream in self._streams.values() if stream.queue is not None]:
-            before = self.unsent_bytes(stream.stream_id)
-            self._pump(stream)
-            if stream.we_ended or self.unsent_bytes(stream.stream_id) < before:
-                self._note_useful_output()
-            if stream.we_ended:
-                continue
-            if before >= HTTP2_LOW_WATER_BYTES > self.unsent_bytes(stream.stream_id):
-                self._events.append(StreamDrained(stream.stream_id))
+            self._drain(stream, MAX_WINDOW if self._share is None else 0)
+
+    def _drain(self, stream: Stream, most_bytes: int) -> int:
+        """Send up to `most_bytes` of queued data and return how many. Report StreamDrained if little is left."""
+        before = self.unsent_bytes(stream.stream_id)
+        self._pump(stream, most_bytes)
+        after = self.unsent_bytes(stream.stream_id)
+        if stream.we_ended or after < before:
+            self._note_useful_output()
+        if not stream.we_ended and before >= HTTP2_LOW_WATER_BYTES > after:
+            self._events.append(StreamDrained(stream.stream_id))
+        return before - after
 
     def _our_half_ended(self, stream: Stream) -> None:
         stream.we_ended = True
@@ -326,7 +384,8 @@ class Connection:
             # because a later frame may have closed its stream.
             for event in self._h2.receive_data(data):
                 self._on_event(event)
-            self._credit_connection()
+            if self._intake is None or self._h2.inbound_flow_control_window < self._intake.low_window_bytes:
+                self._credit_connection()
             if self._has_opened:
                 self._has_opened = False
                 self._pump_all()
@@ -356,12 +415,16 @@ class Connection:
                     self._budgets.charge_window_changes(len(self._streams), self._reads)
                 self._has_opened = True
             case h2.events.SettingsAcknowledged():
+                if self._settings_sent_at is None:
+                    self._unacknowledged_settings = max(self._unacknowledged_settings - 1, 0)
                 self._settings_sent_at = None
             case h2.events.PingReceived():
                 self._budgets.charge_idle_frame()
                 self._check_ping_rate()
             case h2.events.PingAckReceived():
-                if event.ping_data == DRAIN_PING and self._drain_since is not None:
+                if event.ping_data == PROBE_PING and self._intake is not None:
+                    self._intake.on_probe_acknowledged(self._now)
+                elif event.ping_data == DRAIN_PING and self._drain_since is not None:
                     self._finish_draining()
             case h2.events.ConnectionTerminated():
                 self._on_goaway(event)

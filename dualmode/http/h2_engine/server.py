@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
-from dualmode.http.h2_engine.connection import Connection
+from dualmode.http.h2_engine.connection import PROBE_PING, Connection
 from dualmode.http.h2_engine.stream import Stream
+from dualmode.http.intake import Intake
 from dualmode.http.interface import (
     BODY_START_BYTES,
     DROPPED,
@@ -13,6 +15,7 @@ from dualmode.http.interface import (
     BodyTooLarge,
     Classifier,
     ErrorCode,
+    Event,
     Fields,
     RequestReceived,
     RequestStarted,
@@ -21,23 +24,20 @@ from dualmode.http.interface import (
     streamed_at_most,
 )
 from dualmode.http.keepalive import TOO_MANY_PINGS, PingEnforcement
-from dualmode.http.native.budgets import UnreadOutput
-from dualmode.http.native.errors import UNREAD, Http2ConnectionError
+from dualmode.http.native.errors import Http2ConnectionError
 from dualmode.http.native.header_blocks import date_field
-from dualmode.http.native.uploads import Uploads
-from dualmode.http.options import HTTP2_UNWANTED_BODY_SECONDS, Http2Options, announced_by_server
+from dualmode.http.options import HTTP2_UNWANTED_BODY_SECONDS, Http2Options
 from dualmode.http.validation import MalformedError, request_head
+from dualmode.runtime.memory_budget import (
+    Account,
+)
 
 
 class ServerConnection(Connection):
     """An `HttpServerConnection` built on h2."""
 
     def __init__(self, classify: Classifier, options: Http2Options | None = None) -> None:
-        options = options or Http2Options()
-        super().__init__(announced_by_server(options))
-        self._uploads = Uploads(options.gathered_bytes)
-        self._upload_window = options.stream_window_bytes
-        self._unread = UnreadOutput(options.streamed_bytes)
+        super().__init__(options or Http2Options())
         self._classify = classify
         self._enforcement = PingEnforcement(self._options)
 
@@ -46,14 +46,10 @@ class ServerConnection(Connection):
         stream = self._sendable(stream_id)
         if stream is None:
             return
-        if sum(self.unsent_bytes(each) for each in self._streams) > self._options.queued_bytes:
-            self.reset_stream(stream_id, ErrorCode.ENHANCE_YOUR_CALM)
-            return
         ends = stream.is_head_method or (not body and trailers is None)
         self._start(stream, head, ends)
         if not ends:
-            stream.is_whole = True
-            super().send_data(stream_id, body, end=trailers is None)
+            self.send_data(stream_id, body, end=trailers is None)
             if trailers is not None:
                 self.end_stream(stream_id, trailers)
 
@@ -68,18 +64,11 @@ class ServerConnection(Connection):
         if stream is not None:
             self._start(stream, head, ends=False)
 
-    def send_data(self, stream_id: int, data: bytes, end: bool = False) -> None:
-        """Send or queue body bytes. As in `native`, close the connection if too much is queued already."""
-        if self._streamed_bytes > self._options.streamed_bytes:
-            self._fail(Http2ConnectionError(ErrorCode.ENHANCE_YOUR_CALM, UNREAD))
-            return
-        super().send_data(stream_id, data, end)
-
     def _start(self, stream: Stream, head: Fields, ends: bool) -> None:
         assert not stream.head_sent, "a response has one head"
         stream.head_sent = True
-        if stream.is_upload:
-            self._end_upload(stream)
+        if stream.is_charged:
+            self._release_request(stream)
             self._credit_stream(stream)
         self._note_useful_output()
         pairs, date = head.pairs, self._options.date
@@ -107,70 +96,35 @@ class ServerConnection(Connection):
             self._events.append(RequestStarted(stream_id, head))
 
     def _on_body(self, stream: Stream, data: bytes, flow_bytes: int) -> None:
-        if data:
-            self._uploads.note_progress(stream.stream_id, self._now)
-            self._credit_connection(self._uploads.is_credit_due(self._now))
+        if self._intake is not None and stream.body_limit != DROPPED and not self._intake.on_frame(stream, data):
+            self.refuse_stream(stream.stream_id)
+            return
         if stream.body_limit == STREAMED:
             self._hand_over(stream, data, flow_bytes)
-            return
         if stream.body_limit >= 0:
             stream.body += data
             if len(stream.body) > stream.body_limit:
                 start, stream.body = bytes(stream.body[:BODY_START_BYTES]), bytearray()
                 stream.body_limit = DROPPED
-                self._end_upload(stream)
+                self._release_request(stream)
                 self._events.append(BodyTooLarge(stream.stream_id, stream.head, start))  # type: ignore[arg-type]
         self._credit_stream(stream)
 
-    def _credit_stream(self, stream: Stream) -> None:
-        """Credit a stream, unless its request is large and must first wait for its turn, as in `native`."""
-        window_bytes = self._options.stream_window_bytes
-        if stream.is_upload:
-            if self._uploads.has_turn(stream.stream_id):
-                is_wide = stream.body_limit >= 0 or self._uploads.may_widen(stream.stream_id)
-                self._refill(stream, self._upload_window if is_wide else window_bytes)
-        elif stream.head_sent or stream.body_limit == DROPPED:
-            self._refill(stream, window_bytes)
-        elif not stream.peer_ended and stream.window_used - stream.unacknowledged > window_bytes // 2:
-            stream.is_upload = True
-            size_bytes = stream.body_limit if stream.body_limit >= 0 else self._upload_window
-            if 0 < stream.content_length < size_bytes:
-                size_bytes = stream.content_length
-            self._uploads.request(stream.stream_id, size_bytes)
-            self._grant_turns()
-
-    def _grant_turns(self) -> None:
-        while stream_id := self._uploads.grant(self._now):
-            self._credit_stream(self._streams[stream_id])
-
-    def _end_upload(self, stream: Stream) -> None:
-        if stream.is_upload:
-            stream.is_upload = False
-            self._uploads.release(stream.stream_id)
-            self._grant_turns()
-
     def _finish(self, stream: Stream) -> None:
-        self._uploads.forget(stream.stream_id)
+        self._release_request(stream)
         super()._finish(stream)
 
     def _forget(self, stream_id: int) -> Stream | None:
-        self._uploads.forget(stream_id)
         stream = super()._forget(stream_id)
         if stream is not None:
-            self._end_upload(stream)
+            self._release_request(stream)
         return stream
 
     def _on_end(self, stream_id: int) -> None:
         stream = self._streams.get(stream_id)
-        if stream is None:
+        if stream is None or (stream.is_charged and not self._charge_complete(stream)):
             return
         stream.peer_ended = True
-        if stream.is_upload:
-            self._uploads.complete(stream_id, stream.received)
-            waits_indefinitely = self._options.waits_indefinitely
-            if waits_indefinitely is not None and stream.head is not None and waits_indefinitely(stream.head.path):
-                self._end_upload(stream)
-            self._grant_turns()
         if stream.we_ended:
             self._finish(stream)
             return
@@ -188,6 +142,7 @@ class ServerConnection(Connection):
         stream.we_ended, stream.queue, stream.body_limit = True, None, DROPPED
         stream.responded_at = self._now
         stream.unacknowledged = 0
+        self._release_request(stream)
         self._credit_stream(stream)
 
     def _check_timeouts(self, now: float) -> None:
@@ -195,13 +150,6 @@ class ServerConnection(Connection):
         for stream in list(self._streams.values()):
             if stream.we_ended and now - stream.responded_at >= HTTP2_UNWANTED_BODY_SECONDS:
                 self.reset_stream(stream.stream_id, ErrorCode.NO_ERROR)
-            elif stream.unacknowledged:
-                self._uploads.note_progress(stream.stream_id, now)
-        for stream_id in self._uploads.stalled(now):
-            if self._streams[stream_id].is_announced:
-                self._events.append(StreamReset(stream_id, ErrorCode.ENHANCE_YOUR_CALM, by_peer=False))
-            self.reset_stream(stream_id, ErrorCode.ENHANCE_YOUR_CALM)
-        self._unread.check(self._streamed_bytes, self._sent_from_queues, now)
 
     def _check_ping_rate(self) -> None:
         if self._enforcement.is_too_many(self._now, bool(self._streams)):
@@ -210,3 +158,60 @@ class ServerConnection(Connection):
     def _note_useful_output(self) -> None:
         super()._note_useful_output()
         self._enforcement.forgiven = True
+
+    # --- The memory budget ---------------------------------------------------------------------------------------
+
+    def use_budget(self, account: Account, waits_indefinitely: Callable[[bytes], bool] | None = None) -> Intake:
+        """Charge requests and queued output to `account`."""
+        self._share = account.responses
+        intake = self._intake = Intake(account, self, waits_indefinitely)
+        return intake
+
+    def resume_body(self, stream_id: int) -> None:
+        """Send the credit for a body that has been admitted."""
+        self._credit_stream(self._streams[stream_id])
+        self._credit_connection()
+
+    def refuse_stream(self, stream_id: int) -> None:
+        """Reset a stream for lack of memory, which gRPC clients report as RESOURCE_EXHAUSTED."""
+        if self._streams[stream_id].is_announced:
+            self._events.append(StreamReset(stream_id, ErrorCode.ENHANCE_YOUR_CALM, by_peer=False))
+        self.reset_stream(stream_id, ErrorCode.ENHANCE_YOUR_CALM)
+
+    def probe(self) -> None:
+        """Send the PING that shows whether a silent client is blocked."""
+        self._h2.ping(PROBE_PING)
+
+    def _charge_complete(self, stream: Stream) -> bool:
+        """Charge a request that has arrived completely and return True, or refuse it and return False."""
+        if self._intake is None or stream.head is None or stream.head_sent or stream.body_limit == DROPPED:
+            return True
+        stream.is_charged = True
+        if self._intake.on_complete(stream.stream_id, stream.received, stream.head.path):
+            return True
+        self.refuse_stream(stream.stream_id)
+        return False
+
+    def _release_request(self, stream: Stream) -> None:
+        if stream.is_charged and self._intake is not None:
+            stream.is_charged = False
+            self._intake.release(stream.stream_id)
+
+    def queued_streams(self) -> list[int]:
+        """Return the streams that have queued data."""
+        return [stream.stream_id for stream in self._streams.values() if stream.queue is not None]
+
+    @property
+    def can_write(self) -> bool:
+        """Whether queued data may be within the windows."""
+        return bool(self._writable)
+
+    def write_queued(self, size_bytes: int) -> list[Event]:
+        """Move up to `size_bytes` of queued data to the output, round-robin, and return the events."""
+        while size_bytes and self._writable:
+            size_bytes -= self._drain(self._writable.pop(next(iter(self._writable))), size_bytes)
+        return self._take_events()
+
+    def send_window(self, stream_id: int) -> int:
+        """Return how many bytes flow control permits on a stream now."""
+        return max(self._h2.local_flow_control_window(stream_id), 0) if stream_id in self._writable else 0

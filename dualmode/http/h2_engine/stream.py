@@ -15,9 +15,8 @@ class Stream:
         "content_length",
         "head",
         "head_sent",
+        "is_charged",
         "is_head_method",
-        "is_upload",
-        "is_whole",
         "opened_at",
         "peer_ended",
         "queue",
@@ -40,17 +39,15 @@ class Stream:
         self.unacknowledged = 0
         #: The number of body bytes received.
         self.received = 0
-        #: How far the receive window is below its initial size. It is negative for a request that has its turn.
+        #: How far the receive window is below its initial size.
         self.window_used = 0
-        #: Server only: whether the stream has or awaits a turn (see `native/uploads.py`).
-        self.is_upload = False
+        #: Server only: whether the stream may have charges in the `Intake`.
+        self.is_charged = False
         self.queue: SendQueue | None = None
         self.head_sent = False
         #: Server only: when the request's head arrived.
         self.opened_at = 0.0
         self.is_head_method = False
-        #: Whether the response was given complete, through `respond`.
-        self.is_whole = False
         self.peer_ended = False
         self.we_ended = False
         #: The body length that the client declared; negative if it declared none.

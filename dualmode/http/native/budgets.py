@@ -19,8 +19,8 @@ from typing import Final
 
 from dualmode import limits
 from dualmode.http.interface import ErrorCode
-from dualmode.http.native.errors import UNREAD, Http2ConnectionError
-from dualmode.http.options import HTTP2_IDLE_FRAMES_BUDGET, HTTP2_UNREAD_SECONDS
+from dualmode.http.native.errors import Http2ConnectionError
+from dualmode.http.options import HTTP2_IDLE_FRAMES_BUDGET
 
 #: The refill rate for resets, as in nghttp2. It keeps a client that only cancels watches connected.
 HTTP2_RESETS_PER_SECOND: Final = 33
@@ -28,24 +28,6 @@ HTTP2_RESETS_PER_SECOND: Final = 33
 HTTP2_IDLE_FRAMES_PER_SECOND: Final = 100
 #: The stream windows that the SETTINGS frames of one read may change, in about 20 ms.
 HTTP2_WINDOW_CHANGES_PER_READ: Final = 8 * limits.HTTP2_CONCURRENT_STREAMS
-
-
-class UnreadOutput:
-    """The check that ends a connection with much queued output sooner if its peer has stopped reading."""
-
-    __slots__ = ("_limit_bytes", "_read_at", "_sent_frames")
-
-    def __init__(self, streamed_limit_bytes: int) -> None:
-        self._limit_bytes = streamed_limit_bytes // 4
-        self._sent_frames = -1
-        self._read_at = 0.0
-
-    def check(self, queued_bytes: int, sent_frames: int, now: float) -> None:
-        """Raise Http2ConnectionError if too much is queued and `sent_frames` has not grown for too long."""
-        if queued_bytes <= self._limit_bytes or sent_frames != self._sent_frames:
-            self._sent_frames, self._read_at = sent_frames, now
-        elif now - self._read_at >= HTTP2_UNREAD_SECONDS:
-            raise Http2ConnectionError(ErrorCode.ENHANCE_YOUR_CALM, UNREAD)
 
 
 class Budgets:

@@ -17,6 +17,7 @@ from functools import lru_cache
 from typing import Any, Final
 
 from dualmode import limits
+from dualmode.http.intake import Intake
 from dualmode.http.interface import (
     ConnectionEnded,
     ErrorCode,
@@ -71,6 +72,7 @@ from dualmode.http.options import (
     HTTP2_DROPPED_HEADER_LISTS,
     HTTP2_IDLE_FRAMES_BUDGET,
     HTTP2_LOW_WATER_BYTES,
+    HTTP2_NARROW_WINDOW_BYTES,
     Http2Options,
 )
 
@@ -80,6 +82,7 @@ HTTP2_FRAME_TIMEOUT_SECONDS: Final = 30.0
 #: The payload of a ping identifies its purpose.
 KEEPALIVE_PING: Final = b"keepaliv"
 DRAIN_PING: Final = b"draining"
+PROBE_PING: Final = b"blocked?"
 #: grpc-go sends this ping after any DATA, unless one is outstanding, to find out whether its window is too small.
 BANDWIDTH_PING: Final = bytes((2, 4, 16, 16, 9, 14, 7, 7))
 #: That ping is acknowledged once this much has been sent since the previous one, or else at the next tick. Less cannot
@@ -88,11 +91,11 @@ BANDWIDTH_PING_BYTES: Final = 32 * 1024
 
 
 @lru_cache(maxsize=16)  # a process uses only a few sets of options
-def _greeting(options: Http2Options, is_client: bool) -> bytes:
+def _greeting(options: Http2Options, is_client: bool, window_bytes: int) -> bytes:
     """Return the first bytes of a connection: a client's preface, SETTINGS, and the initial WINDOW_UPDATE."""
     greeting = PREFACE if is_client else b""
     greeting += build(SETTINGS, 0, 0, settings.announce(options, is_client))
-    extra_bytes = options.connection_window_bytes - settings.DEFAULT_WINDOW_BYTES
+    extra_bytes = window_bytes - settings.DEFAULT_WINDOW_BYTES
     return greeting + build_window_update(0, extra_bytes) if extra_bytes > 0 else greeting
 
 
@@ -152,6 +155,12 @@ class Connection:
         self._incoming = ReceiveWindow(max(options.connection_window_bytes, settings.DEFAULT_WINDOW_BYTES))
         self._stream_window = max(options.stream_window_bytes, settings.DEFAULT_WINDOW_BYTES)
         self._settings_sent_at: float | None = None
+        #: The changes of the initial window that the peer has yet to acknowledge.
+        self._unacknowledged_settings = 0
+        #: How far a stream may exceed its window, because its data may have been sent before the window shrank.
+        self._window_slack = 0
+        #: Server only, and only with a memory budget.
+        self._intake: Intake | None = None
         #: The last stream ID in the final GOAWAY, once that has been sent.
         self._goaway_last: int | None = None
         self._drain_since: float | None = None
@@ -170,7 +179,7 @@ class Connection:
         self._reader.partial_since = now  # start the timeout for the peer's preface
         self._keepalive.last_received_at = now
         self._budgets.refilled_at = now
-        self._outgoing.parts.append(_greeting(self._options, self._is_client))
+        self._outgoing.parts.append(_greeting(self._options, self._is_client, self._incoming.left))
 
     def take_output(self) -> bytes:
         """Remove and return the bytes that are ready to be sent."""
@@ -193,9 +202,7 @@ class Connection:
     # --- Sending -------------------------------------------------------------------------------------------------
 
     def unsent_bytes(self, stream_id: int) -> int:
-        """Return the number of bytes on a stream that wait for a window, or for stream 0 those of complete bodies."""
-        if not stream_id:
-            return self._outgoing.whole_bytes
+        """Return the number of bytes that are queued on a stream."""
         stream = self._streams.get(stream_id)
         return 0 if stream is None else stream.queued_bytes
 
@@ -231,6 +238,8 @@ class Connection:
             return  # it was credited when the stream was removed
         flow_bytes = min(flow_bytes, stream.unacknowledged)
         stream.unacknowledged -= flow_bytes
+        if stream.is_charged and stream.head_sent and self._intake is not None:
+            self._intake.on_backlog(stream_id, stream.unacknowledged)
         self._credit_stream(stream)
 
     def _sendable(self, stream_id: int) -> Stream | None:
@@ -240,12 +249,12 @@ class Connection:
             return None
         return stream
 
-    def _pump(self, stream: Stream, frames: int = -1) -> None:
+    def _pump(self, stream: Stream, most_bytes: int) -> None:
         """Send a stream's queued data after a window has opened, and report StreamDrained when little is left."""
         if stream.queue is None:
             return
         before = stream.queued_bytes
-        has_ended = self._outgoing.pump(stream, frames)  # this removes an empty queue
+        has_ended = self._outgoing.pump(stream, most_bytes)  # this removes an empty queue
         after = stream.queued_bytes
         if has_ended or after < before:
             self._note_useful_output()
@@ -265,19 +274,42 @@ class Connection:
 
     # --- Window updates ------------------------------------------------------------------------------------------
 
-    def _credit_connection(self, is_due: bool = False) -> None:
-        """Send a WINDOW_UPDATE for the connection once half of its window has been consumed, or now if `is_due`."""
-        increment = self._incoming.credit(is_due)
+    def set_narrow(self, is_narrow: bool) -> None:
+        """Shrink or restore the initial window, and give streams that are being consumed their credit back."""
+        full_bytes = self._options.stream_window_bytes
+        window_bytes = min(HTTP2_NARROW_WINDOW_BYTES, full_bytes) if is_narrow else full_bytes
+        change, self._stream_window = window_bytes - self._stream_window, window_bytes
+        self._unacknowledged_settings += 1
+        self._window_slack = full_bytes
+        self._outgoing.parts.append(build(SETTINGS, 0, 0, settings.initial_window(window_bytes)))
+        for stream in self._streams.values():
+            stream.window_left += change
+            if stream.window_left <= 0 and not (self._is_client and stream.unacknowledged):
+                self._credit_stream(stream)
+
+    @property
+    def is_narrowed(self) -> bool:
+        """Whether the peer has acknowledged the small initial window."""
+        return self._stream_window < self._options.stream_window_bytes and not self._unacknowledged_settings
+
+    def _credit_connection(self, least_bytes: int = 0) -> None:
+        """Send a WINDOW_UPDATE for the connection if that is worth a frame, or for `least_bytes` in any case."""
+        incoming, intake = self._incoming, self._intake
+        if intake is None:
+            increment = incoming.credit()
+        else:
+            increment = max(intake.connection_credit(incoming.left, self._options.connection_window_bytes), least_bytes)
+            incoming.left += increment
         if increment:
             self._outgoing.parts.append(build_window_update(0, increment))
 
     def _credit_stream(self, stream: Stream) -> None:
         """Send a WINDOW_UPDATE for a stream once half of its window has been consumed, if the peer may still send."""
-        self._refill(stream, self._stream_window)
-
-    def _refill(self, stream: Stream, window_bytes: int) -> None:
+        window_bytes = max(self._options.stream_window_bytes, self._stream_window)
+        if self._intake is not None:
+            window_bytes = self._intake.stream_window(stream.stream_id, window_bytes)
         spent = window_bytes - stream.window_left - stream.unacknowledged
-        if spent > window_bytes // 2 and stream.state <= HALF_CLOSED_LOCAL:
+        if window_bytes and spent > window_bytes // 2 and stream.state <= HALF_CLOSED_LOCAL:
             stream.window_left += spent
             self._outgoing.parts.append(build_window_update(stream.stream_id, spent))
 
@@ -346,12 +378,19 @@ class Connection:
     def _end(self, error: str, error_code: int, lost_code: int) -> None:
         """Stop reading, and report every open stream as reset with `lost_code`."""
         self._is_ended = True
+        self.release_memory()
         for stream in self._streams.values():
             if self._is_announced(stream):
                 self._events.append(StreamReset(stream.stream_id, lost_code, by_peer=not error))
-            self._outgoing.drop(stream)
         self._streams.clear()
         self._events.append(ConnectionEnded(error, error_code))
+
+    def release_memory(self) -> None:
+        """Discard all queued data, and refund all charges."""
+        if self._intake is not None:
+            self._intake.close()
+        for stream in self._streams.values():
+            self._outgoing.drop(stream)
 
     def _take_events(self) -> list[Event]:
         events = self._events
@@ -381,6 +420,8 @@ class Connection:
             raise Http2ConnectionError(ErrorCode.ENHANCE_YOUR_CALM, "a frame or header block stayed incomplete")
         if self._drain_since is not None and now - self._drain_since >= limits.HTTP2_GOAWAY_GRACE_SECONDS:
             self._finish_draining()
+        if self._intake is not None and self._intake.tick(now):
+            self._credit_connection(1)  # A sign of life, because a slow client's own pings queue behind its data.
         may_ping = not self._is_client or bool(self._streams) or self._options.keepalive_without_streams
         due = self._keepalive.check(now, may_ping)
         if due is Due.PING:
@@ -446,8 +487,8 @@ class Connection:
         outgoing.window += increment
         if outgoing.window > MAX_WINDOW:
             raise Http2ConnectionError(ErrorCode.FLOW_CONTROL_ERROR, "the connection's window overflows")
-        while (stream := outgoing.next_waiting()) is not None:
-            self._pump(stream, frames=1)
+        while outgoing.eager_bytes and (stream := outgoing.next_waiting()) is not None:
+            self._pump(stream, outgoing.frame_bytes)
 
     def _widen_stream(self, stream_id: int, increment: int) -> None:
         stream = self._streams.get(stream_id)
@@ -459,7 +500,7 @@ class Connection:
         stream.send_window += increment
         if stream.send_window > MAX_WINDOW:
             raise Http2StreamError(stream_id, ErrorCode.FLOW_CONTROL_ERROR, "the stream's window overflows")
-        self._pump(stream)
+        self._pump(stream, self._outgoing.eager_bytes)
 
     # --- The connection ------------------------------------------------------------------------------------------
 
@@ -484,10 +525,11 @@ class Connection:
         if payload:
             raise frame_size_error("SETTINGS acknowledgement with a payload")
         if self._settings_sent_at is None:
+            self._unacknowledged_settings = max(self._unacknowledged_settings - 1, 0)
             return
         self._settings_sent_at = None
         change = self._options.stream_window_bytes - self._stream_window
-        if change:
+        if change < 0:
             self._stream_window += change
             for stream in self._streams.values():
                 stream.window_left += change
@@ -510,7 +552,7 @@ class Connection:
     def _pump_all(self) -> None:
         waiting: list[Stream] = [stream for stream in self._streams.values() if stream.queue is not None]
         for stream in waiting:
-            self._pump(stream)
+            self._pump(stream, self._outgoing.eager_bytes)
 
     def _peer_allows_streams(self, count: int) -> None:
         """Handle SETTINGS_MAX_CONCURRENT_STREAMS, which matters only to clients."""
@@ -523,6 +565,8 @@ class Connection:
                 self._owes_bandwidth_ack = True
             else:
                 self._outgoing.parts.append(build(PING, ACK, 0, payload))
+        elif payload == PROBE_PING and self._intake is not None:
+            self._intake.on_probe_acknowledged(self._now)
         elif payload == DRAIN_PING and self._drain_since is not None:
             self._finish_draining()
 
@@ -560,7 +604,8 @@ class Connection:
             return self._take_events()
         try:
             self._read_frames(data)
-            self._credit_connection()
+            if self._intake is None or self._incoming.left < self._intake.low_window_bytes:
+                self._credit_connection()
         except Http2ConnectionError as error:
             self._fail(error)
         return self._take_events()
@@ -664,7 +709,7 @@ class Connection:
             self._budgets.charge_idle_frame()
         size_bytes = stream.received = stream.received + len(payload)
         stream.window_left -= flow_bytes
-        if stream.window_left < 0:
+        if stream.window_left < 0 and stream.window_left < -self._window_slack:
             raise Http2StreamError(stream_id, ErrorCode.FLOW_CONTROL_ERROR, "more DATA than the stream's window")
         promised = stream.content_length
         if promised >= 0 and (size_bytes > promised or (flags & END_STREAM and size_bytes != promised)):

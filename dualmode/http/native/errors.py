@@ -2,13 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Final
-
 from dualmode.errors import PeerError
 from dualmode.http.interface import ErrorCode
-
-#: The GOAWAY text for a client that lets too many responses accumulate.
-UNREAD: Final = "too much data is queued for streams that the peer does not read"
 
 
 class Http2ConnectionError(PeerError):

@@ -8,9 +8,13 @@ data that does not fit waits in the stream's `SendQueue`.
 from __future__ import annotations
 
 from collections import deque
-from typing import Final
+from typing import Any, Final
 
 from dualmode.http.interface import Fields
+from dualmode.runtime.memory_budget import (
+    SHARED_BYTES,
+    Share,
+)
 
 #: The memory overhead counted for each queued chunk, so that many small chunks also reach the limit.
 HTTP2_QUEUED_CHUNK_BYTES: Final = 256
@@ -32,10 +36,10 @@ class ReceiveWindow:
         #: Crediting at half the window keeps updates rare without ever stalling the peer.
         self.threshold = size_bytes // 2
 
-    def credit(self, is_due: bool = False) -> int:
+    def credit(self) -> int:
         """Return the increment to send in a WINDOW_UPDATE, or 0 if it is not yet worth a frame."""
         increment = self.consumed
-        if increment <= self.threshold and not is_due:
+        if increment <= self.threshold:
             return 0
         self.consumed = 0
         self.left += increment
@@ -45,37 +49,57 @@ class ReceiveWindow:
 class SendQueue:
     """The body chunks that wait on one stream, optionally followed by the end of the stream and trailers.
 
-    Chunks are memory views, so that a large one can be split into frames without repeated copying.
+    Chunks are memory views, so that a large one can be split into frames without repeated copying. They are
+    charged to `share` until they have been taken completely, or until `clear`.
     """
 
-    __slots__ = ("chunks", "ends", "is_whole", "size_bytes", "trailers")
+    __slots__ = ("chunks", "ends", "share", "size_bytes", "trailers")
 
-    def __init__(self, is_whole: bool = False) -> None:
-        #: Whether this is a complete response from `respond`, which has a separate limit.
-        self.is_whole = is_whole
+    def __init__(self, share: Share | None = None) -> None:
+        self.share = share
         self.chunks: deque[memoryview] = deque()
         self.size_bytes = 0
         self.ends = False
         self.trailers: Fields | None = None
 
-    @property
-    def streamed_bytes(self) -> int:
-        """The memory that the queue counts toward the limit on streamed responses."""
-        return 0 if self.is_whole else self.size_bytes + len(self.chunks) * HTTP2_QUEUED_CHUNK_BYTES
-
     def add(self, data: bytes) -> None:
         """Queue body bytes."""
-        if data:
-            self.chunks.append(memoryview(data))
-            self.size_bytes += len(data)
+        if not data:
+            return
+        self.chunks.append(memoryview(data))
+        self.size_bytes += len(data)
+        if self.share is not None:
+            self.share.change(_overhead_bytes(data))
+            if len(data) > SHARED_BYTES:
+                self.share.pin(data)
+
+    def clear(self) -> None:
+        """Discard all chunks."""
+        self.size_bytes = 0
+        while self.chunks:
+            self._remove_first()
+
+    def _remove_first(self) -> None:
+        data: Any = self.chunks.popleft().obj
+        if self.share is not None:
+            self.share.change(-_overhead_bytes(data))
+            if len(data) > SHARED_BYTES:
+                self.share.unpin(data)
 
     def take(self, size_bytes: int) -> memoryview:
         """Remove and return up to `size_bytes` from the first chunk. The queue must not be empty."""
         chunk = self.chunks[0]
         if len(chunk) <= size_bytes:
-            self.chunks.popleft()
+            self._remove_first()
         else:
             self.chunks[0] = chunk[size_bytes:]
             chunk = chunk[:size_bytes]
         self.size_bytes -= len(chunk)
+        if self.share is not None:
+            self.share.moved_bytes += len(chunk)
         return chunk
+
+
+def _overhead_bytes(data: bytes) -> int:
+    """Return the memory of a queued chunk that other queues cannot share."""
+    return HTTP2_QUEUED_CHUNK_BYTES + (0 if len(data) > SHARED_BYTES else len(data))

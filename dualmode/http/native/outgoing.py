@@ -3,6 +3,8 @@
 DATA that does not fit waits in its stream's queue. If the stream's own window is exhausted, the stream is in no list,
 and resumes on its next WINDOW_UPDATE. If only the connection's window is exhausted, the stream is in `waiting`, which
 is served round-robin, one frame at a time. A peer therefore cannot force a search through all streams.
+
+With a memory budget, queued data also stays in `waiting` until the socket can take it, so that it is not copied early.
 """
 
 from __future__ import annotations
@@ -12,10 +14,13 @@ from typing import Final
 
 from dualmode.http.interface import Fields
 from dualmode.http.native import settings
-from dualmode.http.native.flow import SendQueue
+from dualmode.http.native.flow import MAX_WINDOW, SendQueue
 from dualmode.http.native.frames import DATA, END_STREAM, build, build_header_block, pack_header
 from dualmode.http.native.header_blocks import TABLE_SIZE_ZERO, block_of
 from dualmode.http.native.stream import Stream
+from dualmode.runtime.memory_budget import (
+    Share,
+)
 
 #: DATA frames up to this size are built in one piece and cached for reuse by other connections. For larger ones, the
 #: copy would cost more than a separate header and payload.
@@ -56,9 +61,7 @@ class Outgoing:
         "frame_bytes",
         "initial_window",
         "parts",
-        "queued_bytes",
-        "sent_from_queues",
-        "streamed_bytes",
+        "share",
         "waiting",
         "window",
     )
@@ -71,12 +74,8 @@ class Outgoing:
         self.initial_window = settings.DEFAULT_WINDOW_BYTES
         self.frame_bytes = settings.DEFAULT_FRAME_BYTES
         self.waiting: OrderedDict[int, Stream] = OrderedDict()
-        #: The body bytes in the queues of all streams.
-        self.queued_bytes = 0
-        #: The memory that the queues of streamed responses take.
-        self.streamed_bytes = 0
-        #: The number of frames that have left the queues, which grows while the peer is reading.
-        self.sent_from_queues = 0
+        #: Pays for the queues if there is a memory budget.
+        self.share: Share | None = None
         self._size_update = b""
         self._table_bytes = settings.DEFAULT_HEADER_TABLE_BYTES
 
@@ -86,9 +85,9 @@ class Outgoing:
         return not self._size_update
 
     @property
-    def whole_bytes(self) -> int:
-        """A lower bound for the queued bytes of complete bodies."""
-        return max(self.queued_bytes - self.streamed_bytes, 0)
+    def eager_bytes(self) -> int:
+        """How much queued data is written as soon as the windows allow it."""
+        return MAX_WINDOW if self.share is None else 0
 
     def take(self) -> bytes:
         """Remove and return the bytes that are ready to be sent."""
@@ -118,8 +117,8 @@ class Outgoing:
             self._size_update = b""
         self.parts.append(build_header_block(stream_id, flags, block, self.frame_bytes))
 
-    def send(self, stream: Stream, data: bytes, end: bool, is_whole: bool = False) -> bool:
-        """Send or queue body bytes, and return whether END_STREAM was sent. `is_whole` marks a complete body."""
+    def send(self, stream: Stream, data: bytes, end: bool) -> bool:
+        """Send or queue body bytes, and return whether END_STREAM was sent."""
         queue = stream.queue
         if queue is None:
             # An empty frame needs no window, so END_STREAM can be sent even when the window is negative.
@@ -130,13 +129,10 @@ class Outgoing:
                 if data or end:
                     self._write_data(stream, data, end)
                 return end
-            queue = stream.queue = SendQueue(is_whole)
-        self.streamed_bytes -= queue.streamed_bytes
+            queue = stream.queue = SendQueue(self.share)
         queue.add(data)
-        self.streamed_bytes += queue.streamed_bytes
-        self.queued_bytes += len(data)
         queue.ends = queue.ends or end
-        return self.pump(stream)
+        return self.pump(stream, self.eager_bytes)
 
     def finish(self, stream: Stream, trailers: Fields | None) -> bool:
         """End the local half of a stream after its queued data. Return whether END_STREAM was sent now."""
@@ -147,24 +143,17 @@ class Outgoing:
         self._write_end(stream, trailers)
         return True
 
-    def pump(self, stream: Stream, frames: int = -1) -> bool:
-        """Send queued data within the windows, in at most `frames` frames (-1: any).
-
-        Return whether the stream ended.
-        """
+    def pump(self, stream: Stream, most_bytes: int) -> bool:
+        """Send up to `most_bytes` of queued data within the windows. Return whether the stream ended."""
         queue = stream.queue
         assert queue is not None, "only streams with a queue are pumped"
-        self.streamed_bytes -= queue.streamed_bytes
-        while queue.chunks and frames:
-            size_bytes = min(self.window, stream.send_window, self.frame_bytes)
+        while queue.chunks:
+            size_bytes = min(self.window, stream.send_window, self.frame_bytes, most_bytes)
             if size_bytes <= 0:
                 break
             chunk = queue.take(size_bytes)
-            self.queued_bytes -= len(chunk)
             self._write_data(stream, chunk, end=queue.ends and not queue.chunks and queue.trailers is None)
-            self.sent_from_queues += 1
-            frames -= 1
-        self.streamed_bytes += queue.streamed_bytes
+            most_bytes -= len(chunk)
         if queue.chunks:
             if stream.send_window > 0:
                 self.waiting[stream.stream_id] = stream
@@ -183,8 +172,7 @@ class Outgoing:
     def drop(self, stream: Stream) -> None:
         """Discard the data queued for a stream."""
         if stream.queue is not None:
-            self.queued_bytes -= stream.queue.size_bytes
-            self.streamed_bytes -= stream.queue.streamed_bytes
+            stream.queue.clear()
             stream.queue = None
         self.waiting.pop(stream.stream_id, None)
 

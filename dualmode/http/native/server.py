@@ -7,9 +7,11 @@ takes the single DATA frame as the body, and `respond` writes three frames in on
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from typing import Final
 
 from dualmode import limits
+from dualmode.http.intake import FIRST_WINDOW_BYTES, Intake
 from dualmode.http.interface import (
     BODY_START_BYTES,
     DROPPED,
@@ -19,6 +21,7 @@ from dualmode.http.interface import (
     Classifier,
     DataReceived,
     ErrorCode,
+    Event,
     Fields,
     Pairs,
     RequestHead,
@@ -28,21 +31,22 @@ from dualmode.http.interface import (
     StreamReset,
 )
 from dualmode.http.keepalive import TOO_MANY_PINGS, PingEnforcement
-from dualmode.http.native.budgets import UnreadOutput
-from dualmode.http.native.connection import Connection
-from dualmode.http.native.errors import UNREAD, Http2ConnectionError, Http2StreamError
-from dualmode.http.native.frames import DATA, END_STREAM, HEADERS, frame_start
+from dualmode.http.native.connection import PROBE_PING, Connection
+from dualmode.http.native.errors import Http2ConnectionError, Http2StreamError
+from dualmode.http.native.frames import DATA, END_STREAM, HEADERS, PING, build, frame_start
 from dualmode.http.native.header_blocks import HTTP2_REMEMBERED_BLOCK_BYTES, HeaderDecoder, block_of, date_field
 from dualmode.http.native.states import HALF_CLOSED_LOCAL, HALF_CLOSED_REMOTE, OPEN, RESET_BY_US
 from dualmode.http.native.stream import Stream
-from dualmode.http.native.uploads import Uploads
 from dualmode.http.options import (
     HTTP2_IDLE_FRAMES_BUDGET,
     HTTP2_UNWANTED_BODY_SECONDS,
     Http2Options,
-    announced_by_server,
 )
 from dualmode.http.validation import MalformedError, request_head, trailer_fields
+from dualmode.runtime.memory_budget import (
+    SMALL_REQUEST_BYTES,
+    Account,
+)
 
 #: Consecutive DATA frames of one stream in one read are joined into one event, up to this size.
 JOINED_DATA_BYTES: Final = 2 * 1024
@@ -61,16 +65,12 @@ class ServerConnection(Connection):
     """An `HttpServerConnection` for HTTP/2. `classify` is not called again for a head that is cached."""
 
     def __init__(self, classify: Classifier, options: Http2Options | None = None) -> None:
-        options = options or Http2Options()
-        super().__init__(announced_by_server(options))
+        super().__init__(options or Http2Options())
         self._classify = classify
         self._decoder: HeaderDecoder[Remembered] = HeaderDecoder(self._options.header_list_bytes)
         #: Requests by their header list with the value of `grpc-timeout` left out.
         self._deadline_heads: dict[Pairs, Remembered] = {}
         self._enforcement = PingEnforcement(self._options)
-        self._uploads = Uploads(options.gathered_bytes)
-        self._upload_window = options.stream_window_bytes
-        self._unread = UnreadOutput(options.streamed_bytes)
         #: The streams whose response is complete while their body is still arriving, with the time of the response.
         self._responded_early: dict[int, float] = {}
 
@@ -151,10 +151,23 @@ class ServerConnection(Connection):
             trailers = trailer_fields(pairs)
         except MalformedError as error:
             raise Http2StreamError(stream_id, ErrorCode.PROTOCOL_ERROR, str(error)) from None
-        self._peer_half_ended(stream, trailers)
+        if not stream.is_charged or self._charge_complete(stream):
+            self._peer_half_ended(stream, trailers)
 
     def _on_body(self, stream: Stream, payload: bytes, flow_bytes: int, end_stream: int) -> None:
         body_limit = stream.body_limit
+        intake = self._intake
+        if end_stream:
+            if (stream.is_charged or stream.received >= SMALL_REQUEST_BYTES) and not self._charge_complete(stream):
+                return
+        elif (
+            intake is not None
+            and (not stream.head_sent or stream.unacknowledged + flow_bytes >= SMALL_REQUEST_BYTES)
+            and body_limit != DROPPED
+            and not intake.on_frame(stream, payload)
+        ):
+            self.refuse_stream(stream.stream_id)
+            return
         if body_limit >= 0:
             if end_stream and stream.body is None and len(payload) <= body_limit:
                 # The common case: the body is a single frame.
@@ -171,12 +184,9 @@ class ServerConnection(Connection):
             if flow_bytes:
                 stream.unacknowledged += flow_bytes
                 self._add_data(stream.stream_id, payload, flow_bytes)
-        if stream.is_upload and payload:
-            self._uploads.note_progress(stream.stream_id, self._now)
-            self._credit_connection(self._uploads.is_credit_due(self._now))
         if end_stream:
             self._peer_half_ended(stream, _NO_FIELDS)
-        elif body_limit >= DROPPED and body_limit != STREAMED:
+        elif (body_limit >= DROPPED and body_limit != STREAMED) or stream.window_left <= 0:
             self._credit_stream(stream)
 
     def _add_data(self, stream_id: int, payload: bytes, flow_bytes: int) -> None:
@@ -200,7 +210,7 @@ class ServerConnection(Connection):
         if stream.received > stream.body_limit:
             start = (self._stop_gathering(stream, BODY_START_BYTES) + payload)[:BODY_START_BYTES]
             stream.body_limit = DROPPED
-            self._end_upload(stream)
+            self._release_request(stream)
             self._events.append(BodyTooLarge(stream.stream_id, stream.head, start))  # type: ignore[arg-type]
             return
         if stream.body is None:
@@ -224,12 +234,6 @@ class ServerConnection(Connection):
             self._remove(stream)
             return
         stream.state = HALF_CLOSED_REMOTE
-        if stream.is_upload:
-            self._uploads.complete(stream.stream_id, stream.received)
-            waits_indefinitely = self._options.waits_indefinitely
-            if waits_indefinitely is not None and stream.head is not None and waits_indefinitely(stream.head.path):
-                self._end_upload(stream)
-            self._grant_turns()
         if stream.body_limit >= 0:
             body = self._stop_gathering(stream)
             self._events.append(RequestReceived(stream.stream_id, stream.head, body))  # type: ignore[arg-type]
@@ -237,10 +241,9 @@ class ServerConnection(Connection):
             self._events.append(StreamEnded(stream.stream_id, trailers))
 
     def _remove(self, stream: Stream) -> None:
+        self._release_request(stream)
         super()._remove(stream)
         stream.body = None
-        self._uploads.forget(stream.stream_id)
-        self._end_upload(stream)
         if stream.state == HALF_CLOSED_LOCAL:
             del self._responded_early[stream.stream_id]
 
@@ -248,8 +251,6 @@ class ServerConnection(Connection):
         """Return whether the stream has been neither reset nor completely responded to."""
         stream = self._streams.get(stream_id)
         return stream is not None and stream.state != HALF_CLOSED_LOCAL
-
-    # --- Large request bodies ------------------------------------------------------------------------------------
 
     def bulk_end(self, data: bytes, start: int) -> int:
         """Return the position up to which the next input, `data[start:]`, only completes a frame or extends a body."""
@@ -259,47 +260,72 @@ class ServerConnection(Connection):
         stream = self._streams.get(stream_id)
         return stream is not None and stream.body_limit >= 0
 
-    def _credit_stream(self, stream: Stream) -> None:
-        """Credit a stream, unless its request is large and must first wait for its turn."""
-        if stream.is_upload:
-            if self._uploads.has_turn(stream.stream_id):
-                is_wide = stream.body_limit >= 0 or self._uploads.may_widen(stream.stream_id)
-                self._refill(stream, max(self._upload_window if is_wide else 0, self._stream_window))
-        elif stream.head_sent or stream.body_limit == DROPPED:
-            self._refill(stream, self._stream_window)
-        elif stream.state == OPEN and stream.window_left + stream.unacknowledged < (self._stream_window + 1) // 2:
-            stream.is_upload = True
-            size_bytes = stream.body_limit if stream.body_limit >= 0 else self._upload_window
-            if 0 < stream.content_length < size_bytes:
-                size_bytes = stream.content_length
-            self._uploads.request(stream.stream_id, size_bytes)
-            self._grant_turns()
+    # --- The memory budget ---------------------------------------------------------------------------------------
 
-    def _grant_turns(self) -> None:
-        while stream_id := self._uploads.grant(self._now):
-            self._credit_stream(self._streams[stream_id])
+    def use_budget(self, account: Account, waits_indefinitely: Callable[[bytes], bool] | None = None) -> Intake:
+        """Charge requests and queued output to `account`."""
+        self._outgoing.share = account.responses
+        self._incoming.left = min(self._incoming.left, FIRST_WINDOW_BYTES)
+        intake = self._intake = Intake(account, self, waits_indefinitely)
+        return intake
 
-    def _end_upload(self, stream: Stream) -> None:
-        """End a stream's turn or its wait, because its request no longer has to be kept."""
-        if stream.is_upload:
-            stream.is_upload = False
-            self._uploads.release(stream.stream_id)
-            self._grant_turns()
+    def resume_body(self, stream_id: int) -> None:
+        """Send the credit for a body that has been admitted."""
+        self._credit_stream(self._streams[stream_id])
+        self._credit_connection()
+
+    def refuse_stream(self, stream_id: int) -> None:
+        """Reset a stream for lack of memory, which gRPC clients report as RESOURCE_EXHAUSTED."""
+        if self._is_announced(self._streams[stream_id]):
+            self._events.append(StreamReset(stream_id, ErrorCode.ENHANCE_YOUR_CALM, by_peer=False))
+        self.reset_stream(stream_id, ErrorCode.ENHANCE_YOUR_CALM)
+
+    def probe(self) -> None:
+        """Send the PING that shows whether a silent client is blocked."""
+        self._outgoing.parts.append(build(PING, 0, 0, PROBE_PING))
+
+    def _charge_complete(self, stream: Stream) -> bool:
+        """Charge a request that has arrived completely and return True, or refuse it and return False."""
+        if self._intake is None or stream.head is None or stream.head_sent or stream.body_limit == DROPPED:
+            return True
+        stream.is_charged = True
+        if self._intake.on_complete(stream.stream_id, stream.received, stream.head.path):
+            return True
+        self.refuse_stream(stream.stream_id)
+        return False
+
+    def _release_request(self, stream: Stream) -> None:
+        if stream.is_charged and self._intake is not None:
+            stream.is_charged = False
+            self._intake.release(stream.stream_id)
+
+    def queued_streams(self) -> list[int]:
+        """Return the streams that have queued data."""
+        return [stream.stream_id for stream in self._streams.values() if stream.queue is not None]
+
+    @property
+    def can_write(self) -> bool:
+        """Whether queued data is within the windows."""
+        return bool(self._outgoing.waiting) and self._outgoing.window > 0
+
+    def write_queued(self, size_bytes: int) -> list[Event]:
+        """Move up to `size_bytes` of queued data to the output, round-robin, and return the events."""
+        outgoing = self._outgoing
+        floor = outgoing.window - size_bytes
+        while outgoing.window > floor and (stream := outgoing.next_waiting()) is not None:
+            self._pump(stream, outgoing.window - floor)
+        return self._take_events()
+
+    def send_window(self, stream_id: int) -> int:
+        """Return how many bytes flow control permits on a stream now."""
+        stream = self._streams.get(stream_id)
+        return 0 if stream is None else max(min(stream.send_window, self._outgoing.window), 0)
 
     def _start_responding(self, stream: Stream) -> None:
         stream.head_sent = True
-        if stream.is_upload:
-            self._end_upload(stream)
+        if stream.is_charged:
+            self._release_request(stream)
             self._credit_stream(stream)
-
-    def _reset_stalled_uploads(self, now: float) -> None:
-        for stream_id in self._uploads.unfinished():
-            if self._streams[stream_id].unacknowledged:
-                self._uploads.note_progress(stream_id, now)
-        for stream_id in self._uploads.stalled(now):
-            if self._is_announced(self._streams[stream_id]):
-                self._events.append(StreamReset(stream_id, ErrorCode.ENHANCE_YOUR_CALM, by_peer=False))
-            self.reset_stream(stream_id, ErrorCode.ENHANCE_YOUR_CALM)
 
     # --- Responses -----------------------------------------------------------------------------------------------
 
@@ -333,8 +359,8 @@ class ServerConnection(Connection):
             b"".join((head.as_head, number, head_block, data_start, number, body, end, number, trailers.block))
         )
         del self._streams[stream_id]
-        if stream.is_upload:
-            self._end_upload(stream)
+        if stream.is_charged:
+            self._release_request(stream)
         self._enforcement.forgiven = True
         budgets = self._budgets
         budgets.idle_frames_left = HTTP2_IDLE_FRAMES_BUDGET
@@ -346,10 +372,6 @@ class ServerConnection(Connection):
         if self._sendable(stream.stream_id) is None:
             return
         assert not stream.head_sent, "a response has one head"
-        outgoing = self._outgoing
-        if outgoing.whole_bytes > self._options.queued_bytes and len(body) > min(outgoing.window, stream.send_window):
-            self.reset_stream(stream.stream_id, ErrorCode.ENHANCE_YOUR_CALM)
-            return
         self._note_useful_output()
         block_of(head)
         if trailers is not None:
@@ -360,7 +382,7 @@ class ServerConnection(Connection):
             return
         self._start_responding(stream)
         self._outgoing.write_headers(stream.stream_id, head, 0, date_field(head, self._options.date))
-        ended = self._outgoing.send(stream, body, end=trailers is None, is_whole=True)
+        ended = self._outgoing.send(stream, body, end=trailers is None)
         if trailers is not None:
             ended = self._outgoing.finish(stream, trailers)
         if ended:
@@ -375,16 +397,6 @@ class ServerConnection(Connection):
         self._start_responding(stream)
         self._note_useful_output()
         self._outgoing.write_headers(stream_id, head, 0, date_field(head, self._options.date))
-
-    def send_data(self, stream_id: int, data: bytes, end: bool = False) -> None:
-        """Send or queue body bytes. If too much is queued already, close the connection instead.
-
-        The next `receive` or `tick` reports that. The limit is checked first, so a single message may have any size.
-        """
-        if self._outgoing.streamed_bytes > self._options.streamed_bytes:
-            self._fail(Http2ConnectionError(ErrorCode.ENHANCE_YOUR_CALM, UNREAD))
-            return
-        super().send_data(stream_id, data, end)
 
     def _our_half_ended(self, stream: Stream) -> None:
         """Finish a stream whose response is complete.
@@ -408,13 +420,11 @@ class ServerConnection(Connection):
         stream.body_limit = DROPPED
         self._responded_early[stream.stream_id] = self._now
         stream.unacknowledged = 0
-        self._end_upload(stream)
+        self._release_request(stream)
         self._credit_stream(stream)
 
     def _check_timeouts(self, now: float) -> None:
         super()._check_timeouts(now)
-        self._unread.check(self._outgoing.streamed_bytes, self._outgoing.sent_from_queues, now)
-        self._reset_stalled_uploads(now)
         for stream_id, since in list(self._responded_early.items()):
             if now - since >= HTTP2_UNWANTED_BODY_SECONDS:
                 self.reset_stream(stream_id, ErrorCode.NO_ERROR)

@@ -37,6 +37,11 @@ def announce(options: Http2Options, is_client: bool) -> bytes:
     return b"".join(_ENTRY.pack(*entry) for entry in entries)
 
 
+def initial_window(size_bytes: int) -> bytes:
+    """Return the payload of a SETTINGS frame that changes the initial window."""
+    return _ENTRY.pack(INITIAL_WINDOW_SIZE, size_bytes)
+
+
 def parse(payload: bytes, from_server: bool) -> dict[int, int]:
     """Validate the peer's settings and return the last value of each.
 

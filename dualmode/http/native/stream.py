@@ -19,8 +19,8 @@ class Stream:
         "fresh_in",
         "head",
         "head_sent",
+        "is_charged",
         "is_head_method",
-        "is_upload",
         "opened_at",
         "queue",
         "received",
@@ -70,8 +70,8 @@ class Stream:
         self.opened_at = 0.0
         #: Whether the request is HEAD, whose response has no body.
         self.is_head_method = False
-        #: Server only: whether the stream has or awaits a turn (see `uploads.py`).
-        self.is_upload = False
+        #: Server only: whether the stream may have charges in the `Intake`.
+        self.is_charged = False
         #: Client only: whether the final response head has arrived.
         self.response_head = False
 

@@ -15,7 +15,7 @@ from dualmode.api import concurrency, etcdserverpb
 from dualmode.errors import Code, LimitReached, RpcError
 from dualmode.member.watch.hub import WatchHub
 from dualmode.rpc.calls import ClientCall, ServerStream, UnaryCall, UnaryHandler
-from dualmode.rpc.grpc.framing import unframed
+from dualmode.rpc.grpc.framing import SharedMessage, unframed
 from dualmode.rpc.local_calls import LocalCall
 from dualmode.runtime.frozen import frozen
 from dualmode.runtime.waking import Signal
@@ -30,6 +30,10 @@ class _Queue:
         self.messages: deque[bytes] = deque()
         self.unsent_bytes = 0
         self.has_more = Signal()
+
+    def send_shared(self, message: SharedMessage, middle: bytes) -> bool:
+        self.send_now(message.head + middle + message.tail)
+        return False
 
     def send_frames(self, data: bytes, count: int) -> None:
         for message in unframed(data):

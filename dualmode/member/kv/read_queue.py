@@ -1,8 +1,11 @@
-"""A fair queue for the reads that would make one event-loop iteration too long, or pile up unread.
+"""A fair queue for the reads that would make one event-loop iteration too long, or exceed the memory budget.
 
 Each read is small enough to be served inline, but one round of socket reads or one read index can release thousands of
 them. Once a round has spent its time, further reads wait here and are served in slices, round-robin among users and
-their connections. The reads of a connection that is not consuming its responses wait here too.
+their connections.
+
+The size of a response is known only once it has been read. If the budget has no room for it, it is discarded, and the
+read is repeated when that much memory has been granted. Small responses therefore never wait behind large ones.
 
 A delayed read is still linearizable, because it sees a later state and is responded to later.
 """
@@ -10,53 +13,40 @@ A delayed read is still linearizable, because it sees a later state and is respo
 from __future__ import annotations
 
 import math
-from collections import deque
 from collections.abc import Callable
+from functools import partial
 from time import perf_counter
 from typing import Final
-
-import trio
 
 from dualmode import errors, limits
 from dualmode.edge.flusher import Flusher
 from dualmode.member.replica.reads import Read
 from dualmode.rpc.calls import ClientCall, UnaryCall
-from dualmode.rpc.large_response import READER_TIMEOUT_SECONDS, UNREAD
 from dualmode.rpc.step_scheduler import StepScheduler
 from dualmode.runtime.fair_queue import FairQueue, Party
+from dualmode.runtime.memory_budget import (
+    SMALL_RESPONSE_BYTES,
+    Claim,
+)
 from dualmode.runtime.waking import WakeUp
 
 #: The time that the reads of one round may take before the rest are queued.
 ROUND_SECONDS: Final = 0.01
 #: The time for which queued reads are served in one step.
 STEP_SECONDS: Final = 0.002
-#: A connection's reads wait while it has left more than this unread. With one more response, that must stay below the
-#: amount at which its socket is no longer read, or one user's queue would shut out the other users of a proxy.
-UNREAD_BYTES: Final = limits.CONNECTION_UNSENT_BYTES // 2
-#: A smaller response is not worth asking the connection for its unread bytes, nor timing a single-key read.
-NOTABLE_BYTES: Final = 4 * 1024
-#: The interval at which stalled connections are checked again. It doubles while no read can be served.
-_SHORTEST_PAUSE_SECONDS: Final = 0.001
-_LONGEST_PAUSE_SECONDS: Final = 0.02
+#: The reads of one connection that may wait. Only cancelled reads can exceed the number of its streams.
+_WAITING_READS: Final = 2 * limits.HTTP2_CONCURRENT_STREAMS
 _PARTY: Final = Party("", "reads")
 
 
 class _QueuedRead(Read):
-    __slots__ = ("call", "unread_bytes")
+    __slots__ = ("call", "claim", "party")
 
-    def __init__(self, respond: Callable[[], None], call: UnaryCall, deadline: float) -> None:
-        super().__init__(respond, call, deadline)
+    def __init__(self, respond: Callable[[], None], call: UnaryCall, party: Party) -> None:
+        super().__init__(respond, call, math.inf)
         self.call = call
-        #: What the connection had left unread at the previous check.
-        self.unread_bytes = call.unread_bytes
-
-    def is_overdue(self, now: float, served_at: float) -> bool:
-        """Return whether the client has read nothing for too long. A response at `served_at` replaced what it read."""
-        unread_bytes = self.call.unread_bytes
-        if unread_bytes < self.unread_bytes:
-            self.deadline = now + READER_TIMEOUT_SECONDS
-        self.unread_bytes = unread_bytes
-        return now >= max(self.deadline, served_at + READER_TIMEOUT_SECONDS)
+        self.party = party
+        self.claim: Claim | None = None
 
 
 class ReadQueue:
@@ -69,97 +59,95 @@ class ReadQueue:
         self.is_active = False
         self._round = 0
         self._spent_seconds = 0.0
-        self._is_serving = False
-        #: The reads of each party. Every party with a line is either ready or stalled.
-        self._lines: dict[Party, deque[_QueuedRead]] = {}
-        #: When a read of each line was last served.
-        self._served_at: dict[Party, float] = {}
-        self._ready: FairQueue[Party] = FairQueue()
-        self._stalled: list[Party] = []
-        self._pause_seconds = _SHORTEST_PAUSE_SECONDS
+        self._serving: _QueuedRead | None = None
+        self._ready: FairQueue[_QueuedRead] = FairQueue()
+        self._awaiting_memory: dict[_QueuedRead, None] = {}
+        self._counts: dict[Party, int] = {}
         self._wake = WakeUp()
 
-    def charge(self, call: UnaryCall, seconds: float, size_bytes: int) -> None:
-        """Count a read that took `seconds`, and whose response has `size_bytes`."""
+    def charge(self, seconds: float) -> None:
+        """Count a read that took `seconds`."""
         flusher = self._flusher
-        if self._is_serving or not flusher.is_gathering:
+        if self._serving is not None or not flusher.is_gathering:
             return  # Only a batch of reads can be long.
         if self._round != flusher.rounds:
             self._round, self._spent_seconds = flusher.rounds, 0.0
         self._spent_seconds += seconds
-        if self._spent_seconds > ROUND_SECONDS or (size_bytes >= NOTABLE_BYTES and call.unread_bytes > UNREAD_BYTES):
+        if self._spent_seconds > ROUND_SECONDS:
             self.is_active = True
             self._wake.set()
 
     def defers(self, call: UnaryCall, respond: Callable[[], None]) -> bool:
         """Queue `respond` and return True, unless the read may be served now. Raises TOO_MANY_REQUESTS."""
-        if self._is_serving:
+        if self._serving is not None or (self._spent_seconds <= ROUND_SECONDS and not self._ready):
             return False
-        if self._spent_seconds <= ROUND_SECONDS and not self._ready and call.unread_bytes <= UNREAD_BYTES:
-            return False
-        party = self._party_of(call)
-        line = self._lines.get(party)
-        if line is None:
-            line = self._lines[party] = deque()
-            self._ready.add(party, party)
-            self._wake.set()
-        elif len(line) >= limits.HTTP2_CONCURRENT_STREAMS:
-            raise errors.TOO_MANY_REQUESTS
-        line.append(_QueuedRead(respond, call, trio.current_time() + READER_TIMEOUT_SECONDS))
+        self._make_ready(self._enter(call, respond))
         return True
+
+    def has_room(self, call: UnaryCall, size_bytes: int) -> bool:
+        """Return whether a response may be sent now. If not, call `repeat_with_memory`."""
+        if size_bytes < SMALL_RESPONSE_BYTES or (self._serving is not None and self._serving.claim is not None):
+            return True
+        account = call.peer.account
+        return account is None or account.responses.has_room(size_bytes)
+
+    def repeat_with_memory(self, call: UnaryCall, size_bytes: int, respond: Callable[[], None]) -> None:
+        """Call `respond` once there is room for a response of `size_bytes`. Raises TOO_MANY_REQUESTS."""
+        account = call.peer.account
+        assert account is not None, "only a call with an account can lack room"
+        read = self._enter(call, respond)
+        self._awaiting_memory[read] = None
+        read.claim = account.responses.claim(size_bytes, partial(self._make_ready, read))
+
+    def _enter(self, call: UnaryCall, respond: Callable[[], None]) -> _QueuedRead:
+        party = self._party_of(call)
+        count = self._counts.get(party, 0)
+        if count >= _WAITING_READS:
+            raise errors.TOO_MANY_REQUESTS
+        self._counts[party] = count + 1
+        return _QueuedRead(respond, call, party)
+
+    def _make_ready(self, read: _QueuedRead) -> None:
+        self._awaiting_memory.pop(read, None)
+        self._ready.add(read.party, read)
+        self._wake.set()
 
     async def run(self) -> None:
         """Serve queued reads until cancelled, and then fail the rest with STOPPED."""
         try:
             while True:
-                await self._wait_for_work()
+                if not self._ready:
+                    await self._wake.wait()
                 await self._scheduler.step(_PARTY)
                 with self._flusher:
                     self._serve_slice()
         finally:
-            for line in self._lines.values():
-                for read in line:
-                    read.call.fail(errors.STOPPED())
+            self._fail_all()
 
-    async def _wait_for_work(self) -> None:
-        if self._stalled and not self._ready:
-            with trio.move_on_after(self._pause_seconds):
-                await self._wake.wait()
-            self._pause_seconds = min(2 * self._pause_seconds, _LONGEST_PAUSE_SECONDS)
-        elif not self._ready:
-            await self._wake.wait()
-        stalled, self._stalled = self._stalled, []
-        for party in stalled:
-            self._ready.add(party, party)
+    def _fail_all(self) -> None:
+        for waiting in list(self._awaiting_memory):
+            waiting.call.fail(errors.STOPPED())
+        while (read := self._ready.take()) is not None:
+            read.call.fail(errors.STOPPED())
 
     def _serve_slice(self) -> None:
-        until, now = perf_counter() + STEP_SECONDS, trio.current_time()
-        self._is_serving = True
-        while (party := self._ready.take()) is not None:
-            self._serve_next(party, now)
+        until = perf_counter() + STEP_SECONDS
+        while (read := self._ready.take()) is not None:
+            self._serve(read)
             if perf_counter() >= until:
                 break
-        self._is_serving = False
         self._spent_seconds = 0.0
-        self.is_active = bool(self._lines)
+        self.is_active = bool(self._ready)
 
-    def _serve_next(self, party: Party, now: float) -> None:
-        line = self._lines[party]
-        read = line.popleft()
-        if not read.call.is_awaited:
-            read.call.fail(errors.REQUEST_CANCELED())
-        elif read.call.unread_bytes <= UNREAD_BYTES:
-            self._pause_seconds = _SHORTEST_PAUSE_SECONDS
-            self._served_at[party] = now
+    def _serve(self, read: _QueuedRead) -> None:
+        self._counts[read.party] -= 1
+        if not self._counts[read.party]:
+            del self._counts[read.party]
+        self._serving = read
+        if read.call.is_awaited:
             read.serve()
-        elif read.is_overdue(now, self._served_at.get(party, -math.inf)):
-            read.call.fail(UNREAD())
         else:
-            line.append(read)  # At the back, because all Unix socket clients share one line.
-            self._stalled.append(party)
-            return
-        if line:
-            self._ready.add(party, party)
-        else:
-            del self._lines[party]
-            self._served_at.pop(party, None)
+            read.call.fail(errors.REQUEST_CANCELED())
+        self._serving = None
+        if read.claim is not None:
+            read.claim.release()  # The connection has charged the response by now.

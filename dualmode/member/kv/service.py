@@ -21,7 +21,7 @@ from dualmode.member.kv.key_count import KeyCount, finish_count
 from dualmode.member.kv.large_responses import LargeResponses
 from dualmode.member.kv.range_limit import RangeLimit
 from dualmode.member.kv.read_caches import ReadCaches
-from dualmode.member.kv.read_queue import NOTABLE_BYTES, ReadQueue
+from dualmode.member.kv.read_queue import ReadQueue
 from dualmode.member.kv.slow_reads import SlowReads
 from dualmode.member.kv.txn_reads import BoundedReads, WriteTxnReply
 from dualmode.member.lease.interface import ProposeFor
@@ -37,6 +37,9 @@ from dualmode.member.state.requests import Request
 from dualmode.rpc.calls import Kind, Method, Reply, UnaryCall
 from dualmode.rpc.decode import decode
 from dualmode.rpc.step_scheduler import StepScheduler
+from dualmode.runtime.memory_budget import (
+    SMALL_RESPONSE_BYTES,
+)
 from dualmode.storage.mvcc.large_records import TooManyLargeRecordsError
 
 _SERVICE: Final = "etcdserverpb.KV"
@@ -68,6 +71,7 @@ class KvService:
         scheduler: StepScheduler,
         range_limit: RangeLimit,
         flusher: Flusher,
+        cache_scale: float = 1.0,
     ) -> None:
         """`propose_prechecked` is used for requests that etcd members of this cluster might apply differently."""
         self._replica = replica
@@ -77,7 +81,7 @@ class KvService:
         self._access = access
         self._store = replica.store
         self._headers = replica.applier.headers
-        self._caches = ReadCaches(replica.store, range_limit)
+        self._caches = ReadCaches(replica.store, range_limit, cache_scale)
         self._range_limit = range_limit
         self.counts = self._caches.counts
         self.key_count = KeyCount(replica.store, self.counts)
@@ -140,9 +144,12 @@ class KvService:
             self._access.check_read(call, key, b"")
         store = self._store
         response = ranges.one_key(store.get(key), self._headers.field(store.revision))
-        call.reply(response)
-        if len(response) >= NOTABLE_BYTES:
-            self._queue.charge(call, len(response) * _SECONDS_PER_BYTE, len(response))
+        if self._queue.has_room(call, len(response)):
+            call.reply(response)
+        else:
+            self._queue.repeat_with_memory(call, len(response), partial(self._send_get, call, key))
+        if len(response) >= SMALL_RESPONSE_BYTES:
+            self._queue.charge(len(response) * _SECONDS_PER_BYTE)
 
     def _send_range(self, call: UnaryCall, request: etcdserverpb.RangeRequest) -> None:
         if self._queue.is_active and self._queue.defers(call, partial(self._send_range, call, request)):
@@ -155,7 +162,9 @@ class KvService:
         if pending is not None:
             call.spawn(self._count_first, call, request, pending)
 
-    def _try_range(self, call: UnaryCall, request: etcdserverpb.RangeRequest) -> CountIncompleteError | None:
+    def _try_range(
+        self, call: UnaryCall, request: etcdserverpb.RangeRequest, has_task: bool = False
+    ) -> CountIncompleteError | None:
         """Respond to a range, or return the count that must be finished first."""
         if self._accounts.is_enabled:
             self._access.check_read(call, request.key, request.range_end)
@@ -165,11 +174,16 @@ class KvService:
         try:
             response = ranges.execute(store, request, self._headers.field(store.revision), self.counts, cache)
             self._slow_reads.after_range(began, request, response)
-            call.reply(response)
+            if self._queue.has_room(call, len(response)):
+                call.reply(response)
+            elif has_task:  # The task must respond before it returns, and does so in chunks.
+                raise ReadTooLargeError
+            else:
+                self._queue.repeat_with_memory(call, len(response), partial(self._send_range, call, request))
         except CountIncompleteError as incomplete:
             return incomplete
         finally:  # An attempt that turns out too large has taken time too.
-            self._queue.charge(call, time.perf_counter() - began, len(response))
+            self._queue.charge(time.perf_counter() - began)
         return None
 
     async def _count_first(
@@ -182,7 +196,7 @@ class KvService:
         try:
             while pending is not None:
                 await finish_count(self.counts, pending, turn)
-                pending = self._try_range(call, request)
+                pending = self._try_range(call, request, has_task=True)
         except ReadTooLargeError:
             await self.large_responses.range(call, request)
 
@@ -259,11 +273,14 @@ class KvService:
                 self._access.check_txn(call, transaction)
             response = self._replica.applier.read_only_txn(transaction, BoundedReads(self._store, self._range_limit))
             self._slow_reads.after_txn(began, message, response)
-            call.reply(response)
+            if self._queue.has_room(call, len(response)):
+                call.reply(response)
+            else:
+                self._queue.repeat_with_memory(call, len(response), partial(self._send_txn, call, message, transaction))
         except ReadTooLargeError:
             call.spawn(self.large_responses.txn, call, transaction)
         finally:
-            self._queue.charge(call, time.perf_counter() - began, len(response))
+            self._queue.charge(time.perf_counter() - began)
 
     def _send_gets(self, call: UnaryCall, message: bytes, keys: list[bytes]) -> None:
         if self._queue.is_active and self._queue.defers(call, partial(self._send_gets, call, message, keys)):
@@ -280,8 +297,11 @@ class KvService:
         response = fast_path.gets_response(found, store.revision, self._headers.field(store.revision))
         self._replica.applier.counts.add(Operations(ranges=len(keys)))
         self._slow_reads.after_txn(began, message, response)
-        call.reply(response)
-        self._queue.charge(call, time.perf_counter() - began, len(response))
+        if self._queue.has_room(call, len(response)):
+            call.reply(response)
+        else:
+            self._queue.repeat_with_memory(call, len(response), partial(self._send_gets, call, message, keys))
+        self._queue.charge(time.perf_counter() - began)
 
     def compact(self, call: UnaryCall, message: bytes) -> None:
         """Propose a compaction, and respond when it is scheduled or, with `physical`, when this member has finished it.

@@ -57,6 +57,7 @@ class LogCompactor:
         wal_segments_kept: int,
         snapshot_catch_up_entries: int,
         snapshot_bytes: int = limits.LOG_SNAPSHOT_BYTES,
+        memory_scale: float = 1.0,
         disk_full_retry_seconds: float = limits.DISK_FULL_RETRY_SECONDS,
         has_space: Callable[[], bool] = lambda: True,
         mark: Callable[[], LogSnapshot],
@@ -74,13 +75,15 @@ class LogCompactor:
         a start needs are kept. `needed_index` returns the index from which a follower that is receiving a snapshot will
         continue, and `followed_index` that of the slowest replicating follower; both return None if there is no such
         follower. `replicated_index` returns the index up to which every member has the log, or None on a follower.
+        `memory_scale` reduces the log that is held in memory.
         """
         self._store = store
         self._log_writer = log_writer
         self._storage = storage
         self.newest = newest
         self._snapshot_count = snapshot_count
-        self._snapshot_bytes = snapshot_bytes
+        self._snapshot_bytes = min(snapshot_bytes, int(limits.LOG_SNAPSHOT_BYTES * memory_scale))
+        self._catch_up_bytes = int(_CATCH_UP_BYTES * memory_scale)
         self._disk_full_retry_seconds = disk_full_retry_seconds
         #: The value of --max-wals; 0 keeps all segments.
         self._wal_segments_kept = wal_segments_kept
@@ -218,7 +221,7 @@ class LogCompactor:
         low = max(self._storage.first_index(), (wanted if followed is None else min(wanted, followed)) + 1)
         if is_only_member or low > index:
             return index
-        last = index_before_tail(self._storage.entries(low, index + 1), _CATCH_UP_BYTES)
+        last = index_before_tail(self._storage.entries(low, index + 1), self._catch_up_bytes)
         needed = self._needed_index()
         return last if needed is None else min(last, needed)
 

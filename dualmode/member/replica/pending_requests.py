@@ -16,7 +16,6 @@ import trio
 from dualmode import errors
 from dualmode.errors import RpcError
 from dualmode.member.replica.free_space import FreeSpace
-from dualmode.member.replica.large_writes import LargeWrites
 from dualmode.member.replica.leadership import Leadership
 from dualmode.member.replica.proposals import (
     IncomingProposals,
@@ -31,16 +30,17 @@ from dualmode.member.state import requests
 from dualmode.member.state.auth.caller import ANONYMOUS, Caller
 from dualmode.member.state.requests import Request
 from dualmode.raft import ConfChange, Entry
-from dualmode.rpc.calls import ClientCall, Reply
+from dualmode.rpc.calls import ClientCall, ReleasingReply, Reply
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.rpc.reserve import Reserve
+from dualmode.rpc.unary import UnaryBase
 from dualmode.runtime.fair_queue import Party
 
 #: Maximum number of proposals waiting for a batch. Further ones need a place in the `Reserve`.
 WAITING_PROPOSALS: Final = 50_000
 #: Maximum number of waiting linearizable reads. Further ones need a place in the `Reserve`.
 WAITING_READS: Final = 50_000
-#: Smaller writes are limited only by their number, so that they need no accounting.
+#: Larger writes stay charged to the memory budget after their client has cancelled them.
 LARGE_WRITE_BYTES: Final = 16 * 1024
 
 _Waiting = Proposal | Read | ProposedChange
@@ -107,7 +107,6 @@ class PendingRequests:
         self.changes = ProposedChanges()
         self.reads = LinearizableReads(next_request_id)
         self._party_of = party_of
-        self.large_writes = LargeWrites()
         self._proposal_reserve = Reserve(WAITING_PROPOSALS)
         self._read_reserve = Reserve(WAITING_READS)
         #: Whether linearizable reads need no ReadIndex, because this member is the leader and the only member.
@@ -139,7 +138,7 @@ class PendingRequests:
                 raise errors.NO_SPACE
             reply = self._admit(request, reply)
         if len(data) >= LARGE_WRITE_BYTES:
-            charged = self.large_writes.charge(reply, len(data))
+            charged = _charged(reply, len(data))
             if charged is None:
                 reply.fail(errors.TOO_MANY_REQUESTS())  # Unlike raising, this releases what `admit` has reserved.
                 return
@@ -307,3 +306,12 @@ class PendingRequests:
     def _timeout(self, deadline: float) -> RpcError:
         """Return the error for a request that has missed `deadline`."""
         return self._leadership.timeout(deadline - self._request_timeout_seconds)
+
+
+def _charged(reply: Reply, size_bytes: int) -> Reply | None:
+    """Return a reply that keeps a client's write charged until its outcome, or None if there is no memory for it."""
+    call = reply.client
+    if call is None or call.peer.account is None:
+        return reply
+    claim = call.peer.account.retain_request(call.stream_id if isinstance(call, UnaryBase) else 0, size_bytes)
+    return None if claim is None else ReleasingReply(reply, claim)

@@ -13,6 +13,9 @@ from dualmode.member.watch.encoding import Batch, Commit, Event, LookBack, batch
 from dualmode.member.watch.index import EqualWatchers, Group, WatchIndex
 from dualmode.member.watch.watcher import Watcher, WatchStream
 from dualmode.rpc.grpc.framing import PREFIX_BYTES, SharedMessage, frame, frames_around
+from dualmode.runtime.memory_budget import (
+    SHARED_BYTES,
+)
 
 #: An upper bound for the watch ID field plus the gRPC prefix of its message.
 _ID_FIELD_BYTES: Final = 16
@@ -21,11 +24,14 @@ _ID_FIELD_BYTES: Final = 16
 class _Response(SharedMessage):
     """A batch and its response header. Each watcher's ID field goes between the two."""
 
-    __slots__ = ("batch",)
+    __slots__ = ("batch", "is_queued", "shared_on")
 
     def __init__(self, header: bytes, batch: Batch) -> None:
         super().__init__(header, batch.body)
         self.batch = batch
+        #: Whether a stream has queued the events by reference, and the last one that can do so again at no cost.
+        self.is_queued = False
+        self.shared_on: WatchStream | None = None
 
 
 class Delivery:
@@ -111,6 +117,7 @@ class Delivery:
             if (
                 equal.from_revision > first_revision
                 or equal.wants_fragments
+                or size_bytes > SHARED_BYTES
                 or not (needed_bytes <= stream.capacity or self._refresh_capacity(stream, needed_bytes))
             ):
                 addressed.append(stream)
@@ -150,10 +157,23 @@ class Delivery:
         stream = watcher.stream
         for response in responses:
             batch = response.batch
-            if stream.capacity < 0 and stream.is_full(self.turn):
+            size_bytes = len(response.head) + len(watcher.id_field) + len(batch.body)
+            is_large = len(batch.body) > SHARED_BYTES
+            is_split = watcher.wants_fragments and len(batch.events) > 1 and size_bytes >= self._fragment_bytes
+            is_free = response.shared_on is stream and not is_split
+            if (not is_free and stream.capacity < 0 and stream.is_full(self.turn)) or (
+                is_large and (is_split or not response.is_queued) and stream.waits_for_memory(size_bytes)
+            ):
                 self._pause(watcher, batch.first_revision)
                 return
-            if watcher.wants_fragments:
+            messages: list[bytes] = []
+            if is_large and not is_split:
+                stream.send_outgoing()
+                response.is_queued = True
+                response.shared_on = stream if stream.stream.send_shared(response, watcher.id_field) else None
+                stream.capacity -= size_bytes
+                self.sent_bytes += size_bytes
+            elif is_split:
                 parts = fragments(response.head + watcher.id_field, batch.events, self._fragment_bytes)
                 messages = [frame(part) for part in parts]
             else:
@@ -163,6 +183,9 @@ class Delivery:
                 self.sent_bytes += len(message) - PREFIX_BYTES
                 stream.outgoing.append(message)
             stream.outgoing_count += len(messages)
+            if is_large:
+                stream.send_outgoing()
+                stream.release_memory()
             watcher.is_quiet = False
             self.events += len(batch.events)
 

@@ -19,7 +19,6 @@ from dualmode.member.watch.index import WatchIndex
 from dualmode.member.watch.large_revision import LargeRevision
 from dualmode.member.watch.watcher import DEFAULT_BOUNDS, WatchBounds, Watcher, WatchStream
 from dualmode.rpc.calls import ClientCall, ServerStream
-from dualmode.rpc.connection_budget import ConnectionBudget
 from dualmode.storage.mvcc.changes import LargeCommit
 
 _EMPTY_RANGE: Final = "mvcc: watcher range is empty"
@@ -66,7 +65,6 @@ class WatchHub:
         self._history = history
         self._header_field = header_field
         self._bounds = bounds
-        self._memory = ConnectionBudget(bounds.connection_bytes)
         #: The last published revision, which all synced watchers have received unless it is `_publishing`.
         self.revision = history.revision
         self._publishing: LargeRevision | None = None
@@ -167,6 +165,7 @@ class WatchHub:
         if stream.is_closed:
             return
         stream.is_closed = True
+        stream.release_memory()
         del self._streams[stream]
         for watcher in list(stream.watchers.values()):
             self._forget(watcher)
@@ -206,7 +205,7 @@ class WatchHub:
         watch_id = request.watch_id or stream.free_watch_id()
         start_revision = request.start_revision or self.revision + 1
         watcher = Watcher(stream, watch_id, low, high, wants, start_revision)
-        if stream.peer is not None and not self._memory.try_change(stream.peer, watcher.size_bytes):
+        if stream.account is not None and not stream.account.standing.try_change(watcher.size_bytes):
             self.refuse(stream, _TOO_LARGE)
             return
         watcher.wants_fragments = request.fragment
@@ -255,6 +254,7 @@ class WatchHub:
     def tick(self, now: float) -> None:
         """Send due progress notifications and resume streams that drained unnoticed."""
         for stream in list(self._streams):
+            stream.release_memory()  # in case the watcher that waited for it has been cancelled
             if stream.paused:
                 self.drained(stream)
             if stream.progress_due <= now and self._publishing is None:
@@ -341,8 +341,8 @@ class WatchHub:
         stream = watcher.stream
         del stream.watchers[watcher.watch_id]
         self.watchers -= 1
-        if stream.peer is not None:
-            self._memory.try_change(stream.peer, -watcher.size_bytes)
+        if stream.account is not None:
+            stream.account.standing.change(-watcher.size_bytes)
         if watcher.is_ended:
             return
         index = watcher.index

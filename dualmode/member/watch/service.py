@@ -72,13 +72,14 @@ class WatchService:
     async def watch(self, stream: ServerStream) -> None:
         """Serve one stream until its client leaves. A client that has half-closed still receives events."""
         watch_stream = self.hub.open_stream(stream)
-        watch_stream.peer = stream.peer
+        watch_stream.account = stream.peer.account
         changed = Signal()
 
         def on_drained() -> None:
             changed.set()
             self.hub.drained(watch_stream)
 
+        watch_stream.on_memory = on_drained
         stream.on_drained(on_drained)
         stream.on_disconnect(changed.set)
         try:
@@ -93,6 +94,7 @@ class WatchService:
                     await changed.wait()
         finally:
             self.hub.close_stream(watch_stream)
+            watch_stream.on_memory = None  # It refers to the stream.
 
     def _handle(self, watch_stream: WatchStream, message: bytes) -> int:
         """Handle a request, and return the number of watchers that it had to visit."""

@@ -16,9 +16,12 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from dualmode import limits
-from dualmode.http.routing import PeerIdentity
 from dualmode.member.watch.encoding import WATCH_RESPONSE_BYTES, watch_id_field
 from dualmode.rpc.calls import ClientCall, ServerStream
+from dualmode.runtime.memory_budget import (
+    Account,
+    Claim,
+)
 
 if TYPE_CHECKING:
     from dualmode.rpc.grpc.streaming import GrpcStream
@@ -36,8 +39,7 @@ WATCH_SLICE_REVISIONS: Final = 1000
 WATCH_SLICE_CHANGES: Final = 128
 #: The watchers that one slice moves between states, in about 2 ms.
 WATCH_SLICE_WATCHERS: Final = 256
-#: The memory that the watchers of one connection may take, and what each is assumed to take in addition to its keys.
-WATCH_CONNECTION_BYTES: Final = 1024 * 1024 * 1024
+#: The memory that a watcher is assumed to take in addition to its keys.
 WATCHER_BYTES: Final = 1024
 
 
@@ -46,7 +48,6 @@ class WatchBounds:
     """Limits on the work and the memory that watches use. Tests override the defaults."""
 
     watchers_per_stream: int = limits.WATCHERS_PER_STREAM
-    connection_bytes: int = WATCH_CONNECTION_BYTES
     response_bytes: int = WATCH_RESPONSE_BYTES
     #: Limits per stream: bytes that its client has not read, and bytes sent per event-loop iteration.
     unsent_bytes: int = limits.WATCH_STREAM_UNSENT_BYTES
@@ -134,8 +135,10 @@ class WatchStream:
     __slots__ = (
         "_allowed",
         "_bounds",
+        "_claim",
         "_turn",
         "_turn_bytes",
+        "account",
         "auth_revision",
         "call",
         "capacity",
@@ -144,10 +147,10 @@ class WatchStream:
         "is_progress_requested",
         "lagging",
         "next_watch_id",
+        "on_memory",
         "outgoing",
         "outgoing_count",
         "paused",
-        "peer",
         "progress_due",
         "send",
         "stream",
@@ -159,7 +162,10 @@ class WatchStream:
         #: The client's call: the stream itself, or the lock or election call that watches on the client's behalf.
         self.call = call
         #: The connection that is charged for the watchers. None for the single watcher of a lock or an election.
-        self.peer: PeerIdentity | None = None
+        self.account: Account | None = None
+        #: The memory for a large response that the stream had to wait for. `on_memory` is called when it is granted.
+        self._claim: Claim | None = None
+        self.on_memory: Callable[[], None] | None = None
         #: With --enforce-revocation: the user of `call`, and the auth revision at which the watchers were last checked.
         self.user = ""
         self.auth_revision = 0
@@ -190,8 +196,25 @@ class WatchStream:
 
     @property
     def is_stalled(self) -> bool:
-        """Whether the client has too much left to read."""
-        return self.stream.unsent_bytes > self._bounds.unsent_bytes
+        """Whether the client has too much left to read, or the stream waits for memory."""
+        is_waiting = self._claim is not None and not self._claim.is_granted
+        return is_waiting or self.stream.unsent_bytes > self._bounds.unsent_bytes
+
+    def waits_for_memory(self, size_bytes: int) -> bool:
+        """Return whether the budget has no room for a response, in which case the stream is stalled until it has."""
+        if self._claim is not None:
+            return not self._claim.is_granted
+        if self.account is None or self.on_memory is None or self.account.responses.has_room(size_bytes):
+            return False
+        self._claim = self.account.responses.claim(size_bytes, self.on_memory)
+        return True
+
+    def release_memory(self) -> None:
+        """Release the memory that the stream was granted. If the stream is closed, also end its wait."""
+        claim = self._claim
+        if claim is not None and (claim.is_granted or self.is_closed):
+            self._claim = None
+            claim.release()
 
     def send_outgoing(self) -> None:
         """Send the messages in `outgoing`."""

@@ -23,7 +23,7 @@ from dualmode.proxy.sharing.responses import NO_WATCH
 from dualmode.proxy.sharing.shared_stream import SharedStream
 from dualmode.proxy.sharing.watch_service import SharedWatchService
 from dualmode.proxy.sharing.watches import ClientStream
-from dualmode.rpc.grpc.framing import refusal_of_size, unframed
+from dualmode.rpc.grpc.framing import SharedMessage, refusal_of_size, unframed
 from dualmode.rpc.grpc.status import HEAD, OK_TRAILERS, error_only
 
 #: The maximum age of an entry. Permissions can change, and authentication can be enabled, without a watch event.
@@ -145,6 +145,10 @@ class _Listener:
     def close(self) -> None:
         """Leave the shared stream and cancel all watches."""
         self._shared.leave(self._stream)
+
+    def send_shared(self, message: SharedMessage, middle: bytes) -> bool:
+        self.send_now(message.head + middle + message.tail)
+        return False
 
     def send_frames(self, data: bytes, count: int) -> None:
         for message in unframed(data):

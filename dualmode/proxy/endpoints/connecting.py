@@ -42,9 +42,9 @@ _CHECKS_PER_TIMEOUT: Final = 4
 
 #: The idle HTTP/1.1 connections kept for a few seconds to each endpoint: as many as one client can keep busy.
 PROXY_IDLE_HTTP_CONNECTIONS: Final = 128
-#: The HTTP/1.1 connections to one endpoint that are opened or probed at a time. A burst of TLS handshakes would make
+#: The HTTP/1.1 connections to one endpoint that are opened at a time. A burst of TLS handshakes would make
 #: each of them exceed the dial timeout.
-_CONCURRENT_HTTP_PROBES: Final = 8
+_CONCURRENT_HTTP_DIALS: Final = 8
 
 _log = log.get("proxy")
 #: The dial timeout if none is configured. Linux gives up on an unresponsive address after 127 s; a server that accepts
@@ -287,7 +287,7 @@ class _IdleConnections:
         self._target = target
         self._rule = rule
         self._context = context
-        self._probes = trio.CapacityLimiter(_CONCURRENT_HTTP_PROBES)
+        self._dials = trio.CapacityLimiter(_CONCURRENT_HTTP_DIALS)
         #: The connections with the time of their last use, least recent first.
         self._idle: list[tuple[HttpConnection, float]] = []
 
@@ -296,7 +296,7 @@ class _IdleConnections:
         if self._idle:
             return self._idle.pop()[0]
         transport = new_transport(self._context, idle_connections=1, unix_path=self._target.path or None)
-        return HttpConnection(transport, self._target, self._rule, self._probes)
+        return HttpConnection(transport, self._target, self._rule, self._dials)
 
     def keep(self, connection: HttpConnection) -> bool:
         """Keep `connection` for another request unless enough are idle, and return whether it was kept."""

@@ -6,6 +6,7 @@ Behind a load balancer, the endpoint's gRPC connection says nothing about where 
 from __future__ import annotations
 
 import math
+from functools import partial
 from typing import Any, Final
 
 import httpx
@@ -32,10 +33,11 @@ class HttpConnection:
     """A transport with at most one socket, which it reopens as needed. Without `rule`, it is not probed."""
 
     def __init__(
-        self, transport: httpx.AsyncHTTPTransport, target: Url, rule: EndpointRule | None, probes: trio.CapacityLimiter
+        self, transport: httpx.AsyncHTTPTransport, target: Url, rule: EndpointRule | None, dials: trio.CapacityLimiter
     ) -> None:
-        """`probes` paces the connections to one endpoint."""
-        self._probes = probes
+        """`dials` paces the TCP and TLS handshakes with one endpoint."""
+        self._dials = dials
+        self._is_dialling = False
         self._transport = transport
         self._target = target
         self._rule = rule
@@ -65,8 +67,7 @@ class HttpConnection:
             except _UnprobedError:
                 pass
         self._needs_probe = False  # an intermediary may close the socket after every request
-        async with self._probes:
-            await self._find_member(rule, request)
+        await self._find_member(rule, request)
         return await self._transport.handle_async_request(request)
 
     def _is_probed_for(self, request: httpx.Request) -> bool:
@@ -78,6 +79,22 @@ class HttpConnection:
             self._probed_at = -math.inf
             if self._needs_probe:
                 raise _UnprobedError
+
+    async def _on_probe_event(self, timeout: trio.CancelScope, name: str, details: dict[str, Any]) -> None:
+        """Hold a place only during the handshakes, because a member may keep a probe waiting for its token."""
+        await self._on_event(name, details)
+        if name in _CONNECTING and not self._is_dialling:
+            timeout.deadline = math.inf  # The dials ahead of this one have their own.
+            await self._dials.acquire_on_behalf_of(self)
+            timeout.deadline = trio.current_time() + SILENCE_SECONDS
+            self._is_dialling = True
+        elif not name.startswith("connection."):
+            self._end_dial()
+
+    def _end_dial(self) -> None:
+        if self._is_dialling:
+            self._is_dialling = False
+            self._dials.release_on_behalf_of(self)
 
     async def _find_member(self, rule: EndpointRule, request: httpx.Request) -> None:
         """Reconnect a few times until the socket leads to a healthy member, or at least to the right cluster."""
@@ -96,15 +113,18 @@ class HttpConnection:
     async def _probe(self, request: httpx.Request) -> EndpointInfo:
         headers = _probe_headers(request)
         extensions = {**request.extensions, "target": _STATUS}
-        probe = httpx.Request("POST", request.url, headers=headers, content=b"{}", extensions=extensions)
+        probe = httpx.Request("POST", request.url, headers=headers, content=b"{}")
         try:
-            with trio.fail_after(SILENCE_SECONDS):
+            with trio.fail_after(SILENCE_SECONDS) as timeout:
+                probe.extensions = {**extensions, "trace": partial(self._on_probe_event, timeout)}
                 response = await self._transport.handle_async_request(probe)
                 return info_from_json(await response.aread())
         except trio.TooSlowError:
             raise PeerError(f"no response within {SILENCE_SECONDS:g} s") from None
         except httpx.HTTPError as error:
             raise PeerError(str(error) or type(error).__name__) from error
+        finally:
+            self._end_dial()
 
     async def aclose(self) -> None:
         """Close the socket. The next request opens another."""

@@ -14,11 +14,12 @@ from dualmode.client.connection import UpstreamConnection
 from dualmode.client.status import CallError
 from dualmode.errors import LimitReached, RpcError
 from dualmode.http.interface import Fields, Pairs
+from dualmode.http.routing import PeerIdentity
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.endpoints.internal_calls import ready_connection
 from dualmode.proxy.endpoints.probing import request_head
 from dualmode.proxy.forwarding import headers
-from dualmode.proxy.forwarding.large_response_turns import Turn
+from dualmode.proxy.forwarding.response_credit import ResponseCredit
 from dualmode.proxy.forwarding.retry_rule import call_reads, may_send_again
 from dualmode.proxy.limits import CACHED_HEADS
 from dualmode.proxy.observability.observed_calls import note_endpoint
@@ -43,6 +44,37 @@ def client_error(error: CallError) -> RpcError:
     return _MemberLimit(error) if has_hint else error
 
 
+class GatheredResponse:
+    """The charge for a response that is received completely before it is sent to `client`. It lasts until `close`."""
+
+    def __init__(self, client: PeerIdentity) -> None:
+        self.client = client
+        self._credit: ResponseCredit | None = None
+        self._reserved: UpstreamConnection | None = None
+
+    def follow(self, call: LargeUnaryCall) -> None:
+        """Take over the flow control of an attempt that has just started."""
+        self.close()
+        connection = call.connection
+        credit = self._credit = ResponseCredit(connection, call.stream_id, self.client.account, is_gathered=True)
+
+        def on_chunk(data: bytes, flow_bytes: int) -> None:
+            credit.note_data(data, flow_bytes)
+            credit.grant()
+            if credit.waits_for_client and self._reserved is None and connection.reserve(self.client):
+                self._reserved = connection
+
+        call.on_chunk = on_chunk
+
+    def close(self) -> None:
+        """Refund the charge, and let other clients use the connection again."""
+        reserved, self._reserved = self._reserved, None
+        if reserved is not None:
+            reserved.release()
+        if self._credit is not None:
+            self._credit.close()
+
+
 class MessageForward:
     """Makes upstream calls on behalf of clients."""
 
@@ -52,30 +84,28 @@ class MessageForward:
         self._on_endpoint = on_endpoint
 
     async def unary(
-        self, path: bytes, metadata: Metadata, message: bytes, turn: Turn | None = None
+        self, path: bytes, metadata: Metadata, message: bytes, gathered: GatheredResponse | None = None
     ) -> bytes | bytearray:
         """Forward a unary call and return the response. Raises `RpcError`. Cancelling it cancels the upstream call.
 
-        A large response is received only after `turn` has been taken.
+        With `gathered`, the response stays at the member until the memory budget has room for it.
         """
         attempts = 0
         while True:
-            connection = await ready_connection(self.upstreams, path, None if turn is None else turn.client)
+            connection = await ready_connection(self.upstreams, path, None if gathered is None else gathered.client)
             attempts += 1
             self.upstreams.count(attempts)
             self._on_endpoint(connection.target)
             call = LargeUnaryCall(connection, LARGE_MESSAGE_BYTES)
             call.start(self._head(connection, path, metadata), message)
+            if gathered is not None:
+                gathered.follow(call)
             try:
-                if turn is not None:
-                    await _pause_if_large(call, turn)
                 return await call.large_result()
             except CallError as error:
                 if call.http_status != 0:
                     raise client_error(error) from None
                 self._on_endpoint(None)
-                if turn is not None:
-                    turn.release()  # the next member may first serve the calls that wait for it
                 reads, may_have_left = call_reads(path), error.may_have_left
                 if not may_send_again(reads=reads, attempts=attempts, may_have_left=may_have_left):
                     raise RpcError(error.code, f"the endpoint was lost: {error.message}") from None
@@ -91,22 +121,6 @@ class MessageForward:
 
     def _head(self, connection: UpstreamConnection, path: bytes, metadata: Metadata) -> Fields:
         return _head_of(connection.target, path, metadata.pairs, metadata.is_gateway)
-
-
-async def _pause_if_large(call: LargeUnaryCall, turn: Turn) -> None:
-    """Wait for a call's response to end or to become large, and in that case leave it at the member until `turn`."""
-    call.pauses_if_large, is_reserved = True, False
-    try:
-        if await call.until_paused():
-            is_reserved = call.connection.reserve(turn.client)
-            await turn.take()
-            call.resume()
-    except BaseException:
-        call.cancel()
-        raise
-    finally:
-        if is_reserved:
-            call.connection.release()
 
 
 @lru_cache(maxsize=CACHED_HEADS)

@@ -6,10 +6,9 @@ control or queueing. Other requests, and responses that arrive in several reads,
 A `BufferedCall` joins two HTTP/2 streams: the client's (`_link`, `_stream_id`) and the upstream one (`connection`,
 `server_stream`). Callbacks drive it through these steps:
 
-1. `begin_in_turn`: a call that may return much data waits for a turn of its client's connection (`call_turns.py`).
-2. `begin`: it waits for an upstream connection with a free stream, and sends the request.
-3. `on_response` relays a complete response. `on_head` hands an incomplete one over to a `StreamedCall`. After
-   `on_reset`, it returns to step 2 if `retry_rule.py` allows that.
+1. `begin`: it waits for an upstream connection with a free stream, and sends the request.
+2. `on_response` relays a complete response. `on_head` hands an incomplete one over to a `StreamedCall`. After
+   `on_reset`, it returns to step 1 if `retry_rule.py` allows that.
 
 The client can leave (`cancel`) and the deadline can pass (`expire`) at any step. A waiting call is not removed from its
 queue, so each callback that ends a wait checks `is_over`.
@@ -24,22 +23,24 @@ from dualmode.http.interface import WHOLE_OR_STREAMED, ErrorCode, Pairs, Request
 from dualmode.http.routing import Link, Sink
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.forwarding import headers
-from dualmode.proxy.forwarding.call_turns import SMALL_RESPONSE_BYTES, CallTurns
 from dualmode.proxy.forwarding.grpc_streamed_call import StreamedCall
 from dualmode.proxy.forwarding.headers import ForwardedHead
+from dualmode.proxy.forwarding.response_credit import narrow_if_short
 from dualmode.proxy.forwarding.retry_rule import call_reads, may_send_again
 from dualmode.rpc.grpc.status import error_only
 from dualmode.rpc.timeouts import Deadlines, error_when_late
+from dualmode.runtime.memory_budget import (
+    SMALL_RESPONSE_BYTES,
+)
 from dualmode.urls import Url
 
 
 class GrpcForwardRoute:
-    """The route of forwarded gRPC calls. The owner of `deadlines` must tick it, and that of `turns` must run it."""
+    """The route of forwarded gRPC calls. The owner of `deadlines` must tick it."""
 
     body_limit = WHOLE_OR_STREAMED
 
-    def __init__(self, upstreams: Upstreams, deadlines: Deadlines, turns: CallTurns | None = None) -> None:
-        self._turns = turns
+    def __init__(self, upstreams: Upstreams, deadlines: Deadlines) -> None:
         self._upstreams = upstreams
         self._deadlines = deadlines
         self._scheme = upstreams.scheme
@@ -47,11 +48,10 @@ class GrpcForwardRoute:
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
         """Forward a call. `body` is the complete request, or empty if that will be streamed to the returned sink."""
         forwarded = headers.forwarded_head(head, self._scheme)
-        turns = self._turns if forwarded.needs_turn else None
         if body:
-            return forward_buffered(self._upstreams, self._deadlines, link, stream_id, forwarded, body, turns)
+            return forward_buffered(self._upstreams, self._deadlines, link, stream_id, forwarded, body)
         call = StreamedCall(self._upstreams, self._deadlines, link, stream_id, forwarded)
-        call.start(turns)
+        call.start()
         return call.from_client
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
@@ -64,13 +64,11 @@ class BufferedCall:
     __slots__ = (
         "_attempts",
         "_body",
-        "_client",
         "_deadlines",
         "_head",
         "_link",
         "_rest",
         "_stream_id",
-        "_turns",
         "_upstreams",
         "connection",
         "deadline_seconds",
@@ -95,42 +93,6 @@ class BufferedCall:
         self.connection: UpstreamConnection | None = None
         self.server_stream = 0
         self.is_over = False
-        #: Set if the call needs a turn, and the client's key while it has one.
-        self._turns: CallTurns | None = None
-        self._client = 0
-
-    def begin_in_turn(self, turns: CallTurns) -> None:
-        """Begin now, or when the client's connection has a free turn."""
-        self._turns = turns
-        client = id(self._link.peer)
-        if turns.take(client):
-            self._client = client
-            self.begin()
-        else:
-            turns.wait(client, self)
-
-    def take_turn(self) -> bool:
-        """Begin with the turn that `CallTurns` offers. Return False if the call no longer needs it."""
-        if self.is_over or not self._link.is_awaited(self._stream_id):
-            return False
-        self._client = id(self._link.peer)
-        self.begin()
-        return True
-
-    def give_up(self, error: RpcError) -> None:
-        """Fail a call that is waiting for a turn."""
-        if not self.is_over:
-            self._fail(error)
-
-    def _end_turn(self, response_bytes: int) -> None:
-        """Release the call's turn, if it has one: now, or once the client has read a large response."""
-        turns, client = self._turns, self._client
-        if turns is not None and client:
-            self._client = 0
-            if response_bytes < SMALL_RESPONSE_BYTES:
-                turns.release(client)
-            else:
-                turns.release_when_read(client, self._link, self._stream_id)
 
     def begin(self) -> None:
         """Open the upstream stream, now or as soon as a connection has capacity."""
@@ -179,7 +141,7 @@ class BufferedCall:
     def drained(self) -> None:
         """Resume the response, because the client is reading again."""
         if self._rest is not None:
-            self._rest.credit_server(0)
+            self._rest.credit_server()
 
     # --- The response -----------------------------------------------------------------------------------------
 
@@ -191,8 +153,8 @@ class BufferedCall:
         self._link.respond(
             self._stream_id, headers.grpc_response(status, fields), data, headers.grpc_trailers(trailers)
         )
-        if self._client:
-            self._end_turn(len(data))
+        if len(data) >= SMALL_RESPONSE_BYTES:
+            narrow_if_short(self.connection, self._link.peer.account, len(data))
 
     def on_head(self, status: int, fields: Pairs) -> None:
         """Hand the call over to a `StreamedCall`, because the response is incomplete."""
@@ -222,20 +184,19 @@ class BufferedCall:
         """Do nothing; the request is complete, so the client needs no more credit."""
 
     def _streamed(self) -> StreamedCall:
-        """Return the `StreamedCall` that relays the response. At first use it takes over the turn and the deadline."""
+        """Return the `StreamedCall` that relays the response. At first use it takes over the deadline."""
         rest = self._rest
         if rest is None:
             assert self.connection is not None, "a response implies a connection"
             rest = self._rest = StreamedCall(self._upstreams, self._deadlines, self._link, self._stream_id, self._head)
-            rest.adopt(self.connection, self.server_stream, self._turns)
-            self._client = 0
+            rest.adopt(self.connection, self.server_stream)
+            self._body = b""
             self._deadlines.replace(self, rest)
         return rest
 
     def _end(self) -> None:
         self.is_over = True
         self._body = b""  # a queue of waiting calls may still refer to this one
-        self._end_turn(0)
         if self.deadline_seconds:
             self._deadlines.forget(self)
 
@@ -272,21 +233,12 @@ class BufferedCallClient:
 
 
 def forward_buffered(
-    upstreams: Upstreams,
-    deadlines: Deadlines,
-    link: Link,
-    stream_id: int,
-    head: ForwardedHead,
-    body: bytes,
-    turns: CallTurns | None = None,
+    upstreams: Upstreams, deadlines: Deadlines, link: Link, stream_id: int, head: ForwardedHead, body: bytes
 ) -> Sink | None:
     """Forward a complete request. Return its sink, or None if the call has already finished."""
     call = BufferedCall(upstreams, deadlines, link, stream_id, head, body)
     timeout_seconds = head.timeout_seconds
     if timeout_seconds is not None:
         deadlines.park(call, timeout_seconds)
-    if turns is None:
-        call.begin()
-    else:
-        call.begin_in_turn(turns)
+    call.begin()
     return None if call.is_over else BufferedCallClient(call)

@@ -5,7 +5,7 @@ to end: data is acknowledged only when the other side has accepted it. A slow re
 sender, and the memory per call is bounded.
 
 A unary request is passed on only when it is complete, so that a slow client holds nothing at the member. The client's
-connection limits how many large ones are in the proxy at a time (see `http/native/uploads.py`).
+connection charges it to the memory budget until the response begins, across all attempts (see `http/intake.py`).
 
 The request is retained until the response begins, so that it can go to another member if `retry_rule.py` allows that.
 The client's deadline covers all attempts together.
@@ -23,12 +23,15 @@ from dualmode.http.routing import Link
 from dualmode.limits import RECEIVE_BYTES
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.forwarding import headers
-from dualmode.proxy.forwarding.call_turns import CallTurns
 from dualmode.proxy.forwarding.headers import ForwardedHead
+from dualmode.proxy.forwarding.response_credit import ResponseCredit, narrow_if_short
 from dualmode.proxy.forwarding.retry_rule import call_reads, may_send_again
 from dualmode.proxy.limits import RETAINED_BYTES, UNSENT_BYTES
 from dualmode.rpc.grpc.status import error_only, error_trailers
 from dualmode.rpc.timeouts import Deadlines, error_when_late
+from dualmode.runtime.memory_budget import (
+    SMALL_RESPONSE_BYTES,
+)
 from dualmode.urls import Url
 
 #: A member responds to none of these methods before it has received a message.
@@ -46,7 +49,7 @@ class StreamedCall:
         "_awaits_request",
         "_body",
         "_chosen",
-        "_client",
+        "_credit",
         "_deadlines",
         "_has_responded",
         "_head",
@@ -54,9 +57,7 @@ class StreamedCall:
         "_is_finished",
         "_request",
         "_reserved",
-        "_turns",
         "_unacknowledged_client_bytes",
-        "_unacknowledged_server_bytes",
         "_upstreams",
         "connection",
         "deadline_seconds",
@@ -96,17 +97,13 @@ class StreamedCall:
         #: piece.
         self._head: Fields | None = None
         self._body: list[bytes] = []
-        #: Flow-control bytes withheld because the other side has not accepted the data yet.
+        #: Flow-control bytes withheld because the member has not accepted the data yet.
         self._unacknowledged_client_bytes = 0
-        self._unacknowledged_server_bytes = 0
-        #: Set if the call needs a turn, and the client's key while it has one.
-        self._turns: CallTurns | None = None
-        self._client = 0
+        #: Set once the response has begun.
+        self._credit: ResponseCredit | None = None
 
-    def adopt(self, connection: UpstreamConnection, server_stream: int, turns: CallTurns | None = None) -> None:
-        """Take over a call whose complete request was sent on `connection`, and its turn if it has one in `turns`."""
-        self._turns = turns
-        self._client = 0 if turns is None else id(self.link.peer)
+    def adopt(self, connection: UpstreamConnection, server_stream: int) -> None:
+        """Take over a call whose complete request was sent on `connection`."""
         self.connection = connection
         self.server_stream = server_stream
         self._request.drop()
@@ -114,39 +111,12 @@ class StreamedCall:
 
     # --- From the client to the member ------------------------------------------------------------------------
 
-    def start(self, turns: CallTurns | None = None) -> None:
-        """Start the deadline and begin forwarding, after taking a turn if `turns` is given."""
+    def start(self) -> None:
+        """Start the deadline and begin forwarding."""
         timeout_seconds = self.head.timeout_seconds
         if timeout_seconds is not None:
             self._deadlines.park(self, timeout_seconds)
-        self._turns = turns
-        if turns is None:
-            self.begin()
-        elif turns.take(id(self.link.peer)):
-            self._client = id(self.link.peer)
-            self.begin()
-        else:
-            turns.wait(id(self.link.peer), self)
-
-    def take_turn(self) -> bool:
-        if self._is_finished or not self.link.is_awaited(self.stream_id):
-            return False
-        self._client = id(self.link.peer)
         self.begin()
-        return True
-
-    def give_up(self, error: RpcError) -> None:
-        if not self._is_finished:
-            self._fail(error)
-
-    def _end_turn(self, *, has_response: bool) -> None:
-        turns, client = self._turns, self._client
-        if turns is not None and client:
-            self._client = 0
-            if has_response:
-                turns.release_when_read(client, self.link, self.stream_id)
-            else:
-                turns.release(client)
 
     def begin(self) -> None:
         """Open the upstream stream after the current read, which may complete the request, or once connected."""
@@ -271,23 +241,27 @@ class StreamedCall:
         assert self.connection is not None, "a response implies a connection"
         self._request.drop()
         self._has_responded = True
+        self._credit = ResponseCredit(self.connection, self.server_stream, self.link.peer.account, is_gathered=False)
         self._head = headers.grpc_response(status, fields)
         self.connection.after_read(self._pass_on)
 
     def on_server_response(self, status: int, fields: Pairs, data: bytes, trailers: Pairs) -> None:
         """Forward a complete response."""
-        self._close()
+        self._end()
         self.link.respond(self.stream_id, headers.grpc_response(status, fields), data, headers.grpc_trailers(trailers))
-        self._end_turn(has_response=True)
+        if len(data) >= SMALL_RESPONSE_BYTES:
+            narrow_if_short(self.connection, self.link.peer.account, len(data))
 
     def on_server_data(self, data: bytes, flow_bytes: int) -> None:
         """Forward a chunk of the response body, or hold it with the head."""
+        assert self._credit is not None, "the head precedes the body"
         if self._head is not None:
             self._body.append(data)
-            self._unacknowledged_server_bytes += flow_bytes
         else:
             self.link.send_data(self.stream_id, data)
-            self.credit_server(flow_bytes)
+        self._credit.note_data(data, flow_bytes)
+        if self._head is None:
+            self.credit_server()
 
     def _pass_on(self) -> None:
         """Send the held part of a response that the current read did not complete."""
@@ -298,17 +272,19 @@ class StreamedCall:
         if self._body:
             self.link.send_data(self.stream_id, b"".join(self._body))
             self._body.clear()
-            self.credit_server(0)
+            self.credit_server()
 
     def on_server_end(self, trailers: Pairs) -> None:
         """Finish the response with the member's trailers."""
-        self._close()
+        self._end()
         end = headers.grpc_trailers(trailers)
         if self._head is not None:
-            self.link.respond(self.stream_id, self._head, b"".join(self._body), end)
+            body, self._body = b"".join(self._body), []
+            self.link.respond(self.stream_id, self._head, body, end)
+            if len(body) >= SMALL_RESPONSE_BYTES:
+                narrow_if_short(self.connection, self.link.peer.account, len(body))
         else:
             self.link.end_stream(self.stream_id, end)
-        self._end_turn(has_response=True)
 
     def on_server_reset(self, error_code: int, may_have_left: bool, reason: str) -> None:
         """Retry or fail the call after its upstream stream was reset. `reason` is set if the connection was lost."""
@@ -323,17 +299,18 @@ class StreamedCall:
             self._end()
             self.link.reset_stream(self.stream_id, error_code)
 
-    def credit_server(self, flow_bytes: int) -> None:
-        """Return flow-control credit to the member, unless too much data is waiting for the client."""
-        self._unacknowledged_server_bytes += flow_bytes
-        connection = self.connection
-        if connection is None:
+    def credit_server(self) -> None:
+        """Return flow-control credit to the member, unless too much is waiting for the client or memory is short."""
+        connection, credit = self.connection, self._credit
+        if connection is None or credit is None:
             return
         if self.link.unsent_bytes(self.stream_id) > UNSENT_BYTES:
             self._reserve(connection)
-            return
-        connection.acknowledge(self.server_stream, self._unacknowledged_server_bytes)
-        self._unacknowledged_server_bytes = 0
+            narrow_if_short(connection, self.link.peer.account, UNSENT_BYTES)
+        else:
+            credit.grant()
+            if credit.waits_for_client:
+                self._reserve(connection)
 
     # --- Completion -------------------------------------------------------------------------------------------
 
@@ -351,11 +328,9 @@ class StreamedCall:
             self.link.respond(self.stream_id, error_only(error), b"")
 
     def _end(self) -> None:
-        self._close()
-        self._end_turn(has_response=False)
-
-    def _close(self) -> None:
         self._is_finished = True
+        if self._credit is not None:
+            self._credit.close()
         self._request.drop()  # a queue of waiting calls may still refer to this one
         self._release()
         if self.deadline_seconds:
@@ -387,7 +362,7 @@ class ClientSide:
         self._call.on_client_reset()
 
     def on_drained(self) -> None:
-        self._call.credit_server(0)
+        self._call.credit_server()
 
 
 class MemberSide:

@@ -38,18 +38,13 @@ def end_to_end(fields: Pairs) -> Pairs:
     return tuple(pair for pair in fields if pair[0] not in HOP_BY_HOP and pair[0] not in named)
 
 
-_RETURNING_RANGES: Final = frozenset(b"/etcdserverpb.KV/" + name for name in (b"Range", b"Txn", b"DeleteRange"))
-
-
 class ForwardedHead:
     """The upstream form of a gRPC request head."""
 
-    __slots__ = ("fields", "needs_turn", "path", "timeout_seconds")
+    __slots__ = ("fields", "path", "timeout_seconds")
 
     def __init__(self, head: RequestHead, scheme: bytes) -> None:
         self.path = head.path
-        #: Whether a small request may have a large response (see `call_turns.py`).
-        self.needs_turn = head.path in _RETURNING_RANGES
         #: The header fields to send to the member.
         self.fields = grpc_request(head, scheme)
         #: The client's exact timeout, or None if it has none.

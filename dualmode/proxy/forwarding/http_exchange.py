@@ -21,6 +21,9 @@ from dualmode.proxy.limits import RETAINED_BYTES, UNSENT_BYTES
 from dualmode.rpc.gateway.responses import error_body
 from dualmode.rpc.gateway.websocket_handshake import wants_websocket
 from dualmode.runtime import log
+from dualmode.runtime.memory_budget import (
+    SMALL_RESPONSE_BYTES,
+)
 from dualmode.runtime.waking import Signal
 from dualmode.status.responses import HttpResponse
 from dualmode.urls import Url
@@ -126,9 +129,7 @@ class Exchange:
             fields = tuple((name.lower(), value) for name, value in response.headers.raw)
             self._start(headers.http_response(response.status_code, fields))
             async for data in response.aiter_raw():
-                self.link.send_data(self.stream_id, data)
-                while self.link.unsent_bytes(self.stream_id) > UNSENT_BYTES:
-                    await self._changed.wait()
+                await self._relay(data)
             self.link.end_stream(self.stream_id)
         except (httpx.TransportError, httpx.StreamError) as error:
             _log.warning(
@@ -141,6 +142,22 @@ class Exchange:
             with trio.CancelScope(shield=True), trio.move_on_after(limits.LINGER_SECONDS):
                 await response.aclose()
 
+    async def _relay(self, data: bytes) -> None:
+        """Send a chunk once there is memory for it, and wait while the client has too much left to read."""
+        account = self.link.peer.account
+        if account is None or len(data) < SMALL_RESPONSE_BYTES:
+            self.link.send_data(self.stream_id, data)
+        else:
+            claim = account.responses.claim(len(data), self._changed.set)
+            try:
+                while not claim.is_granted:
+                    await self._changed.wait()
+                self.link.send_data(self.stream_id, data)
+            finally:
+                claim.release()
+        while self.link.unsent_bytes(self.stream_id) > UNSENT_BYTES:
+            await self._changed.wait()
+
     async def tunnel(self, response: httpx.Response, write_timeout_seconds: float | None) -> None:
         """Relay an accepted WebSocket in both directions until either side closes it."""
         stream: Any = response.extensions["network_stream"]
@@ -150,9 +167,7 @@ class Exchange:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._pass_frames, stream, write_timeout_seconds)
                 while data := await stream.read(limits.RECEIVE_BYTES):
-                    self.link.send_data(self.stream_id, data)
-                    while self.link.unsent_bytes(self.stream_id) > UNSENT_BYTES:
-                        await self._changed.wait()
+                    await self._relay(data)
                 nursery.cancel_scope.cancel()
         except* _BROKEN as group:
             _log.debug("a forwarded WebSocket connection failed", error=str(group.exceptions[0]))

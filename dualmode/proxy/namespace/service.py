@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final, cast
+from typing import Any, Final
 
 import trio
 from google.protobuf.message import DecodeError
@@ -21,9 +21,7 @@ from dualmode.errors import Code, FixedError, RpcError
 from dualmode.http.routing import Route
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.forwarding.buffered_body import check_operations, most_operations
-from dualmode.proxy.forwarding.call_turns import CallTurns
-from dualmode.proxy.forwarding.grpc_messages import MessageForward
-from dualmode.proxy.forwarding.large_response_turns import LargeResponseTurns
+from dualmode.proxy.forwarding.grpc_messages import GatheredResponse, MessageForward
 from dualmode.proxy.member_pages import WITHOUT_KEYS as PAGES_WITHOUT_KEYS
 from dualmode.proxy.member_pages import add_member_pages
 from dualmode.proxy.namespace import large_responses, rewriting
@@ -39,7 +37,6 @@ from dualmode.rpc.gateway.routes import JsonNotFoundRoute, json_routes
 from dualmode.rpc.grpc.routes import UnknownMethodRoute, grpc_routes
 from dualmode.rpc.large_response import LARGE_MESSAGE_BYTES
 from dualmode.rpc.method_table import MethodTable, Shared
-from dualmode.rpc.unary import UnaryBase
 
 _KINDS: Final = {
     (False, False): Kind.UNARY,
@@ -65,14 +62,11 @@ class NamespaceService:
         forward: MessageForward,
         departed_clients: DepartedClients,
         limit_bytes: int,
-        call_turns: CallTurns,
     ) -> None:
         """`limit_bytes` is the size limit of a request."""
         self._space = space
         self._limit_bytes = limit_bytes
         self._forward = forward
-        self._turns = LargeResponseTurns()
-        self._call_turns = call_turns
         self._departed_clients = departed_clients
 
     def methods(self) -> Iterator[Method]:
@@ -95,13 +89,13 @@ class NamespaceService:
         path = f"/{full_name}".encode()
         rule = REWRITTEN.get(full_name)
         if rule is None:
-            return _Forwarded(self._forward, self._turns, self._call_turns, path, _unchanged, _unchanged)
+            return _Forwarded(self._forward, path, _unchanged, _unchanged)
         inward = _rewriter(self._space, rule.request, partial(self._decode_request, request))
         outward = _rewriter(self._space, rule.response, lambda data: _decode_response(response, data))
         shape = _LARGE.get(full_name)
         large = None if shape is None else partial(LargeResponse, self._space, shape)
         departed_clients = self._departed_clients if waits_for_lock(path) else None
-        return _Forwarded(self._forward, self._turns, self._call_turns, path, inward, outward, large, departed_clients)
+        return _Forwarded(self._forward, path, inward, outward, large, departed_clients)
 
     def _decode_request(self, message_class: Any, data: bytes) -> Any:
         if message_class is etcdserverpb.TxnRequest:
@@ -115,8 +109,6 @@ class _Forwarded:
     """The handler of one forwarded method. `inward` rewrites requests and `outward` rewrites responses."""
 
     forward: MessageForward
-    turns: LargeResponseTurns
-    call_turns: CallTurns
     path: bytes
     inward: Pass
     outward: Pass
@@ -129,22 +121,16 @@ class _Forwarded:
         """Forward a unary call."""
         request = self.inward(message)
         if self.departed_clients is None:
-            call.spawn(self._respond_in_turn, call, request)
+            call.spawn(self._respond, call, request)
         else:
             call.spawn(self.departed_clients.while_awaited, lambda: call.is_awaited, self._respond, call, request)
 
-    async def _respond_in_turn(self, call: UnaryCall, message: bytes) -> None:
-        served = cast(UnaryBase, call)  # a proxy's calls all come from connections
-        async with self.call_turns.turn(id(call.peer), served.link, served.stream_id):
-            await self._respond(call, message)
-
     async def _respond(self, call: UnaryCall, message: bytes) -> None:
-        with self.turns.for_call(call.peer) as turn:
-            response = await self.forward.unary(self.path, call.metadata, message, turn)
+        with closing(GatheredResponse(call.peer)) as gathered:
+            response = await self.forward.unary(self.path, call.metadata, message, gathered)
             if self.large is None or len(response) < LARGE_MESSAGE_BYTES:
                 call.reply(self.outward(bytes(response)))
                 return
-            await turn.take()  # a response that fits into the flow-control window arrives without pausing
             large = self.large(response)
             for _ in large.measure():
                 await trio.lowlevel.checkpoint()
@@ -232,10 +218,9 @@ class NamespaceRoutes:
         own: Sequence[Method],
         receive_limit_bytes: int,
         departed_clients: DepartedClients,
-        call_turns: CallTurns,
     ) -> None:
         """`own` are methods that the proxy implements itself; they replace the forwarding handlers."""
-        service = NamespaceService(space, MessageForward(upstreams), departed_clients, receive_limit_bytes, call_turns)
+        service = NamespaceService(space, MessageForward(upstreams), departed_clients, receive_limit_bytes)
         methods = {method.path: method for method in service.methods()}
         methods |= {method.path: method for method in own}
         self._own = {method.path for method in own}

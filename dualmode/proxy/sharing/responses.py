@@ -21,7 +21,7 @@ NO_WATCH: Final = -1
 class Response:
     """A parsed WatchResponse. `oldest` and `newest` are the revisions of its events, or 0 if it has none."""
 
-    __slots__ = ("_head", "_message", "_shared", "compacted", "fragments", "newest", "oldest", "revision")
+    __slots__ = ("_head", "_message", "_shared", "compacted", "fragments", "newest", "oldest", "revision", "shared_on")
 
     def __init__(self, message: etcdserverpb.WatchResponse) -> None:
         self.revision: int = message.header.revision
@@ -34,6 +34,8 @@ class Response:
         self._head: bytes = b"\x0a" + varint(len(header)) + header
         self._message = message
         self._shared: SharedMessage | None = None
+        #: The last client stream that can queue the response again without a copy.
+        self.shared_on: object = None
         #: The earlier fragments of the response, if this is its last one.
         self.fragments: Sequence[Response] = ()
 

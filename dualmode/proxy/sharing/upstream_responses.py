@@ -16,6 +16,9 @@ from dualmode.proxy.sharing.responses import CANCELED, NO_WATCH, Response, id_fi
 from dualmode.proxy.sharing.subscriptions import Subscriptions
 from dualmode.proxy.sharing.watches import ClientStream, ClientWatch, UpstreamWatch, WatchBatch
 from dualmode.rpc.grpc.framing import frame
+from dualmode.runtime.memory_budget import (
+    SHARED_BYTES,
+)
 
 #: The maximum size of a `watch_id` field plus the gRPC frame header.
 _ID_FIELD_BYTES: Final = 16
@@ -41,7 +44,7 @@ class Delivery:
         if stream.outgoing or response.fragments or any(watch.floor >= oldest for watch in watches):
             return False
         stream.capacity = limits.WATCH_STREAM_UNSENT_BYTES - stream.client.unsent_bytes
-        if size_bytes > stream.capacity:
+        if size_bytes > stream.capacity or len(shared.tail) > SHARED_BYTES:
             return False
         stream.outgoing.append(shared.frames_for(batch.ids))
         stream.outgoing_count = len(watches)
@@ -57,6 +60,19 @@ class Delivery:
         if not stream.outgoing or stream.capacity < 0:
             stream.send_outgoing()  # queued output counts as unsent only once it is written
             stream.capacity = limits.WATCH_STREAM_UNSENT_BYTES - stream.client.unsent_bytes
+        parts = (*response.fragments, response)
+        if (
+            watch.floor < response.oldest
+            and len(parts[0].shared.tail) > SHARED_BYTES
+            and (stream.capacity >= 0 or response.shared_on is stream)
+        ):
+            stream.send_outgoing()
+            for part in parts:
+                response.shared_on = (
+                    stream if stream.client.send_shared(part.shared, id_field(watch.watch_id)) else None
+                )
+            watch.floor = response.newest
+            return
         if stream.capacity < 0:
             watch.floor = max(watch.floor, response.oldest - 1)  # it has missed nothing before this response
             self._pause(watch)

@@ -9,7 +9,7 @@ from typing import Protocol
 from dualmode.api import etcdserverpb
 from dualmode.errors import RpcError
 from dualmode.proxy.sharing.responses import Response, id_field
-from dualmode.rpc.grpc.framing import by_length
+from dualmode.rpc.grpc.framing import SharedMessage, by_length
 
 #: The key of equivalent watches: their range, filters, `prev_kv`, `fragment` and `progress_notify`.
 Kind = bytes
@@ -21,6 +21,8 @@ class Client(Protocol):
     def send_now(self, message: bytes) -> None: ...
 
     def send_frames(self, data: bytes, count: int) -> None: ...
+
+    def send_shared(self, message: SharedMessage, middle: bytes) -> bool: ...
 
     def end(self, error: RpcError | None = None) -> None: ...
 

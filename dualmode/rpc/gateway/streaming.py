@@ -22,6 +22,7 @@ from dualmode.rpc.gateway.responses import (
     stream_line,
     stream_refusal_line,
 )
+from dualmode.rpc.grpc.framing import SharedMessage
 from dualmode.rpc.metadata import CallMetadata
 from dualmode.rpc.method_table import Entry, Shared
 from dualmode.rpc.stream import StreamBase
@@ -58,6 +59,18 @@ class JsonStream(StreamBase):
         except RpcError as error:  # a bug, which must not affect a sender's other streams
             self.end(error)
             return
+        self._send_line(line)
+
+    def _send_shared(self, message: SharedMessage, middle: bytes) -> bool:
+        """Share the whole line among equal IDs. It is not split, because some clients parse each HTTP chunk alone."""
+        line = message.json_lines.get(middle)
+        if line is None:
+            line = stream_line(as_json(self.entry.method.response, message.head + middle + message.tail))
+            message.json_lines[middle] = line
+        self._send_line(line)
+        return False
+
+    def _send_line(self, line: bytes) -> None:
         if not self._has_started:
             self._has_started = True
             self.link.start_response(self.stream_id, OK_HEAD)

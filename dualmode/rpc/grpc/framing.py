@@ -57,11 +57,13 @@ class SharedMessage:
     same bytes.
     """
 
-    __slots__ = ("_frames", "_middles", "head", "tail")
+    __slots__ = ("_frames", "_middles", "head", "json_lines", "tail")
 
     def __init__(self, head: bytes, tail: bytes) -> None:
         self.head = head
         self.tail = tail
+        #: The JSON form for each ID field that a gateway stream has needed.
+        self.json_lines: dict[bytes, bytes] = {}
         self._middles: list[list[bytes]] = []
         self._frames = b""
 

@@ -25,10 +25,19 @@ class GrpcStream(StreamBase):
         self._has_started = False
 
     def _send_message(self, message: bytes) -> None:
+        self._send_data(framing.frame(message))
+
+    def _send_shared(self, message: framing.SharedMessage, middle: bytes) -> bool:
+        start = message.head + middle
+        self._send_data(framing.prefix(len(start) + len(message.tail)) + start)
+        self._send_data(message.tail)
+        return True
+
+    def _send_data(self, data: bytes) -> None:
         if not self._has_started:
             self._has_started = True
             self.link.start_response(self.stream_id, HEAD)
-        self.link.send_data(self.stream_id, framing.frame(message))
+        self.link.send_data(self.stream_id, data)
 
     def send_frames(self, data: bytes, count: int) -> None:
         """Queue `count` framed messages unchanged."""

@@ -84,6 +84,8 @@ func call(ctx context.Context, c *command, client *etcd.Client) error {
 		return watch(ctx, c, client)
 	case "Lock":
 		return lock(ctx, c, client)
+	case "load":
+		return load(ctx, c, client)
 	case "poll":
 		return poll(ctx, c, client)
 	}

@@ -18,9 +18,10 @@ import (
 )
 
 type command struct {
-	ID, Size, Connection, Copies, DelayMs                int
+	ID, Size, Connection, Copies, DelayMs, ValueBytes    int
 	Lease                                                int64
 	Operation, URL, Token, User, Password, CA, Cert, Key string
+	Load                                                 string
 	Endpoints                                            []string
 	data                                                 []byte
 }

@@ -75,8 +75,6 @@ async def test_a_linearizable_read_waits_even_if_its_records_are_cached(tmp_path
 
 
 class RecordingCall:
-    unread_bytes = 0
-
     def __init__(self, responses: list[bytes]) -> None:
         self.reply = responses.append
 

@@ -10,9 +10,9 @@ from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
 from dualmode.http.routing import PeerIdentity
-from dualmode.member.replica.large_writes import LargeWrites
 from dualmode.member.replica.pending_requests import WAITING_PROPOSALS, WAITING_READS
 from dualmode.rpc.local_calls import LocalCall
+from tests.budgets import charged_peer, small_budget
 from tests.member.cluster.group import outcome, running_group
 
 PUT = pb.PutRequest(key=b"a").SerializeToString()
@@ -54,20 +54,20 @@ async def test_a_client_that_fills_a_queue_does_not_block_other_clients(
 
 
 @pytest.mark.slow
-async def test_the_bytes_of_pending_large_writes_are_limited_per_connection(tmp_path: Path) -> None:
-    """Only the third 100 KB write from port 1 exceeds the 250 KB limit. Small writes and other ports still succeed."""
+async def test_writes_that_grow_after_their_admission_are_refused_at_the_ceiling(tmp_path: Path) -> None:
+    """Like decompressed requests, these have no charge yet. Small writes still succeed."""
     message = pb.PutRequest(key=b"a", value=bytes(100_000)).SerializeToString()
     async with running_group(tmp_path) as group:
         member = await group.leader()
-        member.replica.pending.large_writes = LargeWrites(limit_bytes=250_000)
+        peer = charged_peer(small_budget(100_000, 150_000))
         for _ in range(2):  # Completed writes are refunded.
-            calls = [call_from(f"10.0.0.1:{port}") for port in (1, 1, 1, 2)]
+            calls = [LocalCall(peer=peer) for _ in range(3)]
             for call in calls:
                 member.kv.put(call, message)
-            small = call_from("10.0.0.1:1")
+            small = LocalCall(peer=peer)
             member.kv.put(small, PUT)
             outcomes = [await outcome(call) for call in (*calls, small)]
-            assert [isinstance(found, bytes) for found in outcomes] == [True, True, False, True, True]
+            assert [isinstance(found, bytes) for found in outcomes] == [True, True, False, True]
             assert outcomes[2] == errors.TOO_MANY_REQUESTS
 
 
@@ -81,8 +81,8 @@ async def test_a_large_write_counts_against_its_own_connection_through_any_wrapp
     request = pb.TxnRequest(success=[{"request_put": {"key": b"a", "value": bytes(100_000)}}], failure=unsafe)
     async with running_group(tmp_path) as group:
         member = await group.leader()
-        member.replica.pending.large_writes = LargeWrites(limit_bytes=250_000)
-        calls = [call_from(f"10.0.0.1:{port}") for port in (1, 1, 1, 2)]
+        peer = charged_peer(small_budget(100_000, 150_000))
+        calls = [LocalCall(peer=peer) for _ in range(3)]
         for call in calls:
             member.kv.txn(call, request.SerializeToString())
-        assert [isinstance(await outcome(call), bytes) for call in calls] == [True, True, False, True]
+        assert [isinstance(await outcome(call), bytes) for call in calls] == [True, True, False]

@@ -13,7 +13,8 @@ from dualmode.errors import RpcError
 from dualmode.member.state.headers import ResponseHeaders
 from dualmode.member.watch.encoding import LookBack
 from dualmode.member.watch.hub import WatchHub
-from dualmode.rpc.grpc.framing import unframed
+from dualmode.rpc.grpc.framing import SharedMessage, unframed
+from dualmode.rpc.local_calls import LOCAL
 from dualmode.storage.mvcc.changes import LargeCommit
 from dualmode.storage.mvcc.interval import contains, interval
 
@@ -23,7 +24,7 @@ class FakeStream:
 
     def __init__(self) -> None:
         self.metadata: Any = SimpleNamespace(has_leader=False)
-        self.peer: Any = None
+        self.peer: Any = LOCAL
         self.sent: list[bytes] = []
         self.unsent_bytes = 0
         self.peak_unsent_bytes = 0
@@ -32,6 +33,10 @@ class FakeStream:
         self.error: RpcError | None = None
         self._on_drained: list[Callable[[], None]] = []
         self._on_disconnect: list[Callable[[], None]] = []
+
+    def send_shared(self, message: SharedMessage, middle: bytes) -> bool:
+        self.send_now(message.head + middle + message.tail)
+        return False
 
     def send_frames(self, data: bytes, count: int) -> None:
         messages = list(unframed(data))

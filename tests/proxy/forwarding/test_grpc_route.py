@@ -21,10 +21,10 @@ from dualmode.proxy.endpoints import pool
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.forwarding import headers
 from dualmode.proxy.forwarding.retry_rule import ATTEMPTS
-from dualmode.proxy.limits import UNSENT_BYTES
-from dualmode.proxy.start import PROXY_STREAM_WINDOW_BYTES
+from dualmode.proxy.limits import STREAM_WINDOW_BYTES, UNSENT_BYTES
 from dualmode.rpc.grpc.framing import frame
 from dualmode.urls import parse_address
+from tests.budgets import small_budget
 from tests.client.channel import Channel, open_channel
 from tests.edge.fakes import RecordingSink, StreamedRoute
 from tests.edge.peers import H2Peer, dial, serving, until
@@ -142,7 +142,7 @@ async def test_a_slow_client_applies_backpressure_without_blocking_other_calls()
             held = sink.link.unsent_bytes(sink.stream_id)
             # The data that was sent is in the client's window, the proxy's buffer and the upstream window.
             passed = 200 * 100_005 - held
-            assert passed <= (HTTP2_STREAM_WINDOW_BYTES + UNSENT_BYTES + PROXY_STREAM_WINDOW_BYTES + 20_000)
+            assert passed <= (HTTP2_STREAM_WINDOW_BYTES + UNSENT_BYTES + STREAM_WINDOW_BYTES + 20_000)
             assert await responder_name(channel) == b"m0"
             for _ in range(200):
                 assert await slow.receive() == b"y" * 100_000
@@ -312,9 +312,9 @@ async def test_calls_beyond_the_members_stream_limit_get_another_connection() ->
 
 
 @asynccontextmanager
-async def shared_proxy(member: Member, options: Http2Options) -> AsyncIterator[tuple[Channel, str, Upstreams]]:
-    """Yield a channel to a proxy, and the proxy's address for more clients. `options` are the member's limits."""
-    async with serving(member.mux(), http2=options) as (member.server, address):
+async def shared_proxy(member: Member) -> AsyncIterator[tuple[Channel, str, Upstreams]]:
+    """Yield a channel to a proxy, and the proxy's address for more clients."""
+    async with serving(member.mux(), options=ServerOptions(budget=small_budget(400_000))) as (member.server, address):
         upstreams = upstreams_to([parse_address(address)], lambda: ClientConnection(PROXY_OPTIONS), 1.0)
         async with forwarding_to(upstreams) as (channel, proxy):
             assert await responder_name(channel) == member.name
@@ -334,7 +334,7 @@ async def start_uploads(address: str, count: int, path: bytes = b"/any/Upload") 
 async def test_unfinished_requests_do_not_use_up_the_members_limit_for_other_clients() -> None:
     """A member limits the buffered request bytes of each connection, so slow uploads must not share one."""
     member = Member(b"m")
-    async with shared_proxy(member, Http2Options(gathered_bytes=65_000)) as (channel, address, upstreams):
+    async with shared_proxy(member) as (channel, address, upstreams):
         uploader = await start_uploads(address, 4)
         await until(lambda: upstreams.calls == 5)
         with await channel.stream(PUT) as call:
@@ -346,7 +346,7 @@ async def test_unfinished_requests_do_not_use_up_the_members_limit_for_other_cli
 
 async def test_an_unfinished_put_stays_at_the_proxy() -> None:
     member = Member(b"m")
-    async with shared_proxy(member, Http2Options()) as (channel, address, upstreams):
+    async with shared_proxy(member) as (channel, address, upstreams):
         uploader = await start_uploads(address, 4, PUT.encode())
         member.behaviour = lambda link, stream_id, head, body: member.respond(link, stream_id, head, b"")
         assert await channel.unary(PUT, bytes(300_000)) == b"m"
@@ -358,7 +358,7 @@ async def test_clients_share_reserved_connections_beyond_the_limit(monkeypatch: 
     """Each client with unfinished requests gets its own upstream connection, until 2 such connections exist."""
     monkeypatch.setattr(pool, "PROXY_RESERVED_CONNECTIONS", 2)
     member = Member(b"m")
-    async with shared_proxy(member, Http2Options()) as (_, address, upstreams):
+    async with shared_proxy(member) as (_, address, upstreams):
         peers = [await start_uploads(address, 2) for _ in range(4)]
         await until(lambda: upstreams.calls == 1 + 2 * len(peers))
         assert upstreams.ready is not None
@@ -370,8 +370,8 @@ async def test_unread_responses_do_not_use_up_the_members_limit_for_other_client
 
     `reserved_for` names the client that has an upstream connection to itself.
     """
-    member, large = Member(b"m"), bytes(3 * PROXY_STREAM_WINDOW_BYTES)
-    async with shared_proxy(member, Http2Options(queued_bytes=100_000)) as (channel, address, upstreams):
+    member, large = Member(b"m"), bytes(3 * STREAM_WINDOW_BYTES)
+    async with shared_proxy(member) as (channel, address, upstreams):
         member.behaviour = lambda link, stream_id, head, body: link.respond(
             stream_id, RESPONSE_HEAD, frame(large), OK_TRAILERS
         )
@@ -383,6 +383,7 @@ async def test_unread_responses_do_not_use_up_the_members_limit_for_other_client
         await peer.flush()
         await until(lambda: first.reserved_for is not None)
         assert await channel.unary(RANGE, b"") == large
+        assert len(member.server.connections) == 2
         await peer.stream.aclose()
         await until(lambda: first.reserved_for is None)
 
@@ -392,7 +393,7 @@ async def test_unread_responses_do_not_use_up_the_members_limit_for_other_client
 async def test_a_bug_in_one_call_does_not_fail_the_others_on_its_connection(monkeypatch: pytest.MonkeyPatch) -> None:
     """One call is held ("parked") at the member while another hits an injected error. The first must still succeed."""
     member = Member(b"m")
-    async with shared_proxy(member, Http2Options()) as (channel, address, _), trio.open_nursery() as nursery:
+    async with shared_proxy(member) as (channel, address, _), trio.open_nursery() as nursery:
         member.behaviour = member.park
         nursery.start_soon(channel.unary, PUT, b"waits")
         await until(lambda: bool(member.parked))

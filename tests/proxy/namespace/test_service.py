@@ -17,7 +17,6 @@ from dualmode.api import v3lockpb
 from dualmode.edge.mux import MuxBuilder, text_route
 from dualmode.http.interface import ErrorCode, RequestHead
 from dualmode.http.routing import Mux, PeerIdentity
-from dualmode.proxy.forwarding.call_turns import CallTurns
 from dualmode.proxy.namespace import service
 from dualmode.proxy.namespace.key_space import KeySpace
 from dualmode.proxy.namespace.large_responses import STEP_FIELDS
@@ -25,6 +24,7 @@ from dualmode.proxy.namespace.service import NamespaceRoutes
 from dualmode.rpc.departed_clients import DepartedClients
 from dualmode.rpc.grpc.framing import frame
 from dualmode.rpc.large_response import LARGE_MESSAGE_BYTES
+from tests.budgets import charged_peer, small_budget
 from tests.edge.peers import until
 from tests.proxy.fake_upstreams import FakeUpstreams
 from tests.rpc.fake_link import FakeLink, RecordedResponse
@@ -44,7 +44,7 @@ class Proxy:
         builder = MuxBuilder()
         departed_clients, upstreams = DepartedClients(), cast(Any, self.upstreams)
         nursery.start_soon(departed_clients.run)
-        routes = NamespaceRoutes(KeySpace(b"ns/"), upstreams, (), 1 << 20, departed_clients, CallTurns())
+        routes = NamespaceRoutes(KeySpace(b"ns/"), upstreams, (), 1 << 20, departed_clients)
         routes.add_to(builder, FORWARDED, FORWARDED, has_json=True)
         self.mux: Mux = builder.build()
         self.sinks: list[Any] = []
@@ -363,13 +363,13 @@ async def test_a_transaction_with_too_many_operations_is_refused_before_it_is_re
 
 
 async def test_a_client_that_does_not_read_leaves_its_large_responses_at_the_member() -> None:
-    """Two large responses are received at a time. The others wait without flow-control credit."""
+    """The budget holds two large responses. The others wait without flow-control credit."""
     response = frame(
         pb.RangeResponse(kvs=[{"key": b"ns/a", "value": bytes(2 * LARGE_MESSAGE_BYTES)}]).SerializeToString()
     )
     start, rest = response[: LARGE_MESSAGE_BYTES + 100], response[LARGE_MESSAGE_BYTES + 100 :]
     async with namespaced_proxy() as proxy:
-        proxy.link.unsent = 1 << 30
+        proxy.link.unsent, proxy.link.peer = 1 << 30, charged_peer(small_budget(2 * len(response)))
         upstreams, results, credited = proxy.upstreams, [], []
         for _ in range(4):
             results.append(await proxy.grpc("/etcdserverpb.KV/Range", pb.RangeRequest(key=b"a")))

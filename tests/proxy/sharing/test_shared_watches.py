@@ -20,7 +20,7 @@ from dualmode.api import mvccpb
 from dualmode.errors import Code, RpcError
 from dualmode.proxy.sharing.shared_watches import SharedWatches
 from dualmode.proxy.sharing.watches import ClientStream
-from dualmode.rpc.grpc.framing import unframed
+from dualmode.rpc.grpc.framing import SharedMessage, unframed
 
 
 class FakeMember:
@@ -94,6 +94,10 @@ class FakeClient:
         self.unsent_bytes = 0
         self.received: list[Any] = []
         self.ended: RpcError | None = None
+
+    def send_shared(self, message: SharedMessage, middle: bytes) -> bool:
+        self.send_now(message.head + middle + message.tail)
+        return False
 
     def send_frames(self, data: bytes, count: int) -> None:
         messages = list(unframed(data))

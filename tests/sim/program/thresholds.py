@@ -22,10 +22,10 @@ _REQUESTS: Final = (1, 2, 4)
 THRESHOLDS: Final[dict[str, dict[str, tuple[int, ...]]]] = {
     "limits": {"WATCH_STREAM_UNSENT_BYTES": _BYTES},
     "client.recipes.mirror": {"_PAGE_KEYS": (2, 7)},
+    "member.watch.delivery": {"SHARED_BYTES": _BYTES},
     "proxy.cache.ranges": {"PROXY_CACHED_RESPONSES": (2, 4), "PROXY_CACHED_RESPONSE_BYTES": (1000, 6000)},
     "proxy.cache.route": {"PROXY_CACHE_LISTENERS": (1, 2)},
     "proxy.endpoints.pool": {"_CANCELLATION_BUDGET": (6, 12)},  # It limits the streams of a connection.
-    "proxy.forwarding.call_turns:CallTurns.__init__": {"turns": (2, 4)},
     "proxy.forwarding.grpc_messages": {"LARGE_MESSAGE_BYTES": _BYTES},
     "proxy.forwarding.grpc_route": {"SMALL_RESPONSE_BYTES": (50, 500)},
     "proxy.forwarding.grpc_streamed_call": {"UNSENT_BYTES": _BYTES},
@@ -35,9 +35,11 @@ THRESHOLDS: Final[dict[str, dict[str, tuple[int, ...]]]] = {
     "proxy.sharing.keep_alive_service": {"QUEUED_REQUESTS": _REQUESTS},
     "proxy.sharing.resumable_call": {"QUEUED_REQUESTS": _REQUESTS, "UNSENT_BYTES": _BYTES},
     "proxy.sharing.shared_stream": {"QUEUED_REQUESTS": _REQUESTS},
+    "proxy.sharing.upstream_responses": {"SHARED_BYTES": _BYTES},
     "proxy.sharing.watch_service": {"PROXY_SHARED_WATCHES": (6, 12, 24), "PROXY_PROGRESS_SECONDS": (1, 2)},
     "rpc.gateway.unary": {"LARGE_MESSAGE_BYTES": _BYTES},
     "rpc.grpc.unary": {"LARGE_MESSAGE_BYTES": _BYTES},
+    "runtime.memory_budget": {"_MAX_POOL_BYTES": (100_000, 400_000)},
 }
 
 

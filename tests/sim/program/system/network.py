@@ -252,6 +252,9 @@ class Endpoint(Pollable):
             self.host.on_send(self)
         return len(accepted)
 
+    def peek(self, size: int) -> bytes:
+        return bytes(self._inbox[:size]) or self.receive(size)
+
     def receive(self, size: int) -> bytes:
         if not self._inbox:
             if self.error or not (self.has_peer_ended or self._is_forgotten):

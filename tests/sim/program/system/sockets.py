@@ -131,9 +131,9 @@ class Socket:
                 break
         return self.send(data)
 
-    def recv(self, size: int, _: int = 0) -> bytes:
+    def recv(self, size: int, flags: int = 0) -> bytes:
         self._wait(select.EPOLLIN)
-        return self._endpoint.receive(size)
+        return self._endpoint.peek(size) if flags & socket.MSG_PEEK else self._endpoint.receive(size)
 
     def shutdown(self, how: int) -> None:
         if how != socket.SHUT_RD:

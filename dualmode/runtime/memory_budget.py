@@ -1,0 +1,398 @@
+"""The memory that a server holds for its clients, and the fair queue of the work that waits for more.
+
+A `MemoryBudget` has four pools, so that work which holds memory in one never waits for that same pool to finish:
+
+    requests    admitted requests, by their declared length, until their response begins
+    arrivals    request bytes that were sent before the client could be told to wait
+    responses   output, until it has been written to a socket
+    standing    what stays for as long as its client likes, such as watchers and calls that wait for a lock
+
+Each connection has an `Account`, with a `Share` of each pool. A `Claim` is one charge to a share.
+
+A pool admits everything until it reaches its limit. From then on it admits only connections that hold little, out of a
+reserve of the same size, and the others wait round-robin by host and connection. Memory that cannot wait is charged
+regardless, and its owner refuses work at the pool's ceiling. docs/architecture.md explains why this cannot deadlock.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import OrderedDict
+from collections.abc import Callable
+from typing import Final
+
+from dualmode.runtime.fair_queue import FairQueue, Party
+
+#: Smaller requests are not counted and never wait. They take about as much memory as the objects of their call.
+SMALL_REQUEST_BYTES: Final = 2 * 1024
+#: Smaller responses never wait.
+SMALL_RESPONSE_BYTES: Final = 4 * 1024
+#: Larger output is kept by reference, so that many streams can share it.
+SHARED_BYTES: Final = 16 * 1024
+#: How long stalled connections may keep other connections waiting, and how long only themselves.
+STALL_SECONDS: Final = 10.0
+OWN_STALL_SECONDS: Final = 60.0
+#: A connection that transfers less than this in `STALL_SECONDS` is stalled.
+_PROGRESS_BYTES: Final = 32 * 1024
+#: The memory limit that is assumed if there is none. Caches have their full size from here on.
+_AMPLE_BYTES: Final = 1024 * 1024 * 1024
+#: With larger pools, admitted writes would only wait for the disk until they time out.
+_MAX_POOL_BYTES: Final = 256 * 1024 * 1024
+#: What one connection can take from a reserve. It holds a request or a value of the default size limit.
+_LIGHT_BYTES: Final = 2 * 1024 * 1024
+
+
+def cache_scale(limit_bytes: int) -> float:
+    """Return the fraction of their full size that caches get under a memory limit, which is 0 if there is none."""
+    return min(limit_bytes / _AMPLE_BYTES, 1.0) if limit_bytes else 1.0
+
+
+def _do_nothing() -> None:
+    """Stand in for a callback that is not set."""
+
+
+class Pool:
+    """One part of the budget, and the shares that wait for it."""
+
+    def __init__(self, limit_bytes: int, ceiling_bytes: int) -> None:
+        self.limit_bytes = limit_bytes
+        self.ceiling_bytes = ceiling_bytes
+        #: A share below this size is light, and may take a claim of up to this size from the reserve.
+        self.light_bytes = min(limit_bytes // 4, _LIGHT_BYTES)
+        self.used_bytes = 0
+        #: The sum of the first `light_bytes` of every share. One heavy share therefore cannot use up the reserve.
+        self.reserve_used_bytes = 0
+        self.stalled_bytes = 0
+        self.waiting_claims = 0
+        #: The number of calls that were refused or reset for lack of memory.
+        self.refusals = 0
+        self.queue: FairQueue[Share] = FairQueue()
+        #: Those of the waiting shares that the reserve can serve.
+        self.light_queue: FairQueue[Share] = FairQueue()
+        #: The shares that need all their claims granted together. The first may draw up to the ceiling.
+        self.overdrafts: list[Share] = []
+        self.buffers: dict[int, _Buffer] = {}
+        self._is_granting = False
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the pool has reached its limit."""
+        return self.used_bytes >= self.limit_bytes
+
+    @property
+    def is_overflowing(self) -> bool:
+        """Whether the pool has reached its ceiling."""
+        return self.used_bytes >= self.ceiling_bytes
+
+    def grant_waiting(self) -> None:
+        """Grant waiting claims for as long as there is room."""
+        if self._is_granting:  # A callback has released memory, which the running loop will notice.
+            return
+        self._is_granting = True
+        try:
+            while (share := self._next_share()) is not None:
+                share.grant_oldest()
+        finally:
+            self._is_granting = False
+
+    def grant_one(self) -> None:
+        """Grant one waiting claim although the pool is full."""
+        share = self.light_queue.rotate() or self.queue.rotate()
+        if share is not None:
+            share.grant_oldest()
+
+    def _next_share(self) -> Share | None:
+        if self.overdrafts and self.overdrafts[0].waiting and not self.is_overflowing:
+            return self.overdrafts[0]
+        if not self.is_full:
+            return self.queue.rotate()
+        return self.light_queue.rotate() if self.reserve_used_bytes < self.limit_bytes else None
+
+
+class _Buffer:
+    """A large byte string in send queues. Once it is in several, no single share pays for it."""
+
+    __slots__ = ("payer", "references")
+
+    def __init__(self, payer: Share) -> None:
+        self.payer: Share | None = payer
+        self.references = 1
+
+
+class Share:
+    """What one connection holds of a pool, and its claims that wait, oldest first."""
+
+    __slots__ = (
+        "_in_light_queue",
+        "_in_queue",
+        "_moved_at",
+        "_party",
+        "_stalled_bytes",
+        "held_bytes",
+        "moved_bytes",
+        "pool",
+        "waiting",
+    )
+
+    def __init__(self, pool: Pool, party: Party) -> None:
+        self.pool = pool
+        self._party = party
+        self.held_bytes = 0
+        self.waiting: OrderedDict[Claim, Callable[[], None]] = OrderedDict()
+        self._in_queue = self._in_light_queue = False
+        #: The owner adds the bytes that its client transfers, for `must_yield`.
+        self.moved_bytes = 0
+        self._moved_at = math.inf
+        self._stalled_bytes = 0
+
+    def has_room(self, size_bytes: int) -> bool:
+        """Return whether `size_bytes` more may be held without waiting. The last claim may exceed the limit."""
+        pool = self.pool
+        if not pool.is_full or (self.has_overdraft and not pool.is_overflowing):
+            return True
+        # The last part of the reserve is for values of an everyday size, which slow transfers must not keep waiting.
+        is_modest = size_bytes <= pool.light_bytes // 64 and not pool.is_overflowing
+        reserve_bytes = pool.limit_bytes + (pool.limit_bytes // 2 if is_modest else 0)
+        return self._is_light(size_bytes) and pool.reserve_used_bytes < reserve_bytes
+
+    def _is_light(self, size_bytes: int) -> bool:
+        return self.held_bytes < self.pool.light_bytes and size_bytes <= self.pool.light_bytes
+
+    def claim(self, size_bytes: int, on_granted: Callable[[], None]) -> Claim:
+        """Return a claim that is granted now or waits. Only the end of a wait calls `on_granted`.
+
+        That happens inside whichever code releases memory, so the callback must only schedule work, and not raise.
+        """
+        if self.has_room(size_bytes):
+            return self.take(size_bytes)
+        claim = Claim(self, size_bytes)
+        self.waiting[claim] = on_granted
+        self.pool.waiting_claims += 1
+        self._update_queues()
+        return claim
+
+    def take(self, size_bytes: int) -> Claim:
+        """Return a granted claim for memory that is in use already."""
+        claim = Claim(self, size_bytes)
+        claim.is_granted = True
+        self.change(size_bytes)
+        return claim
+
+    def try_change(self, change_bytes: int) -> bool:
+        """Charge or refund bytes and return True, or count a refusal and return False if there is no room."""
+        if change_bytes > 0 and not self.has_room(change_bytes):
+            self.pool.refusals += 1
+            return False
+        self.change(change_bytes)
+        return True
+
+    def change(self, change_bytes: int) -> None:
+        """Charge or refund bytes, regardless of the limit."""
+        pool, before = self.pool, self.held_bytes
+        self.held_bytes = before + change_bytes
+        pool.used_bytes += change_bytes
+        pool.reserve_used_bytes += min(self.held_bytes, pool.light_bytes) - min(before, pool.light_bytes)
+        if self._in_queue:
+            self._update_queues()
+        if change_bytes < 0 and pool.waiting_claims:
+            pool.grant_waiting()
+
+    def pin(self, data: bytes) -> None:
+        """Charge a byte string until `unpin`. The pool counts it once, however often it is pinned."""
+        buffer = self.pool.buffers.get(id(data))
+        if buffer is None:
+            self.pool.buffers[id(data)] = _Buffer(self)
+            self.change(len(data))
+            return
+        buffer.references += 1
+        payer = buffer.payer
+        if payer is not None and payer is not self:
+            buffer.payer = None
+            self.pool.used_bytes += len(data)
+            payer.change(-len(data))
+
+    def unpin(self, data: bytes) -> None:
+        """Undo one `pin`."""
+        pool = self.pool
+        buffer = pool.buffers[id(data)]
+        buffer.references -= 1
+        if buffer.references:
+            return
+        del pool.buffers[id(data)]
+        if buffer.payer is not None:
+            buffer.payer.change(-len(data))
+        else:
+            pool.used_bytes -= len(data)
+            pool.grant_waiting()
+
+    def grant_oldest(self) -> None:
+        """Grant the claim that has waited longest."""
+        claim, on_granted = self.waiting.popitem(last=False)
+        self.pool.waiting_claims -= 1
+        claim.is_granted = True
+        self.change(claim.size_bytes)
+        on_granted()
+
+    def withdraw(self, claim: Claim) -> None:
+        """Remove a claim that is waiting."""
+        del self.waiting[claim]
+        self.pool.waiting_claims -= 1
+        self._update_queues()
+        self.pool.grant_waiting()  # The next claim may be small enough for the reserve.
+
+    def _update_queues(self) -> None:
+        is_waiting = bool(self.waiting)
+        is_light = is_waiting and self._is_light(next(iter(self.waiting)).size_bytes)
+        if is_waiting != self._in_queue:
+            (self.pool.queue.add if is_waiting else self.pool.queue.remove)(self._party, self)
+        if is_light != self._in_light_queue:
+            (self.pool.light_queue.add if is_light else self.pool.light_queue.remove)(self._party, self)
+        self._in_queue, self._in_light_queue = is_waiting, is_light
+
+    @property
+    def has_overdraft(self) -> bool:
+        """Whether this is the one share that may draw up to the ceiling."""
+        return bool(self.pool.overdrafts) and self.pool.overdrafts[0] is self
+
+    def request_overdraft(self) -> None:
+        """Queue for the right to draw up to the ceiling, until `end_overdraft`."""
+        if self not in self.pool.overdrafts:
+            self.pool.overdrafts.append(self)
+            self.pool.grant_waiting()
+
+    def end_overdraft(self) -> None:
+        """Pass the overdraft on, or stop waiting for it."""
+        if self in self.pool.overdrafts:
+            self.pool.overdrafts.remove(self)
+            self.pool.grant_waiting()
+
+    def must_yield(self, pending_bytes: int, now: float) -> bool:
+        """Return whether to abort the transfers of `pending_bytes` that depend on the client. Call this regularly.
+
+        That is so only if the client has stalled, stalled clients hold half of the pool, and the memory is needed.
+        """
+        pool = self.pool
+        if not pending_bytes or self.moved_bytes >= _PROGRESS_BYTES:
+            self.moved_bytes, self._moved_at = 0, math.inf
+        if pending_bytes:
+            self._moved_at = min(self._moved_at, now)
+        seconds = now - self._moved_at
+        self._set_stalled(pending_bytes if seconds >= STALL_SECONDS else 0)
+        if not self._stalled_bytes or pool.stalled_bytes < pool.limit_bytes // 2:
+            return False
+        ignored_claims = 0 if seconds >= OWN_STALL_SECONDS else len(self.waiting)
+        if pool.waiting_claims == ignored_claims and not pool.is_overflowing:
+            return False
+        self._set_stalled(0)
+        return True
+
+    def _set_stalled(self, size_bytes: int) -> None:
+        self.pool.stalled_bytes += size_bytes - self._stalled_bytes
+        self._stalled_bytes = size_bytes
+
+    def close(self) -> None:
+        """Forget that the connection has stalled or needs an overdraft. Claims are released by their owners."""
+        self._set_stalled(0)
+        self.end_overdraft()
+
+
+class Claim:
+    """A charge to a share, which waits until it is granted and ends when all its holders have released it."""
+
+    __slots__ = ("holders", "is_granted", "share", "size_bytes")
+
+    def __init__(self, share: Share, size_bytes: int) -> None:
+        self.share = share
+        self.size_bytes = size_bytes
+        self.is_granted = False
+        self.holders = 1
+
+    def resize(self, size_bytes: int) -> None:
+        """Change the size of a granted claim, regardless of the limit."""
+        change_bytes, self.size_bytes = size_bytes - self.size_bytes, size_bytes
+        if change_bytes:
+            self.share.change(change_bytes)
+
+    def release(self) -> None:
+        """Refund the claim or end its wait, unless it has another holder."""
+        self.holders -= 1
+        if self.holders:
+            return
+        if self.is_granted:
+            self.resize(0)
+        else:
+            self.share.withdraw(self)
+
+
+class MemoryBudget:
+    """The pools of a server that may use `limit_bytes` of memory in all, or any amount if that is 0."""
+
+    def __init__(self, limit_bytes: int = 0) -> None:
+        self.limit_bytes = limit_bytes
+        pool_bytes = min((limit_bytes or _AMPLE_BYTES) // 16, _MAX_POOL_BYTES)
+        # Waiting is harmless, but without a known limit nothing is refused that a small machine could hold.
+        quarter_bytes = limit_bytes // 4 or _AMPLE_BYTES
+        # A write is held twice, as a request and as a log entry.
+        self.requests = Pool(pool_bytes // 2, quarter_bytes)
+        self.arrivals = Pool(pool_bytes, quarter_bytes * 3 // 4)
+        self.responses = Pool(pool_bytes, quarter_bytes * 3 // 2)
+        self.standing = Pool(quarter_bytes, quarter_bytes)
+
+    def pools(self) -> dict[str, Pool]:
+        """Return the pools by the names that the metrics use."""
+        return {
+            "requests": self.requests,
+            "arrivals": self.arrivals,
+            "responses": self.responses,
+            "standing": self.standing,
+        }
+
+    def tick(self, now: float) -> None:
+        """Let one paused socket be read, so that a lasting overload shuts out no connection."""
+        self.arrivals.grant_one()
+
+
+class Account:
+    """The shares of the connection from `address`."""
+
+    __slots__ = ("arrivals", "request_claims", "requests", "responses", "standing", "wake")
+
+    def __init__(self, budget: MemoryBudget, address: str) -> None:
+        party = Party(address.rpartition(":")[0], address)
+        self.requests = Share(budget.requests, party)
+        self.arrivals = Share(budget.arrivals, party)
+        self.responses = Share(budget.responses, party)
+        self.standing = Share(budget.standing, party)
+        #: The charges of the complete requests whose response has not begun, by stream ID.
+        self.request_claims: dict[int, Claim] = {}
+        #: Called when a request has been admitted, so that the connection sends the credit and resumes reading.
+        self.wake: Callable[[], None] = _do_nothing
+
+    def set_aside(self, stream_id: int) -> None:
+        """Move a complete request that will wait long to `standing` if that is half empty, so that others can pass."""
+        claim, pool = self.request_claims.get(stream_id), self.standing.pool
+        if claim is not None and pool.used_bytes < pool.limit_bytes // 2:
+            self.request_claims[stream_id] = self.standing.take(claim.size_bytes)
+            claim.release()
+
+    def retain_request(self, stream_id: int, size_bytes: int) -> Claim | None:
+        """Keep a request charged after a cancellation, as at least `size_bytes`, until the result is released.
+
+        Return None if the request has grown, as by decompression, and there is no memory for that.
+        """
+        claim = self.request_claims.get(stream_id)
+        pool = self.requests.pool if claim is None else claim.share.pool
+        if pool.is_overflowing and (claim is None or size_bytes > claim.size_bytes + SMALL_REQUEST_BYTES):
+            pool.refusals += 1
+            return None
+        if claim is None:
+            return self.requests.take(size_bytes)
+        claim.holders += 1
+        claim.resize(max(claim.size_bytes, size_bytes))
+        return claim
+
+    def close(self) -> None:
+        """Record that the connection has closed."""
+        self.wake = _do_nothing
+        self.requests.close()
+        self.responses.close()
