@@ -22,8 +22,9 @@ from dualmode.status.findings import DIAGNOSIS_PATH, WAITING
 from dualmode.status.responses import JSON, HttpResponse, http_error, not_allowed
 from dualmode.status.routes import PageCall
 
-#: Clients that connect during an ordinary start are left in the listen queue, and served without a retry.
-QUEUE_SECONDS: Final = 5.0
+#: Clients that connect during an ordinary start are left in the listen queue, and served without a retry. That
+#: includes a start that waits out the default --cluster-witness-timeout and then an election.
+QUEUE_SECONDS: Final = 10.0
 
 
 def findings_text(observer: Observer, call: PageCall | None) -> str:
