@@ -670,7 +670,10 @@ class Connection(FlusherMember):
                 return False
             self._is_past_max_age = True
             self._age_limit = now + (options.max_age_grace_seconds or math.inf)
-            self._begin_close(now)
+            if self._http1 is None:
+                self._begin_close(now)
+            else:
+                self._http1.retire()
         return True
 
     def close(self) -> None:

@@ -61,6 +61,17 @@ async def test_an_idle_http1_connection_is_closed_at_its_maximum_age() -> None:
         assert await read_all(stream) == b""
 
 
+async def test_a_busy_http1_connection_announces_its_maximum_age_in_the_next_response() -> None:
+    request = b"GET / HTTP/1.1\r\nhost: a\r\n\r\n"
+    async with serving(MUX, options=ServerOptions(max_age_seconds=0.001, tick_seconds=3600)) as (server, address):
+        stream = await dial(address)
+        await stream.send_all(request)
+        await stream.receive_some()
+        tick_after(server, 0.1)
+        await stream.send_all(request)
+        assert b"Connection: close" in await read_all(stream)
+
+
 async def test_a_call_in_transit_is_served_after_the_first_goaway_of_a_quiet_connection() -> None:
     """The connection passes its maximum age, but a request sent before the client saw GOAWAY still gets its 404."""
     async with serving(MUX, options=ServerOptions(max_age_seconds=100, tick_seconds=3600)) as (server, address):

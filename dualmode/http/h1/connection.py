@@ -73,6 +73,8 @@ HTTP1_IDLE_TIMEOUT_SECONDS: Final = 300.0
 
 #: How long a client that has half-closed may wait for its response. It is enough for a slow health check.
 HALF_CLOSED_SECONDS: Final = 5.0
+#: The idle timeout of a retired connection. Many clients reuse a connection for up to 5 s.
+RETIRED_IDLE_SECONDS: Final = 6.0
 
 #: An empty line may precede a request line (RFC 9112 section 2.2).
 _LEADING_LINE_END: Final = b"\r\n"
@@ -113,6 +115,7 @@ class Http1ServerConnection:
         self._known = KnownHeads()
         self._is_tunnel = False
         self._is_closing = False
+        self._is_retired = False
         self._is_ended = False
         #: When the peer half-closed while waiting for a response.
         self._half_closed_at: float | None = None
@@ -244,6 +247,14 @@ class Http1ServerConnection:
     def close(self, error_code: int = 0, debug: bytes = b"") -> None:
         """Close the connection after the request that is being served."""
         self._is_closing = True
+
+    def retire(self) -> None:
+        """Close the connection after a response that announces it, or once it is idle.
+
+        Closing it between two requests would fail one that is already on its way.
+        """
+        self._is_retired = True
+        self._idle_timeout_seconds = min(self._idle_timeout_seconds, RETIRED_IDLE_SECONDS)
 
     @property
     def open_streams(self) -> int:
@@ -547,6 +558,7 @@ class Http1ServerConnection:
         exchange = self._current(stream_id)
         if exchange is None:
             return
+        self._is_closing = self._is_closing or self._is_retired
         if exchange.parser is None and trailers is None and not self._is_closing and self._respond_at_once(head, body):
             return
         if not (trailers is not None and may_be_chunked(exchange, head)) and status_of(head) not in BODILESS:
@@ -588,6 +600,7 @@ class Http1ServerConnection:
         exchange.is_chunked = not exchange.is_bodiless and may_be_chunked(exchange, head)
         if self._date is not None and head.get(b"date") is None:
             fields.append((b"Date", self._date()))
+        self._is_closing = self._is_closing or self._is_retired
         if self._is_closing or not exchange.request_done:
             fields.append((b"Connection", b"close"))
         self._send(exchange, h11.Response(status_code=status, headers=fields, reason=reason(status)))
