@@ -15,9 +15,8 @@ newest backup.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import IntEnum
-from hashlib import sha256
 from typing import Final, NamedTuple
 
 from dualmode.api.snapshot_epochs import NO_EPOCHS, SnapshotEpochs
@@ -29,6 +28,7 @@ from dualmode.backups.names import (
     EpochRecord,
     Health,
     Marker,
+    Merger,
     Record,
     Sample,
     Supersession,
@@ -73,9 +73,8 @@ class History:
     name: str
     entries: list[Entry]
     tip: Entry
-    #: See `EpochRecord`.
+    #: Empty for etcd, and for a cluster that was never forced or restored.
     epoch_id: str
-    series: str
 
     @property
     def evidence(self) -> Record | None:
@@ -144,7 +143,11 @@ def _began_from(history: History, origin: Origin, lineage: Lineage, is_same_clus
             if epochs.restored_revision in (backup.revision, record.revision)
         ]
         return any(not any(map(lineage.contradicts, record.samples)) for record in sources)
-    return bool(epochs.ids) and not history.epoch_id and (is_same_cluster or history.evidence is None)
+    if not epochs.ids or history.epoch_id or not (is_same_cluster or history.evidence is None):
+        return False
+    # The first epoch has no ID, so a member that was wiped and then forced differs only in its writes.
+    earlier = [record for _, record in history.entries if record.samples or record == history.tip.record]
+    return any(one.revision <= lineage.revision and not any(map(lineage.contradicts, one.samples)) for one in earlier)
 
 
 def _with_records(listing: Listing) -> Iterator[Entry]:
@@ -164,8 +167,13 @@ def _with_records(listing: Listing) -> Iterator[Entry]:
         yield Entry(backup, record)
 
 
-def _digest(*parts: object) -> str:
-    return sha256(" ".join(map(str, parts)).encode()).hexdigest()[:16]
+def _merged_names(mergers: Sequence[Merger]) -> dict[str, str]:
+    """Return, for the name of each merged history, the earliest name of those that it is merged with."""
+    groups: dict[str, set[str]] = {}
+    for merger in mergers:
+        group = set(merger).union(*(groups.get(name, ()) for name in merger))
+        groups |= dict.fromkeys(group, group)
+    return {name: min(group) for name, group in groups.items()}
 
 
 class Histories:
@@ -174,11 +182,7 @@ class Histories:
     def __init__(self, listing: Listing) -> None:
         self._listing = listing
         self._recorded = list(_with_records(listing))
-        epochs = {marker.stem: marker for marker in listing.epochs}
-        about = {record.history: epochs[record.stem] for _, record in self._recorded if record.stem in epochs}
-        # The histories of one series are one, under the earliest of their names.
-        first = {marker.series: name for name, marker in sorted(about.items(), reverse=True)}
-        names = {name: first[marker.series] for name, marker in about.items()}
+        names = self._names = _merged_names(listing.mergers)
         self._entries = [
             Entry(backup, record._replace(history=names.get(record.history, record.history)))
             for backup, record in self._recorded
@@ -189,10 +193,13 @@ class Histories:
         grouped: dict[str, list[Entry]] = {}
         for entry in self._entries:
             grouped.setdefault(entry.record.history, []).append(entry)
-        self._all: dict[str, History] = {}
-        for name, entries in grouped.items():
-            _, epoch_id, series = about.get(name) or EpochRecord(name, "", _digest(name))
-            self._all[name] = History(name, entries, max(entries, key=self._rank), epoch_id, series)
+        epochs = {marker.stem: marker.epoch_id for marker in listing.epochs}
+        self._all = {
+            name: History(
+                name, entries, max(entries, key=self._rank), max(epochs.get(one.stem, "") for _, one in entries)
+            )
+            for name, entries in grouped.items()
+        }
         self.current = [history for history in self._all.values() if not self._is_superseded(history)]
 
     def _rank(self, entry: Entry) -> tuple[bool, int, bool, float]:
@@ -249,9 +256,34 @@ class Histories:
         history = joined.name if joined else stem
         record = Record(stem, history, origin.health, origin.cluster_id, lineage.revision, lineage.samples)
         epoch_id = origin.epochs.current_id or (joined.epoch_id if joined else "")
-        seen = sorted(one.series for one in self._all.values())
-        series = joined.series if joined else _digest(origin.cluster_id or stem, epoch_id, origin.health, *seen)
-        return [record, EpochRecord(stem, epoch_id, series), *self._supersede(superseded, history)]
+        return [record, *([EpochRecord(stem, epoch_id)] if epoch_id else []), *self._supersede(superseded, history)]
+
+    def mergers(self, record: Record, earlier: Histories) -> list[Merger]:
+        """Return the markers that merge a history which `record` has just begun with those that appeared meanwhile.
+
+        `earlier` is from before its snapshot. The evidence is that another job stored a sound backup of the same
+        cluster and epoch during this one. It is wrong if two clusters with one ID were given this location at once.
+        """
+        own = self._all.get(self._names.get(record.history, record.history))
+        if own is None or record.history != record.stem or record.health is not Health.SOUND or not record.cluster_id:
+            return []
+        known = {backup.stem for backup, _ in earlier._entries}
+
+        def is_concurrent(other: History) -> bool:
+            backup, theirs = other.tip
+            samples = {*record.samples, *theirs.samples}
+            return (
+                (theirs.cluster_id, theirs.health, other.epoch_id) == (record.cluster_id, record.health, own.epoch_id)
+                and known.isdisjoint(one.stem for _, one in other.entries)
+                and abs(backup.taken_at - own.tip.backup.taken_at) <= MAX_CLOCK_SKEW_SECONDS
+                and len({sample[:2] for sample in samples}) == len(samples)
+            )
+
+        return [Merger(own.name, other.name) for other in self.current if other is not own and is_concurrent(other)]
+
+    def merged(self, mergers: Sequence[Merger]) -> Histories:
+        """Return these histories as they are once `mergers` are stored."""
+        return Histories(replace(self._listing, mergers=[*self._listing.mergers, *mergers]))
 
     def _replaced_tips(self, relations: dict[str, _Relation], joined: History | None) -> list[Entry]:
         """Return the tips of the other current histories that a sound snapshot takes over from."""
@@ -306,11 +338,11 @@ class Histories:
 
     # --- Deleting --------------------------------------------------------------------------------------------------
 
-    def is_replaced(self, name: str, markers: Sequence[Marker]) -> bool:
-        """Return whether another job has already pruned the backup `name`, which was stored with `markers`."""
-        series = {marker.series for marker in markers if isinstance(marker, EpochRecord)}
-        names = [entry.backup.name for one in self._all.values() if one.series in series for entry in one.entries]
-        return name not in names and any(other > name for other in names)
+    def is_replaced(self, record: Record) -> bool:
+        """Return whether another job has already pruned the backup that was stored with `record`."""
+        history = self._all.get(self._names.get(record.history, record.history))
+        stems = [one.stem for _, one in history.entries] if history else []
+        return record.stem not in stems and any(stem > record.stem for stem in stems)
 
     def prunable(self, name: str, rule: KeepRule, now: float) -> list[Backup]:
         """Return the backups that may be deleted, now that the backup `name` has been verified and stored.

@@ -10,6 +10,7 @@ from dualmode.backups.interface import Location
 from dualmode.backups.names import (
     ENCRYPTED_SUFFIX,
     EpochRecord,
+    Merger,
     Record,
     Supersession,
     Upload,
@@ -60,6 +61,7 @@ class Listing:
     supersessions: list[Supersession]
     uploads: list[Upload]
     epochs: list[EpochRecord]
+    mergers: list[Merger]
 
     def has_declared_size(self, backup: Backup) -> bool:
         """Return whether an unconfirmed backup is as large as its upload declared."""
@@ -87,4 +89,5 @@ def read_listing(location: Location, sizes: Mapping[str, int]) -> Listing:
         [marker for marker in markers if isinstance(marker, Supersession)],
         uploads,
         [marker for marker in markers if isinstance(marker, EpochRecord)],
+        [marker for marker in markers if isinstance(marker, Merger)],
     )

@@ -6,7 +6,8 @@ files are empty markers. Their facts are in their names, because a backup job ma
     uploading-SIZE-bytes-BACKUP     The upload has started. It hides the backup.
     uploaded-SIZE-bytes-BACKUP      The server has confirmed the upload. It overrules `uploading`.
     .record_STEM_HISTORY_HEALTH_CLUSTER_REVISION_SAMPLES_CRC       See `Record`.
-    .epoch_STEM_EPOCH_SERIES_CRC                                   See `EpochRecord`.
+    .merged_HISTORY_HISTORY_CRC                                    See `Merger`.
+    .epoch_STEM_EPOCH_CRC                                          See `EpochRecord`.
     .superseded_STEM_HISTORY_NUMBER_CRC                            See `Supersession`.
 """
 
@@ -27,7 +28,8 @@ _SAMPLE: Final = r"([0-9a-f]+)\.([0-9a-f]+)\.([0-9a-f]+)-"
 _RECORD: Final = re.compile(
     rf"\.record_({_STEM})_({_STEM})_(sound|isolated|corrupt|unknown)_([0-9a-f]+)_([0-9]+)_((?:{_SAMPLE})*)_[0-9a-f]+"
 )
-_EPOCH: Final = re.compile(rf"\.epoch_({_STEM})_([0-9a-f]*)_([0-9a-f]*)_[0-9a-f]+")
+_EPOCH: Final = re.compile(rf"\.epoch_({_STEM})_([0-9a-f]+)_[0-9a-f]+")
+_MERGER: Final = re.compile(rf"\.merged_({_STEM})_({_STEM})_[0-9a-f]+")
 _SUPERSESSION: Final = re.compile(rf"\.superseded_({_STEM})_({_STEM})_([0-9]+)_[0-9a-f]+")
 
 
@@ -84,17 +86,25 @@ class Record(NamedTuple):
 
 
 class EpochRecord(NamedTuple):
-    """More about the backup `stem`. It is a marker of its own, so that release 0.3.0 can still read the `Record`."""
+    """The epoch of the backup `stem`, if it has one. It is separate, so that release 0.3.0 can read the `Record`."""
 
     stem: str
-    #: Empty for etcd, and for a cluster that was never forced or restored.
     epoch_id: str
-    #: Equal for the histories that several jobs began at once for one cluster, each before it could see the others'.
-    series: str
 
     @property
     def file_name(self) -> str:
-        return _sealed(f".epoch_{self.stem}_{self.epoch_id}_{self.series}")
+        return _sealed(f".epoch_{self.stem}_{self.epoch_id}")
+
+
+class Merger(NamedTuple):
+    """A statement that two histories are one: jobs for one cluster began them before they could see each other's."""
+
+    history: str
+    other: str
+
+    @property
+    def file_name(self) -> str:
+        return _sealed(f".merged_{self.history}_{self.other}")
 
 
 class Supersession(NamedTuple):
@@ -122,7 +132,7 @@ class Upload(NamedTuple):
 
 
 #: The markers that place a backup among the others.
-Marker = Record | EpochRecord | Supersession
+Marker = Record | EpochRecord | Merger | Supersession
 
 
 def _sealed(text: str) -> str:
@@ -167,7 +177,9 @@ def parse_marker(name: str) -> Marker | Upload | None:
         marker = Record(match[1], match[2], Health(match[3]), int(match[4], 16), int(match[5]), samples)
         parsed = parse_stem(marker.stem)
     elif match := _EPOCH.fullmatch(name):
-        marker, parsed = EpochRecord(match[1], match[2], match[3]), parse_stem(match[1])
+        marker, parsed = EpochRecord(match[1], match[2]), parse_stem(match[1])
+    elif match := _MERGER.fullmatch(name):
+        marker, parsed = Merger(match[1], match[2]), parse_stem(match[1])
     elif match := _SUPERSESSION.fullmatch(name):
         marker, parsed = Supersession(match[1], match[2], int(match[3])), parse_stem(match[1])
     else:

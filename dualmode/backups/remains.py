@@ -52,6 +52,8 @@ def remains(listing: Listing, now: float, pruned: Collection[str] = ()) -> list[
     ]
     names += [record.file_name for record in listing.epochs if is_gone(record.stem)]
     names += [record.file_name for record in listing.records if is_gone(record.stem)]
+    histories = {record.history for record in listing.records}
+    names += [merger.file_name for merger in listing.mergers if histories.isdisjoint(merger)]
     # The latest marker in favour of a history also overrules the earlier ones against it.
     latest = {marker.by: marker for marker in sorted(listing.supersessions, key=lambda marker: marker.number)}
     return names + [one.file_name for one in listing.supersessions if is_gone(one.stem) and one != latest[one.by]]

@@ -25,7 +25,7 @@ from dualmode.backups.errors import LocationError, NoBackupsError
 from dualmode.backups.histories import Histories, Origin, describe_doubt
 from dualmode.backups.interface import Location, Progress, no_progress
 from dualmode.backups.lineage import read_lineage
-from dualmode.backups.names import Health, Marker, backup_name
+from dualmode.backups.names import Health, Marker, Record, backup_name
 from dualmode.backups.retention import KeepRule
 from dualmode.backups.verification import verify_snapshot
 from dualmode.errors import StorageError
@@ -97,8 +97,9 @@ def take(plan: Plan, save: Save, progress: Progress = no_progress) -> BackupResu
                 progress("records written", count)
                 write_marker(location, marker)
             publish(location, snapshot, name, progress)
-    if location is not None:
-        pruning_error, problems = _prune(location, name, plan.keep, markers)
+    if location is not None and histories is not None:
+        record = [marker for marker in markers if isinstance(marker, Record)][-1]
+        pruning_error, problems = _prune(location, name, plan.keep, record, histories)
     else:
         pruning_error, problems = "", [describe_doubt(name, origin.health)] if origin.health is not Health.SOUND else []
     return BackupResult(name, revision, size_bytes, time.monotonic() - started, pruning_error, problems)
@@ -110,12 +111,16 @@ def _markers(histories: Histories, name: str, origin: Origin, snapshot: Path, pr
     return [*histories.missing_records(), *markers]
 
 
-def _prune(location: Location, name: str, rule: KeepRule, markers: Sequence[Marker]) -> tuple[str, list[str]]:
+def _prune(location: Location, name: str, rule: KeepRule, record: Record, earlier: Histories) -> tuple[str, list[str]]:
     """Delete what the stored backup `name` replaces. Return an error message or "", and the location's problems."""
     now = time.time()
     try:
         histories = read_histories(location)
-        prunable = [] if histories.is_replaced(name, markers) else histories.prunable(name, rule, now)
+        mergers = histories.mergers(record, earlier)
+        for merger in mergers:
+            write_marker(location, merger)
+        histories = histories.merged(mergers)
+        prunable = [] if histories.is_replaced(record) else histories.prunable(name, rule, now)
     except (LocationError, NoBackupsError) as error:
         return "", [str(error)]
     error_text, pruned = "", set()

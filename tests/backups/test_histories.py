@@ -370,3 +370,23 @@ def test_a_new_epoch_with_a_lower_revision_continues_the_backups_and_keeps_the_l
     newest, *older = names_in(directory)
     assert older == [last_old]
     assert newest_backup(Directory(directory)).name == newest
+
+
+def test_forcing_a_wiped_member_supersedes_no_backup(tmp_path):
+    same_id = {"initial_advertise_peer_urls": "http://localhost:2380", "data_dir": tmp_path / "data"}
+    with dualmode.Member(**same_id) as lost:
+        put(lost, a="1")
+        assert take(lost, tmp_path / "b") == 0
+    shutil.rmtree(tmp_path / "data")
+    dualmode.Member(**same_id).start().stop()
+    with dualmode.Member(**same_id, force_new_cluster=True) as wiped:
+        assert take(wiped, tmp_path / "b") == 1
+
+
+def test_the_backups_of_a_wiped_member_stay_apart_when_they_are_copied_beside_the_real_ones(tmp_path):
+    for name, pairs in (("real", {"a": "1"}), ("wiped", {"b": "2", "c": "3"})):
+        with dualmode.Member(initial_advertise_peer_urls="http://localhost:2380") as member:
+            put(member, **pairs)
+            assert take(member, tmp_path / name) == 0
+    shutil.copytree(tmp_path / "wiped", tmp_path / "real", dirs_exist_ok=True)
+    assert run_backup("check", tmp_path / "real") == 1
