@@ -94,8 +94,9 @@ def refusal_of(applicant: Applicant, roster: Roster) -> str:
 class Admissions:
     """The handler of requests to join. They are refused unless the peer port `is_trusted`.
 
-    An applicant must have been configured for this cluster: it has the cluster's own `token`, or lists all of this
-    member's `hosts`, or takes the place of a member at the same URL, or `is_configured` finds it among those hosts.
+    An applicant must have been configured for this cluster: it has the cluster's own `token`, or lists as many of this
+    member's `hosts` as there are members, or takes the place of a member at the same URL, or `is_configured` finds it
+    among those hosts.
     """
 
     def __init__(
@@ -142,7 +143,9 @@ class Admissions:
         listed = {url for member in self._cluster.members for url in member.peer_urls}
         # Neither the default token nor a single host counts, because one wrong name would then be enough.
         has_token = applicant.token == self._token != DEFAULT_CLUSTER_TOKEN
-        has_hosts = len(self._hosts) > 1 and self._hosts.issubset(applicant.hosts)
+        has_hosts = len(self._hosts.intersection(applicant.hosts)) >= max(
+            2, min(len(self._hosts), len(self._cluster.members))
+        )
         if has_token or has_hosts or not listed.isdisjoint(applicant.peer_urls):
             return True
         return any([await self._is_configured(parse_url(url)) for url in applicant.peer_urls])

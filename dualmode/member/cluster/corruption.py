@@ -155,7 +155,8 @@ class CorruptionChecks:
             raise (DivergedError if own_id in corrupt else StartError)(
                 f"{own_id:x} found data inconsistency with peers: at revision {own.revision} the local hash is "
                 f"{own.hash} and the peers have {[f'{peer:x}: {kv.hash}' for peer, kv in hashes.items()]}; remove "
-                "this member, add it again, and start it with an empty data dir"
+                "this member, add it again, and start it with an empty data dir. If a volume was restored from a copy, "
+                "first save this member's data with `dualmode snapshot export`"
             )
         _log.info("compared data with peers", revision=own.revision, peers=len(hashes))
 

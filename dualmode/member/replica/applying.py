@@ -163,7 +163,9 @@ class BatchApplier:
 
     def _apply_empty(self, entry: Entry) -> None:
         """Apply an entry without data, such as the one with which every leader begins its term."""
-        term_starts.note_applied(self._store, entry.term, entry.index)
+        term_starts.note_applied(
+            self._store, entry.term, entry.index, self._node.core.log.term_or_zero(entry.index - 1)
+        )
         if self._begun_term < entry.term == self._node.term and self._node.leader == self._node.id:
             self._begun_term = entry.term
             for callback in self.on_term_begun:

@@ -1,15 +1,15 @@
 """Notice that a cluster has continued without entries that a member knows to be committed.
 
 Raft rules that out unless a volume was rolled back. Terms never decrease along one log, so an entry of a later term at
-or before a committed index proves it. The first entry of a term is the best such proof. Each store remembers where its
-recent terms began, because the log itself is soon compacted, and a snapshot message carries that list in its `context`,
-which etcd ignores.
+or before a committed index proves it. The two entries around the start of a term are the best evidence. Each store
+remembers those of recent terms, because the log itself is soon compacted, and a snapshot message carries that list in
+its `context`, which etcd ignores.
 """
 
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterable
+from collections.abc import Iterable, Set
 from typing import Final
 
 from dualmode.member.state.buckets import BucketRows
@@ -29,7 +29,7 @@ def read(rows: BucketRows) -> bytes:
 
 def write(rows: BucketRows, encoded: bytes) -> None:
     """Replace the list of a store, as part of the current batch."""
-    rows.bucket_put(_BUCKET, _ROW, encoded[-MAX_TERMS * _POSITION.size :])
+    rows.bucket_put(_BUCKET, _ROW, encoded[-2 * MAX_TERMS * _POSITION.size :])
 
 
 def decode(encoded: bytes) -> tuple[LogEnd, ...]:
@@ -37,16 +37,22 @@ def decode(encoded: bytes) -> tuple[LogEnd, ...]:
     return () if len(encoded) % _POSITION.size else tuple(LogEnd(*one) for one in _POSITION.iter_unpack(encoded))
 
 
-def note_applied(rows: BucketRows, term: int, index: int) -> None:
-    """Add an applied entry to the list of a store, unless the list has its term."""
+def note_applied(rows: BucketRows, term: int, index: int, previous_term: int) -> None:
+    """Add an applied entry and the one before it to the list of a store, unless the list has its term."""
     encoded = read(rows)
     if all(last.term < term for last in decode(encoded[-_POSITION.size :])):
-        write(rows, encoded + _POSITION.pack(term, index))
+        write(rows, encoded + _POSITION.pack(previous_term, index - 1) + _POSITION.pack(term, index))
 
 
 def excludes(positions: Iterable[LogEnd], entry: LogEnd) -> bool:
     """Return whether a log with entries at `positions` cannot have `entry`. A term of 0 is unknown."""
     return any(0 < entry.term < term and index <= entry.last_index for term, index in positions)
+
+
+def have_forked(first: Set[LogEnd], second: Set[LogEnd]) -> bool:
+    """Return whether the positions in two logs cannot all be in one."""
+    sides = first - second, second - first
+    return any(excludes(one, entry) for one, other in (sides, sides[::-1]) for entry in other)
 
 
 def committed_of(node: RawNode) -> LogEnd:

@@ -97,6 +97,14 @@ def unreadable_before_fork(other: Report) -> str:
     )
 
 
+def later_than(leader: Report) -> str:
+    """Explain that this member's unusable data is from a later epoch than the cluster of `leader`."""
+    return (
+        f"this member was forced or restored without the cluster of {leader.name}, which lacks the writes since. To "
+        f"save them, copy its data directory and try `dualmode snapshot export DATA-DIR FILE`. {_JOIN}"
+    )
+
+
 def after_rollback(own: Report) -> str:
     """Explain that the cluster has lost writes which this member has."""
     return (
@@ -109,7 +117,8 @@ def until_successors_respond(names: Iterable[str]) -> str:
     """Explain that this member's data was superseded by members that are now silent."""
     return (
         f"no response from {', '.join(sorted(names, key=name_order))}, where the cluster had continued without this "
-        "member's data. Start them. To return to this member's data instead, start them with empty data directories, "
+        "member's data. Start them, or see their logs if their data is damaged. "
+        "To return to this member's data instead, start them with empty data directories, "
         f"or create the file {Override.START} in this member's if they are gone for good"
     )
 

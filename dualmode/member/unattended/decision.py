@@ -263,7 +263,7 @@ def _join(own: Report, leaders: Sequence[Report]) -> Join | Wait:
 
 
 def _why_data_is_kept(own: Report, survey: Survey, circumstances: Circumstances) -> str:
-    """Return why this member's data may have writes that its successors lack, or "" if it has none."""
+    """Return why this member's data may have writes that the cluster lacks, or "" if it has none."""
     for report in survey.successors_of(own):
         if (fork := report.fork_from(own)) is None:
             return advice.after_rollback(own)
@@ -272,6 +272,11 @@ def _why_data_is_kept(own: Report, survey: Survey, circumstances: Circumstances)
         if own.log_end > fork:
             return advice.newer_than_forced(own, report, fork)
         if excludes((start for start in report.term_starts if start <= fork), own.committed):
+            return advice.after_rollback(own)
+    for leader in (report for report in survey.current(own) if report.is_leader):
+        if own.epoch and (own.shares_history(leader) or not own.cluster_id) and own.fork_from(leader) is not None:
+            return advice.later_than(leader)
+        if own.shares_history(leader) and leader.fork_from(own) is None and own.has_other_log(leader):
             return advice.after_rollback(own)
     return advice.after_rollback(own) if circumstances.is_forked else ""
 

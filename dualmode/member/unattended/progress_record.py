@@ -14,7 +14,7 @@ from typing import Any, Final
 import trio
 
 from dualmode.member.replica.data_dir_record import has_valid_checksum, with_checksum
-from dualmode.member.unattended.reports import Report, Survey
+from dualmode.member.unattended.reports import Report, State, Survey
 from dualmode.peer.epoch import Epoch
 from dualmode.runtime import log
 from dualmode.runtime.directories import write_durably
@@ -59,8 +59,9 @@ class ProgressRecord:
         peers = filter(own.knows_data_dir_of, survey.peers_of(own))
         reached = self._advanced([*own.reached.items(), *((one.member_id, one.applied_index) for one in peers)])
         self._reached = {member_id: index for member_id, index in reached.items() if member_id not in own.removed}
-        silent = self.successors - {report.name for report in survey.reports}
-        self.successors = silent | {report.name for report in survey.successors_of(own)}
+        # A successor whose data is damaged may yet be recovered.
+        cleared = {report.name for report in survey.reports if report.has_usable_data or report.state is State.EMPTY}
+        self.successors = (self.successors - cleared) | {report.name for report in survey.successors_of(own)}
 
     def _advanced(self, indexes: Iterable[tuple[int, int]]) -> dict[int, int]:
         reached = dict(self._reached)

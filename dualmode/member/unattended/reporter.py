@@ -75,7 +75,7 @@ def starting_report(empty: Report, opened: OpenMember, data_dirs: KnownDataDirs,
         if entry.type != EntryType.NORMAL and isinstance(change := decode_change(entry), ConfChange):
             change_members(membership, change)
         if not starts or entry.term > starts[-1].term:
-            starts.append(LogEnd(entry.term, entry.index))
+            starts += [LogEnd(storage.term(entry.index - 1), entry.index - 1), LogEnd(entry.term, entry.index)]
     applied_index = max(committed, applied_index)
     unapplied = storage.entries(applied_index + 1, last_index + 1) if last_index > applied_index else ()
     return replace(

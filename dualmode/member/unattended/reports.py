@@ -7,7 +7,7 @@ from dataclasses import field
 from enum import StrEnum
 from typing import Any, Final
 
-from dualmode.member.replica.term_starts import excludes
+from dualmode.member.replica.term_starts import have_forked
 from dualmode.peer.epoch import Epoch, first_missed
 from dualmode.peer.member import Member
 from dualmode.raft.log_end import LogEnd
@@ -75,7 +75,7 @@ class Report:
     has_force_flag: bool = False
     epoch: Epoch | None = None
     has_leader: bool = False
-    #: The last entry that it knows to be committed, and the first committed entries of recent terms.
+    #: The last entry that it knows to be committed, and the committed entries around the starts of recent terms.
     committed: LogEnd = field(default_factory=LogEnd)
     term_starts: tuple[LogEnd, ...] = ()
     #: The names of the members to which its size refers (`upkeep.py`), or None for all.
@@ -124,10 +124,18 @@ class Report:
         """Return whether this member's list of members has `member_id`."""
         return any(member.id == member_id for member in self.members)
 
+    @property
+    def _known_ids(self) -> set[int]:
+        return {self.member_id, *self.removed, *(member.id for member in self.members)}
+
     def has_admitted(self, other: Report) -> bool:
-        """Return whether the ID of `other` was issued in this member's epoch, which it may not have learned yet."""
-        is_known = self.lists(other.member_id) or other.member_id in self.removed
-        return is_known and not (self.epoch and other.member_id in {self.epoch.member_id, *self.epoch.removed})
+        """Return whether `other` knows an ID that was issued in this member's epoch, which it may not have learned."""
+        earlier_ids = {self.epoch.member_id, *self.epoch.removed} if self.epoch else set()
+        return bool(self._known_ids & other._known_ids - earlier_ids - {0})
+
+    def has_other_log(self, other: Report) -> bool:
+        """Return whether the two members have committed different entries at one index."""
+        return have_forked({*self.term_starts, self.committed}, {*other.term_starts, other.committed})
 
     def fork_from(self, other: Report) -> LogEnd | None:
         """Return where the epoch of `other` ended, if this member is in a later one."""
@@ -144,13 +152,11 @@ class Report:
             return False
         if self.fork_from(other) is not None:
             return True
-        # An early copy of a sole voter elects itself, so its later term is no reason for the real cluster to stop.
-        if other._is_alone_beside(self) and excludes(other.term_starts, self.committed):
-            return True
-        return excludes(self.term_starts, other.committed) and not self._is_alone_beside(other)
+        return self._precedence_over(other) > other._precedence_over(self) and self.has_other_log(other)
 
-    def _is_alone_beside(self, other: Report) -> bool:
-        return self.voter_ids == [self.member_id] and other.member_id not in self.removed
+    def _precedence_over(self, other: Report) -> tuple[bool, bool, LogEnd]:
+        # An early copy of a sole voter elects itself, so its later term is no reason for the real cluster to stop.
+        return other.member_id in self.removed, self.voter_ids != [self.member_id], self.committed
 
     def is_from(self, member: Member) -> bool:
         """Return whether this report comes from `member`, or from the process that has taken its place."""

@@ -233,6 +233,8 @@ class UnattendedStarter:
                 if progress.successors != known.successors:
                     known = replace(known, successors=progress.successors)
                     await progress.save(own.epoch)
+            if not self._waiting.has_lost_writes:
+                Override.JOIN.discard(data_dir, "this member does not wait to give up writes")
             may_discard = Override.JOIN.take(data_dir) or known.may_discard
             known = replace(known, has_timed_out=trio.current_time() >= deadline, may_discard=may_discard)
             yield self._decide(own, survey, known), survey

@@ -33,7 +33,7 @@ from dualmode.member.unattended.reports import Report, State, Survey
 from dualmode.member.unattended.standing import Standing
 from dualmode.member.unattended.surveyor import Surveyor
 from dualmode.member.unattended.upkeep import Move, next_change
-from dualmode.member.unattended.vote_floor import is_election
+from dualmode.member.unattended.vote_floor import is_election, unused_term
 from dualmode.raft import Message
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.runtime import log
@@ -96,7 +96,7 @@ class Supervisor:
         self._floor = self._floor and self._floor.lowered_to(start.floor)
         if start.lacks_witnesses and not self._unused_term:
             _log.warning("no longer waiting for absent members to confirm this member's data")
-            self._unused_term = int(time.time())
+            self._unused_term = unused_term(start.floor.term, time.time())
         if start.needs_election:
             self._skip_used_terms()
 

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import Final
 
 from dualmode.peer.member import Member
 from dualmode.raft import Entry, EntryType, Message, MessageType, RawNode
 from dualmode.raft.log_end import LogEnd
 from dualmode.runtime.frozen import frozen
+
+_CLOCK_SKEW_SECONDS: Final = 60
 
 
 @frozen
@@ -41,6 +44,12 @@ class VoteFloor:
     def lowered_to(self, later: VoteFloor) -> VoteFloor:
         """Return this floor with the log of `later` if that ends earlier: its entries may since have been lost."""
         return VoteFloor(self.term, min(self.log_end, later.log_end))
+
+
+def unused_term(known_term: int, unix_seconds: float) -> int:
+    """Return a term above any that absent members can have reached, since terms pass more slowly than seconds."""
+    was_clock_wrong = known_term > unix_seconds + _CLOCK_SKEW_SECONDS
+    return int(unix_seconds) + (known_term if was_clock_wrong else 0)
 
 
 def is_election(message: Message) -> bool:

@@ -85,6 +85,7 @@ async def test_untrusted_and_malformed_admission_requests_are_refused_before_the
         ("new", "etcd-cluster", ["new", "m1"], "etcd-cluster", ["m0", "m1"], True),
         ("new", "etcd-cluster", ["new", "m0"], "etcd-cluster", ["m0"], True),
         ("new", "etcd-cluster", ["new", "m0", "m1"], "etcd-cluster", ["m0", "m1"], False),
+        ("new", "etcd-cluster", ["new", "m0", "m1", "m2"], "etcd-cluster", ["m0", "m1", "m2", "removed"], False),
     ],
 )
 async def test_only_a_member_that_was_configured_for_the_cluster_is_considered(

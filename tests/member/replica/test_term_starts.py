@@ -32,8 +32,8 @@ def storage():
 
 def encoded(*positions):
     rows = Rows()
-    for position in positions:
-        term_starts.note_applied(rows, *position)
+    for term, index in positions:
+        term_starts.note_applied(rows, term, index, previous_term=term - 1)
     return term_starts.read(rows)
 
 
@@ -54,7 +54,7 @@ def snapshot(context):
         pytest.param(append(2, 2, 2, 9, 9), True, id="replaces the last committed entry"),
         pytest.param(append(3, 9), True, id="has no entries"),
         pytest.param(append(3, 9, term=1), False, id="is outdated"),
-        pytest.param(snapshot(encoded((2, 1), (9, 5))), False, id="snapshot of the same log"),
+        pytest.param(snapshot(encoded((2, 1), (3, 5))), False, id="snapshot of the same log"),
         pytest.param(snapshot(encoded((2, 1), (8, 4), (9, 50))), True, id="snapshot of another log"),
         pytest.param(snapshot(b""), False, id="snapshot from etcd"),
         pytest.param(snapshot(b"malformed"), False, id="unknown context"),
@@ -65,9 +65,9 @@ def test_a_later_term_at_a_committed_index_proves_a_loss(message, is_lost):
     assert term_starts.lacks_committed_entry(message, node) is is_lost
 
 
-def test_a_store_remembers_the_first_entries_of_its_most_recent_terms():
-    positions = [LogEnd(1 + index // 2, index) for index in range(1000)]
-    assert list(term_starts.decode(encoded(*positions))) == positions[::2][-term_starts.MAX_TERMS :]
+def test_a_store_remembers_the_boundaries_of_its_most_recent_terms():
+    positions = [LogEnd(1 + index // 2, index) for index in range(2, 1000)]
+    assert list(term_starts.decode(encoded(*positions))) == positions[:-1][-2 * term_starts.MAX_TERMS :]
 
 
 @pytest.mark.parametrize(("first_replaced", "saved"), [(5, ["5", "6"]), (6, ["6"]), (7, [])])

@@ -142,3 +142,20 @@ def test_a_later_forcing_does_not_hide_entries_that_a_rollback_has_lost():
 def test_an_early_copy_of_a_sole_voter_that_has_elected_itself_yields_to_the_cluster():
     copy, peer = replace(ROLLED_BACK, members=members(2)[1:]), running_report(0, committed=LogEnd(2, 50))
     assert (peer.succeeds(copy), copy.succeeds(peer)) == (True, False)
+
+
+def test_that_copy_keeps_its_writes_after_the_cluster_has_passed_its_term():
+    copy = replace(ROLLED_BACK, members=members(2)[1:], state=State.STARTING, is_leader=False)
+    peer = running_report(0, term_starts=(LogEnd(2, 70), LogEnd(100, 71)), committed=LogEnd(100, 72), reached={2: 70})
+    assert decide(copy, Survey((peer,))).has_lost_writes
+
+
+def test_a_damaged_member_does_not_give_up_a_later_epoch_for_an_earlier_one():
+    own = cluster_of(0, removed=(1, 2), epoch=EPOCH, state=State.DAMAGED)
+    assert decide(own, Survey((running_report(1, is_leader=True),))).has_lost_writes
+
+
+def test_a_member_learns_the_epoch_from_a_peer_that_was_away_when_it_joined():
+    """m5 and m6 run etcd, which names no epoch."""
+    forced = cluster_of(0, 5, 6, removed=(1, 2), epoch=EPOCH)
+    assert Survey((forced,)).epoch_of(cluster_of(7, 0, 5, 6, removed=(1, 2))) == EPOCH

@@ -12,7 +12,7 @@ from dualmode.errors import CorruptionError
 from dualmode.member.replica.data_dir_record import new_record, read_record, write_record
 from dualmode.member.replica.epoch_record import read_epoch, write_epoch
 from dualmode.member.unattended.progress_record import ProgressRecord
-from dualmode.member.unattended.reports import Survey
+from dualmode.member.unattended.reports import State, Survey
 from dualmode.peer.epoch import Epoch
 from dualmode.raft.log_end import LogEnd
 from tests.member.unattended.reports import empty_report, running_report
@@ -87,6 +87,11 @@ async def test_progress_is_learnt_only_from_a_known_data_directory(tmp_path):
 
 
 async def test_a_successor_is_remembered_until_its_host_reports_something_else(tmp_path):
-    for reports, expected in [([running_report(1, epoch=EPOCH)], {"m1"}), ([], {"m1"}), ([empty_report(1)], set())]:
+    for reports, expected in [
+        ([running_report(1, epoch=EPOCH)], {"m1"}),
+        ([], {"m1"}),
+        ([empty_report(1, state=State.DAMAGED)], {"m1"}),
+        ([empty_report(1)], set()),
+    ]:
         await save(tmp_path, *reports)
         assert ProgressRecord(tmp_path, OWN).successors == expected

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from dualmode.member.unattended.vote_floor import VoteFloor
+from dualmode.member.unattended.vote_floor import VoteFloor, unused_term
 from dualmode.raft import Message, MessageType
 from dualmode.raft.log_end import LogEnd
 
@@ -25,3 +25,8 @@ def test_only_a_vote_that_could_undercut_the_floor_is_dropped(own_index, candida
     node = SimpleNamespace(term=2, last_index=own_index, core=SimpleNamespace(log=SimpleNamespace(last_term=lambda: 2)))
     request = Message(MessageType.VOTE, to=1, sender=2, term=term, log_term=2, index=candidate_index)
     assert VoteFloor(2, LogEnd(2, 24)).admits(request, node) is is_admitted
+
+
+@pytest.mark.parametrize("term", [3, 1_800_000_000, 1_900_000_000], ids=["small", "raised", "from a fast clock"])
+def test_a_later_start_from_the_same_data_gets_a_later_term(term):
+    assert term < unused_term(term, 1_800_000_100) < unused_term(term, 1_800_000_110) - 5
