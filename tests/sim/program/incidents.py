@@ -171,15 +171,40 @@ class Incidents:
         for machine in others:
             await self._check_keeps_lost_writes(machine)
         _cut_power(self._members if self._rng.random() < 0.5 else [wrong])
+        if self._rng.random() < 0.5:
+            wrong.create_file("member/identity.json")  # It returns damaged.
+            _start([wrong])
         _start(others)
         await trio.sleep(_OBSERVATION_SECONDS)
         for machine in others:
             if f"no response from {wrong.name}, where" not in await _get(machine, "/readyz"):
-                raise Violation(f"{machine.name} revives the old cluster as soon as the forced one is down")
-        wrong.erase()
+                raise Violation(f"{machine.name} revives the old cluster as soon as the forced one fails")
+        _destroy([wrong])
         _start([wrong])
         if not await self._has(others[0], "last"):
             raise Violation("the old cluster has resumed without its last write")
+
+    async def _start_early_copy(self) -> None:
+        """Start a copy of a forced member from when it was alone. It serves until it sees the grown cluster."""
+        forced, *others = self._members
+        _cut_power(self._members)
+        _destroy(others)
+        await self._force(forced)
+        copy = forced.volume.files.after_kill()
+        _start(others)
+        await self._operator.wait_until_whole()
+        await self._write(others[0], "later", times=10)
+        _cut_power(self._members)
+        forced.volume.mount(copy)
+        _start([forced])
+        await self._write(forced, "alone", times=self._rng.choice((1, 60)))
+        _start(others)
+        if not await self._has(others[0], "later"):
+            raise Violation("the cluster has taken over the data of an early copy")
+        await trio.sleep(_OBSERVATION_SECONDS)
+        await self._check_keeps_lost_writes(forced)
+        self._operator.allow_new_ids([forced])
+        await self._join_anyway([forced])
 
     async def _reattach_original(self) -> None:
         """Force an older copy of a volume. Its original, which has the same IDs, returns while the others are away."""

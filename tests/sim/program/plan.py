@@ -44,6 +44,7 @@ INCIDENTS: Final = (
         "back_up_simultaneously",
         "force_beside_quorum",
         "reattach_original",
+        "start_early_copy",
         "add_earlier_name",
     ),
 )

@@ -151,7 +151,7 @@ class Machine:
         self.volume.mount(FileSystem(KERNEL.rng))
 
     def create_file(self, name: str) -> None:
-        """Create one of the files in the data directory with which an operator ends a wait."""
+        """Write an empty file in the data directory, such as those with which an operator ends a wait."""
         self._world.trace.note("operator's file", f"{self.name} {name}")
         Path(self.data_dir, name).write_bytes(b"")
 
