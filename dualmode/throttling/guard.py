@@ -64,6 +64,9 @@ _RELEASE_CALLS: Final = frozenset(f"/{row.name}".encode() for row in _RELEASES)
 _RELEASE_PATHS: Final = frozenset(
     path.partition("/v3")[2].lower().encode() for row in _RELEASES for path in row.json_paths
 )
+#: The end of a call's timeout, or at most half of it, that is kept for serving it. A write that starts at its deadline
+#: uses up the allowance, and its client never learns the outcome.
+_SERVING_SECONDS: Final = 1.0
 #: The calls of one client that may be delayed at a time. Each has a task.
 _DELAYED_CALLS: Final = 8192
 
@@ -184,8 +187,9 @@ class _LimitedRoute(RouteAround):
         if name is None:
             return self.inner.serve(link, stream_id, head, body)
         patience_seconds = self._max_delay_seconds
-        if metadata.timeout_seconds is not None:
-            patience_seconds = min(patience_seconds, metadata.timeout_seconds)
+        timeout_seconds = metadata.timeout_seconds
+        if timeout_seconds is not None:
+            patience_seconds = min(patience_seconds, max(timeout_seconds - _SERVING_SECONDS, timeout_seconds / 2))
         delay = self._limits.admit(name, patience_seconds)
         if isinstance(delay, LimitReached):
             _refuse(link, stream_id, head, delay)
@@ -195,12 +199,18 @@ class _LimitedRoute(RouteAround):
         call = DelayedCall(link, stream_id)
 
         async def serve_later() -> None:
-            with call.scope:
-                refusal = await self._limits.wait(name, delay, patience_seconds)
-                if refusal is None and link.is_awaited(stream_id):
-                    call.hand_over(self._serve_now(name, link, stream_id, head, body))
-                else:
-                    _refuse(link, stream_id, head, refusal or REQUEST_CANCELED())
+            is_served = False
+            try:
+                with call.scope:
+                    refusal = await self._limits.wait(name, delay, patience_seconds)
+                    is_served = refusal is None and link.is_awaited(stream_id)
+                    if is_served:
+                        call.hand_over(self._serve_now(name, link, stream_id, head, body))
+                    else:
+                        _refuse(link, stream_id, head, refusal or REQUEST_CANCELED())
+            finally:
+                if not is_served:  # Otherwise clients that time out and retry would keep every call waiting too long.
+                    self._limits.buckets.refund(name)
 
         link.spawn(serve_later)
         return call

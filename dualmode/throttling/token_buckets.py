@@ -61,6 +61,12 @@ class TokenBuckets:
         client.requests_full_at = full_at
         return max(owed, early_seconds) if early_seconds > _ROUNDING_SECONDS else owed
 
+    def refund(self, name: str) -> None:
+        """Undo the charge for a delayed request that was never served."""
+        client = self._clients.get(name)
+        if client is not None and self._requests_per_second:
+            client.requests_full_at -= 1 / self._requests_per_second
+
     def debt(self, name: str, now: float, patience_seconds: float) -> float | LimitReached:
         """Return the seconds until a client has repaid its bytes, or the error if that exceeds `patience_seconds`."""
         client = self._clients.get(name)

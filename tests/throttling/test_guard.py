@@ -189,3 +189,23 @@ async def test_a_delayed_request_leaves_its_memory_to_other_clients(autojump_clo
     send(1)
     send(3)
     assert (budget.requests.used_bytes, budget.standing.used_bytes) == (0, 5000)
+
+
+async def test_calls_that_give_up_waiting_do_not_delay_later_ones(autojump_clock, nursery):
+    link, send = sender(nursery, FixedBodyRoute(), RateSettings(1, 0))
+    send(0)
+    for number in range(1, 10):
+        send(number).on_reset(8)
+    await trio.sleep(1)
+    send(99)
+    assert list(link.responses) == [0, 99]
+
+
+async def test_a_call_is_refused_if_its_delay_would_leave_no_time_to_serve_it(autojump_clock, nursery):
+    limits, link = ClientLimits(RateSettings(1, 0), lambda *_: "client", trio.current_time), FakeLink(nursery)
+    head = grpc_head(RANGE)
+    head.fields += ((b"grpc-timeout", b"3001m"),)
+    for number in range(4):
+        limits(head, link.peer, FixedBodyRoute()).serve(link, number, head, b"")
+    await trio.sleep(4)
+    assert [link.response(number).body for number in range(4)] == [b"response"] * 3 + [b""]
