@@ -40,6 +40,8 @@ _AMPLE_BYTES: Final = 1024 * 1024 * 1024
 _MAX_POOL_BYTES: Final = 256 * 1024 * 1024
 #: What one connection can take from a reserve. It holds a request or a value of the default size limit.
 _LIGHT_BYTES: Final = 2 * 1024 * 1024
+#: A response of this size normally fits into the kernel's socket buffer, and so is held only briefly.
+_EVERYDAY_BYTES: Final = 32 * 1024
 
 
 def cache_scale(limit_bytes: int) -> float:
@@ -54,7 +56,9 @@ def _do_nothing() -> None:
 class Pool:
     """One part of the budget, and the shares that wait for it."""
 
-    def __init__(self, limit_bytes: int, ceiling_bytes: int) -> None:
+    def __init__(self, limit_bytes: int, ceiling_bytes: int, allowance_bytes: int = 0) -> None:
+        #: What any share may hold even somewhat beyond the ceiling, so that it does not suffer for the others.
+        self.allowance_bytes = allowance_bytes
         self.limit_bytes = limit_bytes
         self.ceiling_bytes = ceiling_bytes
         #: A share below this size is light, and may take a claim of up to this size from the reserve.
@@ -83,6 +87,11 @@ class Pool:
     def is_overflowing(self) -> bool:
         """Whether the pool has reached its ceiling."""
         return self.used_bytes >= self.ceiling_bytes
+
+    @property
+    def has_reserve(self) -> bool:
+        """Whether the reserve has room for work that is admitted however much its own connection holds."""
+        return self.reserve_used_bytes < self.limit_bytes and self.used_bytes < 2 * self.limit_bytes
 
     def grant_waiting(self) -> None:
         """Grant waiting claims for as long as there is room."""
@@ -150,9 +159,16 @@ class Share:
         pool = self.pool
         if not pool.is_full or (self.has_overdraft and not pool.is_overflowing):
             return True
-        # The last part of the reserve is for values of an everyday size, which slow transfers must not keep waiting.
-        is_modest = size_bytes <= pool.light_bytes // 64 and not pool.is_overflowing
-        reserve_bytes = pool.limit_bytes + (pool.limit_bytes // 2 if is_modest else 0)
+        is_allowed = self.held_bytes + size_bytes <= pool.allowance_bytes
+        if is_allowed and pool.used_bytes < pool.ceiling_bytes + pool.limit_bytes // 2:
+            return True
+        if size_bytes > _LIGHT_BYTES:  # The reserve would count only the start of it.
+            fits = pool.used_bytes + size_bytes <= pool.limit_bytes + pool.limit_bytes // 2
+            return fits and self.held_bytes < pool.light_bytes and pool.has_reserve
+        # The last parts of the reserve are for smaller values, which slow transfers must not keep waiting.
+        reserve_bytes = pool.limit_bytes
+        if size_bytes <= pool.light_bytes // 8 and not pool.is_overflowing:
+            reserve_bytes += pool.limit_bytes // (2 if size_bytes <= pool.light_bytes // 64 else 4)
         return self._is_light(size_bytes) and pool.reserve_used_bytes < reserve_bytes
 
     def _is_light(self, size_bytes: int) -> bool:
@@ -335,7 +351,7 @@ class MemoryBudget:
         # A write is held twice, as a request and as a log entry.
         self.requests = Pool(pool_bytes // 2, quarter_bytes)
         self.arrivals = Pool(pool_bytes, quarter_bytes * 3 // 4)
-        self.responses = Pool(pool_bytes, quarter_bytes * 3 // 2)
+        self.responses = Pool(pool_bytes, quarter_bytes * 3 // 2, _EVERYDAY_BYTES)
         self.standing = Pool(quarter_bytes, quarter_bytes)
 
     def pools(self) -> dict[str, Pool]:

@@ -5,7 +5,8 @@ import trio
 
 from dualmode.edge.options import ServerOptions
 from dualmode.http.engines import ENGINES
-from dualmode.http.interface import ErrorCode
+from dualmode.http.h1 import Http1ServerConnection
+from dualmode.http.interface import STREAMED, ErrorCode, Fields
 from dualmode.runtime.memory_budget import STALL_SECONDS, Account
 from tests.budgets import is_unused, small_budget
 from tests.edge import peers
@@ -98,3 +99,16 @@ async def test_a_large_body_stays_in_its_socket_while_small_requests_are_served(
         held.release()
         assert (await uploader.receive_some()).endswith(b"%d" % len(EVENT))
         await until(lambda: is_unused(budget))
+
+
+def test_large_websocket_output_is_charged_before_it_is_flushed():
+    budget, http = small_budget(1000), Http1ServerConnection(lambda head: STREAMED)
+    http.use_budget(Account(budget, "a:1"))
+    http.receive(b"GET / HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n", 0.0)
+    http.start_response(1, Fields((b":status", b"101"), (b"connection", b"Upgrade"), (b"upgrade", b"websocket")))
+    http.take_output()
+    http.send_data(1, EVENT)
+    assert budget.responses.used_bytes >= len(EVENT)
+    http.send_data(1, b"last", True)
+    assert http.take_output() == EVENT + b"last"
+    assert is_unused(budget)

@@ -105,7 +105,7 @@ async def test_a_watch_waits_for_memory_and_then_receives_every_event(tmp_path: 
         stream = hub.open_stream(client)
         stream.account, stream.on_memory = Account(budget, "a:1"), partial(hub.drained, stream)
         hub.create(stream, pb.WatchCreateRequest(key=b"a"), 0.0)
-        held = stream.account.responses.take(100_000)
+        held = stream.account.responses.take(200_000)
         await put_large_value(member)
         await submit(member, pb.PutRequest(key=b"a"))
         assert len(client.sent) == 1

@@ -27,7 +27,22 @@ def test_many_slow_transfers_leave_room_for_everyday_values():
     for port in range(100):
         Account(budget, f"slow:{port}").requests.claim(1_000_000, list)
     share = Account(budget, "other:1").requests
+    assert (share.has_room(200_000), share.has_room(300_000)) == (True, False)
+    for port in range(100):
+        Account(budget, f"slower:{port}").requests.claim(200_000, list)
     assert (share.has_room(30_000), share.has_room(100_000)) == (True, False)
+
+
+def test_a_client_that_has_read_everything_gets_everyday_values_at_the_ceiling():
+    budget = MemoryBudget(512 << 20)
+    stuck, healthy = (Account(budget, address).responses for address in ("a:1", "b:1"))
+    stuck.take(1 << 20)
+    for port in range(191):
+        Account(budget, f"stuck:{port}").responses.take(1 << 20)
+    assert budget.responses.is_overflowing
+    assert (stuck.has_room(5000), healthy.has_room(5000), healthy.has_room(50_000)) == (False, True, False)
+    stuck.take(budget.responses.limit_bytes)
+    assert not healthy.has_room(5000)
 
 
 def test_waiting_claims_are_granted_round_robin_by_host_and_then_by_connection():
@@ -97,3 +112,10 @@ def test_the_limit_is_the_lowest_of_the_cgroup_and_its_ancestors(tmp_path, group
 
 def test_caches_shrink_only_below_a_gibibyte():
     assert [cache_scale(limit) for limit in (0, 1 << 29, 1 << 32)] == [1, 0.5, 1]
+
+
+def test_one_slow_reader_does_not_hold_back_the_large_list_of_an_idle_connection():
+    budget = MemoryBudget(512 << 20)
+    Account(budget, "slow:1").responses.take(budget.responses.limit_bytes)
+    granted = [Account(budget, f"b:{port}").responses.claim(7 << 20, list).is_granted for port in range(3)]
+    assert granted == [True, True, False]

@@ -616,12 +616,13 @@ class Http1ServerConnection:
         exchange = self._current(stream_id)
         if exchange is None:
             return
-        if self._is_tunnel:
-            self._output.append(data)
-        elif data and exchange.is_chunked and self._share is not None and (self.can_write or len(data) > SHARED_BYTES):
+        is_queued = self._share is not None and (self.can_write or len(data) > SHARED_BYTES)
+        if data and is_queued and (self._is_tunnel or exchange.is_chunked):
             queue = self._queue = self._queue or SendQueue(self._share)
-            for part in (b"%x\r\n" % len(data), data, b"\r\n"):
+            for part in [data] if self._is_tunnel else [b"%x\r\n" % len(data), data, b"\r\n"]:
                 queue.add(part)
+        elif self._is_tunnel:
+            self._output.append(data)
         elif data and exchange.is_chunked:
             # The same bytes that h11 would write, without its overhead. Peer streams send thousands of chunks.
             self._output.append(b"%x\r\n%b\r\n" % (len(data), data))

@@ -162,7 +162,9 @@ class Delivery:
             is_split = watcher.wants_fragments and len(batch.events) > 1 and size_bytes >= self._fragment_bytes
             is_free = response.shared_on is stream and not is_split
             if (not is_free and stream.capacity < 0 and stream.is_full(self.turn)) or (
-                is_large and (is_split or not response.is_queued) and stream.waits_for_memory(size_bytes)
+                is_large
+                and (is_split or not response.is_queued or stream.may_copy_events)
+                and stream.waits_for_memory(size_bytes)
             ):
                 self._pause(watcher, batch.first_revision)
                 return

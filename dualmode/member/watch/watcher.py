@@ -200,12 +200,19 @@ class WatchStream:
         is_waiting = self._claim is not None and not self._claim.is_granted
         return is_waiting or self.stream.unsent_bytes > self._bounds.unsent_bytes
 
+    @property
+    def may_copy_events(self) -> bool:
+        """Whether a large event may take more memory although another stream has queued it, as in a WebSocket."""
+        return self.account is not None and self.call.metadata.is_gateway
+
     def waits_for_memory(self, size_bytes: int) -> bool:
         """Return whether the budget has no room for a response, in which case the stream is stalled until it has."""
         if self._claim is not None:
             return not self._claim.is_granted
         if self.account is None or self.on_memory is None or self.account.responses.has_room(size_bytes):
             return False
+        if self.account.responses.pool.has_reserve:
+            return False  # The connection may be a proxy's, on which one slow client's reads would stop all watches.
         self._claim = self.account.responses.claim(size_bytes, self.on_memory)
         return True
 
