@@ -14,6 +14,7 @@ queues for the overdraft, with which all its bodies are admitted together.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from functools import partial
 from typing import Final, Protocol
@@ -41,6 +42,8 @@ _BLOCKED_SECONDS: Final = 0.25
 #: How long a connection may stay blocked, with the overdraft and without it, before its waiting bodies are refused.
 OVERDRAFT_SECONDS: Final = 5.0
 OVERDRAFT_WAIT_SECONDS: Final = 30.0
+#: How long an admitted body may keep other connections waiting while it arrives.
+SLOW_SECONDS: Final = 0.5
 _GRPC_PREFIX_BYTES: Final = 5
 
 
@@ -85,11 +88,13 @@ def _declared_bytes(head: RequestHead | None, content_length: int, start: bytes)
 class _Body:
     """A request body that is still arriving."""
 
-    __slots__ = ("arrived_bytes", "claim", "due_bytes", "received_bytes")
+    __slots__ = ("admitted_at", "arrived_bytes", "claim", "due_bytes", "received_bytes")
 
     def __init__(self, claim: Claim) -> None:
         self.claim = claim
         self.received_bytes = 0
+        #: The first tick at which it was admitted.
+        self.admitted_at = math.inf
         #: Its charge to `arrivals` while it waits, and what it lacks once it is admitted.
         self.arrived_bytes = 0
         self.due_bytes = 0
@@ -186,8 +191,8 @@ class Intake:
                 return False
             return True
         if min(received_bytes, most_bytes) > claim.size_bytes:
-            if account.requests.pool.is_overflowing:
-                account.requests.pool.refusals += 1
+            if claim.share.pool.is_overflowing:
+                claim.share.pool.refusals += 1
                 return False
             claim.resize(min(received_bytes, most_bytes))
         self._set_due(body, max(claim.size_bytes - received_bytes, 1))
@@ -264,6 +269,8 @@ class Intake:
             self._is_probing, self._probed_at = False, None
         elif share.waiting:
             self._unblock(receiver, now)
+        if not share.waiting:
+            self._set_slow_bodies_aside(now)
         admitted_bytes = 0
         if self.due_bytes and not (share.waiting and self._probed_at is not None):
             admitted_bytes = sum([body.claim.size_bytes for body in self._bodies.values() if body.due_bytes])
@@ -274,6 +281,14 @@ class Intake:
             self._is_narrow = False
             receiver.set_narrow(False)
         return has_received and bool(self._bodies)
+
+    def _set_slow_bodies_aside(self, now: float) -> None:
+        """Let other connections pass the admitted bodies whose client takes its time."""
+        share = self._account.requests
+        for body in self._bodies.values():
+            body.admitted_at = min(body.admitted_at, now)
+            if share.pool.waiting_claims and body.claim.share is share and now - body.admitted_at >= SLOW_SECONDS:
+                body.claim = self._account.moved_aside(body.claim)
 
     def _unblock(self, receiver: Receiver, now: float) -> None:
         """Take the next step for a client that sends nothing of its admitted bodies while others of its bodies wait."""

@@ -385,11 +385,18 @@ class Account:
         self.wake: Callable[[], None] = _do_nothing
 
     def set_aside(self, stream_id: int) -> None:
-        """Move a complete request that will wait long to `standing` if that is half empty, so that others can pass."""
-        claim, pool = self.request_claims.get(stream_id), self.standing.pool
-        if claim is not None and pool.used_bytes < pool.limit_bytes // 2:
-            self.request_claims[stream_id] = self.standing.take(claim.size_bytes)
-            claim.release()
+        """Let others pass a complete request that will wait long."""
+        claim = self.request_claims.get(stream_id)
+        if claim is not None:
+            self.request_claims[stream_id] = self.moved_aside(claim)
+
+    def moved_aside(self, claim: Claim) -> Claim:
+        """Exchange a granted claim for one on `standing`, if that is half empty. Return the claim that remains."""
+        if self.standing.pool.used_bytes >= self.standing.pool.limit_bytes // 2:
+            return claim
+        moved = self.standing.take(claim.size_bytes)
+        claim.release()
+        return moved
 
     def retain_request(self, stream_id: int, size_bytes: int) -> Claim | None:
         """Keep a request charged after a cancellation, as at least `size_bytes`, until the result is released.

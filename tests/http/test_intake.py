@@ -8,6 +8,7 @@ from functools import partial
 import pytest
 
 from dualmode.http.engines import ENGINES
+from dualmode.http.intake import SLOW_SECONDS
 from dualmode.http.interface import STREAMED, WHOLE_OR_STREAMED, ErrorCode
 from dualmode.runtime.memory_budget import STALL_SECONDS, Account
 from tests.budgets import is_unused, small_budget
@@ -205,3 +206,21 @@ def test_a_slow_upload_gets_regular_signs_of_life(engine):
         client.read()
         client.wire.tick(float(second))
         assert client.wire.of_kind(WINDOW_UPDATE)
+
+
+def test_slow_uploads_make_way_for_a_client_that_waits(engine):
+    budget = small_budget(BODY_BYTES)
+    budget.standing.limit_bytes *= 8  # as in a real budget
+    *slow, fast = clients = [Uploader(engine, budget, 1) for _ in range(4)]
+    for client in clients:
+        client.send_round()
+    for step in range(2 * len(slow)):
+        for client in clients:
+            client.wire.tick(step * SLOW_SECONDS)
+        fast.send_all()
+    assert fast.complete == [1]
+    for client in clients:
+        client.send_all()
+        assert client.complete == [1]
+        client.respond()
+    assert is_unused(budget)
