@@ -62,11 +62,12 @@ def committed_of(node: RawNode) -> LogEnd:
 
 def lacks_committed_entry(message: Message, node: RawNode) -> bool:
     """Return whether an append or a snapshot shows that its sender leads without an entry that `node` has committed."""
+    own = {committed_of(node)}
     if message.snapshot is not None:
-        positions = [*decode(message.context), LogEnd(message.snapshot.metadata.term, message.snapshot.metadata.index)]
+        theirs = {*decode(message.context), LogEnd(message.snapshot.metadata.term, message.snapshot.metadata.index)}
     else:
         overlap = message.entries[: max(0, node.committed - message.index)]
-        positions = [
-            LogEnd(overlap[-1].term, overlap[-1].index) if overlap else LogEnd(message.log_term, message.index)
-        ]
-    return message.term >= node.term and excludes(positions, committed_of(node))
+        term, index = (overlap[-1].term, overlap[-1].index) if overlap else (message.log_term, message.index)
+        theirs, index = {LogEnd(term, index)}, min(index, node.committed)
+        own.add(LogEnd(node.core.log.term_or_zero(index), index))
+    return message.term >= node.term and have_forked(own, theirs)

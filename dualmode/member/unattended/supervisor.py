@@ -165,6 +165,7 @@ class Supervisor:
                     has_changed = own.is_leader and await self._keep_up(peering, own, survey)
             responding = {report.member_id for report in (own, *survey.reports) if report.state is State.RUNNING}
             is_settled = self._member.replica.has_leader and all(one.id in responding for one in own.members)
+            is_settled = is_settled and len(own.members) >= own.size  # The other hosts may have continued alone.
             if trio.current_time() - self._saved_at >= SAVE_SECONDS:
                 await self._save()
             await trio.sleep(_POLL_SECONDS if has_changed else SETTLED_SECONDS if is_settled else UNSETTLED_SECONDS)

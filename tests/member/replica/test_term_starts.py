@@ -52,6 +52,8 @@ def snapshot(context):
     [
         pytest.param(append(2, 2, 2, 2, 9), False, id="replaces only uncommitted entries"),
         pytest.param(append(2, 2, 2, 9, 9), True, id="replaces the last committed entry"),
+        pytest.param(append(1, 1, 1), True, id="has an earlier term before the commit index"),
+        pytest.param(snapshot(encoded((2, 50))), True, id="snapshot with an earlier term there"),
         pytest.param(append(3, 9), True, id="has no entries"),
         pytest.param(append(3, 9, term=1), False, id="is outdated"),
         pytest.param(snapshot(encoded((2, 1), (3, 5))), False, id="snapshot of the same log"),
@@ -60,7 +62,7 @@ def snapshot(context):
         pytest.param(snapshot(b"malformed"), False, id="unknown context"),
     ],
 )
-def test_a_later_term_at_a_committed_index_proves_a_loss(message, is_lost):
+def test_another_term_at_a_committed_index_proves_a_loss(message, is_lost):
     node = make_node(1, storage(), 0, 10, True, lambda _: 0)
     assert term_starts.lacks_committed_entry(message, node) is is_lost
 
