@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dualmode import Client, Code, CompactedError, EtcdError
+from dualmode.api import etcdserverpb as pb
 from dualmode.client.core.cluster import CLIENT_CALL_SECONDS
 from dualmode.client.core.watching import is_watching
 from dualmode.embed.monitoring import has_watchers
@@ -45,7 +46,7 @@ def restore_member(member: Member, client: Client) -> bool:
     directory = member._plan.directory
     if not directory or member._plan.options.get("wal_dir"):
         return False
-    if client.status().revision == 1 or (_is_watched(member) and not _is_compacted(client)):
+    if (client.status().revision == 1 or _is_watched(member)) and not _is_compacted(client):
         return False
     member.kill()
     discarded = Path(directory, "data", "member").rename(Path(directory, "discarded"))
@@ -58,11 +59,13 @@ def restore_member(member: Member, client: Client) -> bool:
 
 
 def _is_compacted(client: Client) -> bool:
+    """Return whether there has been a compaction. A read cannot reveal one at revision 1."""
+    request = pb.HashKVRequest(revision=1)
     try:
-        client.get("any", revision=1)
+        response = client.call("/etcdserverpb.Maintenance/HashKV", request, pb.HashKVResponse, repeatable=True)
     except CompactedError:
         return True
-    return False
+    return response.compact_revision >= 0
 
 
 def _is_watched(member: Member) -> bool:

@@ -21,6 +21,13 @@ def test_replays(etcd):
     etcd.put("b", "1")
     assert etcd.watch("b", from_revision=1).next(30).text == "1"
 """
+EMPTY_COMPACTION = """
+import pytest
+
+@pytest.mark.parametrize("repetition", range(2))
+def test_compacts_without_writing(etcd, repetition):
+    etcd.compact(1)
+"""
 SEPARATE_WAL = """
 import pytest
 
@@ -66,4 +73,10 @@ def test_a_member_reports_its_watches_with_and_without_the_status_page(status_pa
 @pytest.mark.slow
 def test_a_member_with_its_own_wal_directory_is_emptied(tmp_path: Path) -> None:
     output = _run_pytest(SEPARATE_WAL.format(str(tmp_path / "wal")), tmp_path)
+    assert "2 passed" in output, output
+
+
+@pytest.mark.slow
+def test_a_compaction_of_the_empty_store_does_not_reach_later_tests(tmp_path: Path) -> None:
+    output = _run_pytest(EMPTY_COMPACTION, tmp_path)
     assert "2 passed" in output, output
