@@ -177,6 +177,8 @@ class Replica:
         self._blocked: _BlockedReady | None = None
         #: Whether Raft withholds committed entries because the last batch left some. The task lets applying continue.
         self._is_applying_held = False
+        #: How long the other tasks took when applying last yielded to them.
+        self._previous_others_seconds = 0.0
         self._applied_term = store.applied_term
         self._wake = WakeUp()
         self._round_callback: Callable[[], None] = self._process_inline
@@ -588,7 +590,10 @@ class Replica:
 
     async def _continue_applying(self) -> None:
         """Yield to other tasks, then spend as much time as they took on the entries that wait to be applied."""
-        turn_seconds = min(await self._yield_to_others(), self.applier.budget.turn_seconds)
+        others_seconds = await self._yield_to_others()
+        # One long turn may only mean that the process was not scheduled. Matching it would double the clients' wait.
+        turn_seconds = min(others_seconds, self._previous_others_seconds, self.applier.budget.turn_seconds)
+        self._previous_others_seconds = others_seconds
         if not self.store.backend.can_write:
             await trio.sleep(STORE_FULL_RETRY_SECONDS)
             return

@@ -87,7 +87,7 @@ class PausedEntry:
         self.executed: list[Operation] = []
         self._store = store
         self._leases = leases
-        self._budget = budget
+        self._step_budget = budget.for_step()
         self._reports_first = reports_first
         #: The deferred reads, in the order of execution. A deletion without previous values has None.
         self._ranges: list[DeferredRange] = []
@@ -99,7 +99,7 @@ class PausedEntry:
 
         Raises `NoSpaceError`, after which the entry must be started again.
         """
-        meter = self.staged.meter = Meter(self._budget)
+        meter = self.staged.meter = Meter(self._step_budget)
         is_complete = not any(meter.is_spent for _ in self._steps)
         self.staged.flush()
         return is_complete

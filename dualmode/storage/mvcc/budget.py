@@ -8,9 +8,9 @@ from typing import Final
 
 @dataclass(frozen=True, slots=True)
 class ApplyBudget:
-    """The work of one apply batch, or of one step of a paused entry. It affects timing, but never a result."""
+    """The work of one apply batch. It affects timing, but never a result."""
 
-    #: The keys that are compared, read or changed. Uncompiled, that is 3 ms for a step and up to 10 ms for a batch.
+    #: The keys that are compared, read or changed. Uncompiled, that is up to 10 ms.
     keys: int = 256
     #: The size of the stored records that are loaded. The default lets one batch compare and replace the largest value.
     size_bytes: int = 4 * 1024 * 1024
@@ -18,6 +18,13 @@ class ApplyBudget:
     pause_seconds: float = 0.0
     #: The longest that budgets follow each other in one event-loop iteration, to match the time that other work takes.
     turn_seconds: float = 0.03
+
+    def for_step(self) -> ApplyBudget:
+        """Return the budget of one step of a paused entry, which takes 1 to 2 ms by default.
+
+        A batch must hold a whole entry, but a step need not, and a forwarded call waits for a step at every hop.
+        """
+        return ApplyBudget(max(self.keys // 2, 1), max(self.size_bytes // 4, 1))
 
 
 DEFAULT_BUDGET: Final = ApplyBudget()

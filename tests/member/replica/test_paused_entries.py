@@ -145,7 +145,24 @@ async def test_applying_gets_as_much_time_as_other_work_takes(tmp_path: Path, mo
                 iterations += 1
             await trio.lowlevel.checkpoint()
         assert count(member) == 0
-        assert 0 < iterations < 5, "the deletion has 50 steps"
+        assert 0 < iterations < 10, "the deletion has 50 steps"
+
+
+async def test_one_stall_does_not_lengthen_the_next_turn_of_applying(tmp_path: Path, mock_clock) -> None:
+    async with running_member(tmp_path, environment=QUICK_DISK, apply_budget=ApplyBudget(keys=2)) as member:
+        await fill(member, keys=100)
+        reply = propose(member, pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
+        while member.store.backend.count(b"R", b"S") < 110:
+            await trio.lowlevel.checkpoint()
+        mock_clock.jump(0.02)
+        assert max(await keys_per_iteration(member, [reply])) == 2
+
+
+async def test_a_step_does_less_than_a_batch(tmp_path: Path) -> None:
+    async with running_member(tmp_path, apply_budget=ApplyBudget(turn_seconds=0)) as member:
+        await fill(member, keys=600)
+        reply = propose(member, pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
+        assert max(await keys_per_iteration(member, [reply])) == 128
 
 
 async def test_large_values_count_toward_the_budget(tmp_path: Path) -> None:
