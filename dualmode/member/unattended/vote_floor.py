@@ -10,7 +10,11 @@ from dualmode.raft import Entry, EntryType, Message, MessageType, RawNode
 from dualmode.raft.log_end import LogEnd
 from dualmode.runtime.frozen import frozen
 
+#: A term that is further ahead of the clock is not expected to be passed by it.
 _CLOCK_SKEW_SECONDS: Final = 60
+#: Added to a term that equals the clock, with less for each second that it is ahead. 400 remain at the largest skew.
+_MARGIN_TERMS: Final = 1000
+_MARGIN_TERMS_PER_SECOND: Final = 10
 
 
 @frozen
@@ -47,9 +51,16 @@ class VoteFloor:
 
 
 def unused_term(known_term: int, unix_seconds: float) -> int:
-    """Return a term above any that absent members can have reached, since terms pass more slowly than seconds."""
-    was_clock_wrong = known_term > unix_seconds + _CLOCK_SKEW_SECONDS
-    return int(unix_seconds) + (known_term if was_clock_wrong else 0)
+    """Return a term above any that absent members can have reached, since terms pass more slowly than milliseconds.
+
+    It exceeds `known_term` whatever the clock says, and depends on the clock, so that two starts from one copy differ.
+    """
+    now = int(unix_seconds * 1000)
+    ahead_seconds = (known_term - now) / 1000
+    if ahead_seconds > _CLOCK_SKEW_SECONDS:
+        return known_term + now
+    # The margin grows much more slowly than the clock, which therefore soon passes the term again.
+    return max(now, known_term + _MARGIN_TERMS - int(ahead_seconds * _MARGIN_TERMS_PER_SECOND))
 
 
 def is_election(message: Message) -> bool:
