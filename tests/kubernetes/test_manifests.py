@@ -228,3 +228,10 @@ def test_the_manuals_undo_brings_back_a_deleted_namespace(api, controllers, caps
     assert [(metadata.get("uid"), metadata.get("deletionTimestamp")) for metadata in restored] == [
         (uid, None) for uid in uids
     ]
+
+
+def test_the_proxy_responds_to_its_probes_itself():
+    """A forwarded probe needs another connection to a member, and its failure would restart a working proxy."""
+    [container] = render(**EVERYTHING)["Deployment", f"{RELEASE}-proxy"]["spec"]["template"]["spec"]["containers"]
+    paths = [container[f"{kind}Probe"]["httpGet"]["path"] for kind in ("startup", "liveness", "readiness")]
+    assert paths == ["/proxy/metrics", "/proxy/metrics", "/proxy/health"]

@@ -71,16 +71,16 @@ securityContext:
 {{/* The probes of a member or a proxy, on the plaintext metrics port. */}}
 {{- define "dualmode.probes" -}}
 startupProbe:
-  httpGet: {path: /livez, port: metrics}
+  httpGet: {path: {{ .live }}, port: metrics}
   periodSeconds: 2
   failureThreshold: 150
 livenessProbe:
-  httpGet: {path: /livez, port: metrics}
+  httpGet: {path: {{ .live }}, port: metrics}
   periodSeconds: 10
   timeoutSeconds: 10
   failureThreshold: 6
 readinessProbe:
-  httpGet: {path: /readyz, port: metrics}
+  httpGet: {path: {{ .ready }}, port: metrics}
   periodSeconds: 2
   timeoutSeconds: 5
   failureThreshold: 2

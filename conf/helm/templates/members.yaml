@@ -94,7 +94,7 @@ spec:
             - {name: client, containerPort: 2379}
             - {name: peer, containerPort: 2380}
             - {name: metrics, containerPort: 2381}
-          {{- include "dualmode.probes" . | nindent 10 }}
+          {{- include "dualmode.probes" (dict "live" "/livez" "ready" "/readyz") | nindent 10 }}
           resources: {{ toJson .Values.resources }}
           volumeMounts:
             - {name: data, mountPath: /var/lib/dualmode}

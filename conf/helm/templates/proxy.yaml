@@ -36,7 +36,8 @@ spec:
           ports:
             - {name: client, containerPort: 2379}
             - {name: metrics, containerPort: 2381}
-          {{- include "dualmode.probes" . | nindent 10 }}
+          # The proxy forwards /livez and /readyz to a member, so they can fail while it works.
+          {{- include "dualmode.probes" (dict "live" "/proxy/metrics" "ready" "/proxy/health") | nindent 10 }}
           resources: {{ toJson .Values.proxy.resources }}
           volumeMounts:
             - {name: tls, mountPath: /run/tls, readOnly: true}
