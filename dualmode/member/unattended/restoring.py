@@ -33,6 +33,8 @@ from dualmode.storage.failures import classify
 REVISION_BUMP: Final = 1_000_000_000
 #: Also added for each second of the backup's age, which is more than any cluster writes.
 REVISION_BUMP_PER_SECOND: Final = 100_000
+#: The age counts from this long before the backup's date, which covers a clock that was set to the wrong time zone.
+_CLOCK_ERROR_SECONDS: Final = 86_400
 _PROGRESS_SECONDS: Final = 5.0
 
 _log = log.get("member")
@@ -43,7 +45,7 @@ def revision_bump(age_seconds: float) -> int:
 
     A restored cluster can be lost before its first backup. The next restore must not repeat its revisions.
     """
-    return REVISION_BUMP + int(max(0.0, age_seconds) * REVISION_BUMP_PER_SECOND)
+    return REVISION_BUMP + int(max(0.0, age_seconds + _CLOCK_ERROR_SECONDS) * REVISION_BUMP_PER_SECOND)
 
 
 class Restorer:
@@ -96,7 +98,13 @@ class Restorer:
             return False
         _log.info("restoring the newest backup", backup=str(backup), revision=backup.revision)
         name, members, token = bootstrap.name, bootstrap.members, bootstrap.cluster_token
-        bump = revision_bump(time.time() - backup.taken_at)
+        age_seconds = time.time() - backup.taken_at
+        if age_seconds < -_CLOCK_ERROR_SECONDS:
+            _log.warning(
+                "the backup is dated more than a day ahead of this machine's clock; if it has been restored before, "
+                "restart the clients that watch, because its revisions repeat"
+            )
+        bump = revision_bump(age_seconds)
         # The alarms are about members that no longer exist. One whose cause remains is raised again.
         data_dir = self._staged_member.parent
         plan = RestorePlan(data_dir, name, members, token, members[name], bump_revision=bump, keeps_alarms=False)

@@ -45,5 +45,6 @@ def test_a_location_without_backups_is_a_first_installation_unless_that_is_forbi
 def test_a_later_restore_bumps_the_revision_beyond_all_writes_since_an_earlier_one() -> None:
     """`revision_bump` takes the backup's age in seconds. The test assumes 50,000 writes per second for 60 s."""
     writes = 60 * 50_000
-    assert revision_bump(660.0) > revision_bump(600.0) + writes
-    assert revision_bump(-600.0) == revision_bump(0.0) == 1_000_000_000
+    for age_seconds in (600, -30, -5 * 3600, -24 * 3600):  # A fast clock dates a backup ahead.
+        assert revision_bump(age_seconds + 60) > revision_bump(age_seconds) + writes
+    assert revision_bump(-1e9) == 1_000_000_000
