@@ -243,6 +243,7 @@ class Server:
                 listener=listener.address,
                 client=_address_text(address),
                 refused=admission.refused,
+                remedy="stop the clients that leak connections, or raise the limit; see docs/limits.md",
             )
 
     def _warn(self, event: str, **fields: object) -> None:

@@ -49,7 +49,8 @@ LOST_FOR_GOOD: Final = "lost for good"
 #: The remedy for members that run but cannot complete a TLS handshake with each other.
 TLS_REMEDY: Final = (
     "TLS fails, which is no reason to replace any data. Check each member's peer certificate with `dualmode certs "
-    "show --ca CA_FILE FILE`, and look for `rejected connection` in the logs. Corrected files need no restart."
+    "show --ca CA_FILE FILE`, compare the machines' clocks, and look for `rejected connection` in the logs. "
+    "Corrected files need no restart."
 )
 
 
@@ -234,6 +235,7 @@ def _certificates(seen: Observation) -> Iterator[Finding]:
     remedy = "Replace the files with renewed certificates. No restart is needed."
     days = {f"{file} on {seen.name}": seconds / _DAY_SECONDS for file, seconds in seen.certificates}
     if expired := [f"{file} has expired" for file, left in days.items() if left <= 0]:
-        yield finding("certificate-expired", seen.name, _sentences(*expired), remedy)
+        clock = f"If they should still be valid, correct the clock of {seen.name}."
+        yield finding("certificate-expired", seen.name, _sentences(*expired), f"{remedy} {clock}")
     if soon := [f"{file} expires in {left:.1f} days" for file, left in days.items() if 0 < left < _EXPIRY_DAYS]:
         yield finding("certificate-expiring", seen.name, _sentences(*soon), remedy)

@@ -39,7 +39,10 @@ async def diagnose(session: ConcurrentSession, words: tuple[str, ...]) -> int:
     findings = combine(diagnoses)
     errors = [f"{url}: {outcome}." for url, outcome in outcomes.items() if isinstance(outcome, str)]
     if errors and not any(found.problem in ("member-down", "no-leader") for found in findings):
-        remedy = "Check that the member is running, and that this command's address, TLS flags and --user are right."
+        remedy = (
+            "Check that the member is running, and that this command's address, TLS flags and --user are right. If so, "
+            "look for `too many connections` and `rejected connection` in its log, and check its clock."
+        )
         findings += (finding("endpoint-down", "", " ".join(errors), remedy),)
     members = sorted((_row(*pair) for pair in outcomes.items()), key=lambda row: (not row["name"], row["name"]))
     if session.options.form == "json":
