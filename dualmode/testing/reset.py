@@ -65,7 +65,7 @@ def _is_compacted(client: Client) -> bool:
         response = client.call("/etcdserverpb.Maintenance/HashKV", request, pb.HashKVResponse, repeatable=True)
     except CompactedError:
         return True
-    return response.compact_revision >= 0
+    return bool(response.compact_revision >= 0)
 
 
 def _is_watched(member: Member) -> bool:
