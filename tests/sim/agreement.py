@@ -38,6 +38,22 @@ async def wait_for_convergence(world: World, operator: Operator) -> list[MemberP
     raise Violation(f"the cluster does not recover: {[_describe(process) for process in world.processes]}")
 
 
+def needs_forcing(world: World) -> bool:
+    """Return whether the only remaining voter waits for a leader that crashed before it had announced its own removal.
+
+    As in etcd, that voter can never learn that the removal was committed. `docs/clusters.md` states this limit.
+    """
+    gone = [node.member_id for node in world.nodes.values() if node.is_removed and node.has_crashed_while_leaving]
+    return (
+        any(
+            set(process.member.replica.conf_state.voters) == {process.node.member_id, leader_id}
+            for process in world.processes
+            for leader_id in gone
+        )
+        and world.leader is None
+    )
+
+
 async def outlast_faults(world: World) -> None:
     """Wait for the messages and syncs that repaired faults have delayed, and for the timeouts that these can cause."""
     await trio.sleep_until(max(world.network.busy_until, *(node.disk.busy_until for node in world.nodes.values())))

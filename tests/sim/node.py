@@ -224,6 +224,8 @@ class MemberProcess:
 
     def crash(self, is_power_cut: bool) -> None:
         """Kill the member, so that it sends nothing more."""
+        if self.receiver.removed.is_set() and self.member.replica.is_leader:
+            self.node.has_crashed_while_leaving = True
         self._disconnect(is_power_cut)
         self.has_crashed = True
         self.node.disk.crash(is_power_cut)
@@ -275,6 +277,8 @@ class Node:
         #: The duration of a step of a paused entry. Machines differ in speed, so any of them may apply an entry first.
         self.pause_seconds = rng.choice((0.001, 0.005, 0.02))
         self.is_removed = False
+        #: Whether it crashed as a removed leader that was waiting for the others to learn of its removal.
+        self.has_crashed_while_leaving = False
         self.process: MemberProcess | None = None
         #: That of the latest process that has started.
         self.synced_log: SyncedLog | None = None
