@@ -804,6 +804,21 @@ def test_data_and_elapsed_time_refill_the_allowance_for_frames_that_make_no_prog
     assert wire.ended is None
 
 
+@pytest.mark.parametrize("engine", ["native", "h2"])
+def test_window_updates_for_a_large_response_are_no_flood(engine: str) -> None:
+    """Go's client buffers megabytes, and returns the credit in small parts long after the server has sent the data."""
+    count, part_bytes = HTTP2_IDLE_FRAMES_BUDGET // 2 + 100, 1024
+    wire = Wire(engine, auto_respond=False)
+    wire.feed(headers(1), window_update(0, 1 << 30), window_update(1, 1 << 30))
+    wire.server.start_response(1, HEAD)
+    wire.server.send_data(1, bytes(count * part_bytes))
+    updates = (window_update(0, part_bytes) + window_update(1, part_bytes)) * count
+    wire.feed(updates)
+    assert wire.ended is None
+    wire.feed(updates * 2)
+    assert_closed_as_flood(wire)
+
+
 def test_settings_that_resize_the_windows_of_many_streams_reach_the_flood_limit_sooner() -> None:
     """Each of these frames touches 6,400 streams, so 1% of the usual allowance for useless frames is already fatal."""
     wire = Wire(auto_respond=False)

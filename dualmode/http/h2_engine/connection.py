@@ -69,6 +69,7 @@ class Connection:
         self._output: list[bytes] = []
         self._events: list[Event] = []
         self._budgets = Budgets()
+        self._sent_bytes = 0
         self._keepalive = Keepalive(options)
         self._settings_sent_at: float | None = None
         self._goaway_last: int | None = None
@@ -324,6 +325,7 @@ class Connection:
                 break
             chunk = queue.take(min(capacity, most_bytes))
             most_bytes -= len(chunk)
+            self._sent_bytes += len(chunk)
             ends = queue.ends and not queue.chunks and queue.trailers is None
             self._h2.send_data(stream_id, bytes(chunk), end_stream=ends)
             if ends:
@@ -409,10 +411,12 @@ class Connection:
                 self._on_end(event.stream_id)
             case h2.events.StreamReset():
                 self._on_reset(event.stream_id, event.error_code, event.remote_reset)
-            case h2.events.WindowUpdated() | h2.events.RemoteSettingsChanged():
+            case h2.events.WindowUpdated():
+                self._budgets.charge_window_update(self._sent_bytes)
+                self._has_opened = True
+            case h2.events.RemoteSettingsChanged():
                 self._budgets.charge_idle_frame()
-                if isinstance(event, h2.events.RemoteSettingsChanged):
-                    self._budgets.charge_window_changes(len(self._streams), self._reads)
+                self._budgets.charge_window_changes(len(self._streams), self._reads)
                 self._has_opened = True
             case h2.events.SettingsAcknowledged():
                 if self._settings_sent_at is None:

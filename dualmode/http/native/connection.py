@@ -441,7 +441,9 @@ class Connection:
     # --- Control frames ------------------------------------------------------------------------------------------
 
     def _on_control(self, kind: int, flags: int, stream_id: int, payload: bytes) -> None:
-        if kind != RST_STREAM or stream_id not in self._streams:
+        if kind == WINDOW_UPDATE:
+            self._budgets.charge_window_update(self._outgoing.granted_bytes - self._outgoing.window)
+        elif kind != RST_STREAM or stream_id not in self._streams:
             self._budgets.charge_idle_frame()
         check_shape(kind, stream_id, len(payload))
         if kind == WINDOW_UPDATE:
@@ -485,6 +487,7 @@ class Connection:
             raise protocol_error("WINDOW_UPDATE of 0 on the connection")
         outgoing = self._outgoing
         outgoing.window += increment
+        outgoing.granted_bytes += increment
         if outgoing.window > MAX_WINDOW:
             raise Http2ConnectionError(ErrorCode.FLOW_CONTROL_ERROR, "the connection's window overflows")
         while outgoing.eager_bytes and (stream := outgoing.next_waiting()) is not None:

@@ -59,6 +59,7 @@ class Outgoing:
         "_size_update",
         "_table_bytes",
         "frame_bytes",
+        "granted_bytes",
         "initial_window",
         "parts",
         "share",
@@ -73,6 +74,8 @@ class Outgoing:
         self.window = settings.DEFAULT_WINDOW_BYTES
         self.initial_window = settings.DEFAULT_WINDOW_BYTES
         self.frame_bytes = settings.DEFAULT_FRAME_BYTES
+        #: All credit that the peer has given the connection. What `window` lacks of it has been sent.
+        self.granted_bytes = self.window
         self.waiting: OrderedDict[int, Stream] = OrderedDict()
         #: Pays for the queues if there is a memory budget.
         self.share: Share | None = None
