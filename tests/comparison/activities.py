@@ -92,8 +92,12 @@ async def burst(site: Site, client: str, count: int, size_bytes: int, connection
 
     site.start_measuring()
     await site.together(map(put, itertools.islice(itertools.cycle(writers), count)))
-    if not site.outcome.failures:
-        await site.together(map(read, itertools.islice(itertools.cycle(readers), count)))
+    # HAProxy 2.6 truncates some of many simultaneous large responses, also in front of etcd.
+    at_once = 1 if site.settings.path == "haproxy" and size_bytes > 10_000 else count
+    turns = itertools.cycle(readers)
+    for _ in range(count // at_once):
+        if not site.outcome.failures:
+            await site.together(map(read, itertools.islice(turns, at_once)))
 
 
 async def watchers(site: Site, client: str, count: int, size_bytes: int, connections: int = 1, keys: int = 1) -> None:
