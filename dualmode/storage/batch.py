@@ -39,6 +39,12 @@ class Batch:
         else:
             self.rows.put(key, value, self._records.handle)
 
+    def put_records(self, keys: list[bytes], values: list[bytes]) -> None:
+        """Add or overwrite several rows of the records family."""
+        put, handle = self.rows.put, self._records.handle
+        for key, value in zip(keys, values, strict=True):
+            put(key, value, handle)
+
     def delete(self, key: bytes) -> None:
         """Delete a row if it exists."""
         if key < RECORDS_FROM:

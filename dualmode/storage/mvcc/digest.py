@@ -42,6 +42,10 @@ class Digest:
         added = 0 if kv is None else checksum_of(kv)
         self.value = (self.value + (added if previous is None else added - checksum_of(previous))) & _MASK
 
+    def remove(self, kvs: list[bytes]) -> None:
+        """Record that the keys of `kvs` were deleted."""
+        self.add(-sum(map(checksum_of, kvs)))
+
     def add(self, difference: int) -> None:
         """Add the value of another digest, or a difference between two."""
         self.value = (self.value + difference) & _MASK

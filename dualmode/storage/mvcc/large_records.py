@@ -54,14 +54,14 @@ def record_of(backend: Reader, head: bytes) -> bytes:
     return kv
 
 
-def _has_references(heads: list[bytes]) -> bool:
+def has_references(heads: list[bytes]) -> bool:
     """Return whether any head is a reference. References sort before all KeyValues."""
     return bool(heads) and min(heads)[0] == _MARK
 
 
 def records_of(backend: Reader, heads: list[bytes]) -> list[bytes]:
     """Return the KeyValues for several head rows."""
-    if not _has_references(heads):
+    if not has_references(heads):
         return heads
     return [head if head[0] != _MARK else record_of(backend, head) for head in heads]
 
@@ -73,7 +73,7 @@ def records_within(backend: Reader, heads: list[bytes], limit_bytes: int) -> tup
     the heads may have reached the limit although the result has not.
     """
     is_full = sum(map(len, heads)) >= limit_bytes
-    if not _has_references(heads):
+    if not has_references(heads):
         return heads, is_full
     found: list[bytes] = []
     for head in heads:

@@ -124,12 +124,10 @@ def revision_row_of(row: bytes) -> bytes:
 
 def deletion_rows(keys: list[bytes], main: int, first_sub: int) -> tuple[list[bytes], list[bytes]]:
     """Return the revision row keys and history row keys for deleting `keys` at one revision."""
-    lead, tail = b"R%b_" % main.to_bytes(8, "big"), _KEY_END + (_UINT64 - main).to_bytes(8, "big")
     subs = range(first_sub, first_sub + len(keys))
-    escaped = [key.replace(b"\x00", b"\x00\xff") if 0 in key else key for key in keys]
     return (
-        [b"%b%bt" % (lead, sub.to_bytes(8, "big")) for sub in subs],
-        [b"H%b%b%b" % (key, tail, (_UINT64 - sub).to_bytes(8, "big")) for sub, key in zip(subs, escaped, strict=True)],
+        [_pack_revision(b"R", main, b"_", sub) + TOMBSTONE_MARK for sub in subs],
+        [history_row(key, main, sub) for sub, key in zip(subs, keys, strict=True)],
     )
 
 

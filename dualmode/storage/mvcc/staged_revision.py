@@ -212,18 +212,20 @@ class StagedRevision:
         first_rows: list[bytes] = []
         end = low
         for page in self._pages(low, high):
-            for row, head in page:
-                lease = keyvalue.lease_of(self._list_deletion(row[1:], head))
-                if lease:
-                    self._detach(lease, row, high, detached)
-                if large_records.is_reference(head):
-                    yield None
-            if page:
-                end = page[-1][0] + b"\0"
+            if not page:
+                self.meter.note(1, 0)
+                yield None
+                continue
+            end = page[-1][0] + b"\0"
             if len(first_rows) < self._page_rows:
                 first_rows += [row for row, _ in page]
-            self._write_tombstones([row[1:] for row, _ in page])
-            yield None
+            for keys, previous in self._load([row[1:] for row, _ in page], [head for _, head in page]):
+                for deleted, kv in zip(keys, previous, strict=True):
+                    lease = keyvalue.lease_of(kv)
+                    if lease:
+                        self._detach(lease, deleted, high, detached)
+                self._write_deletions(keys, previous)
+                yield None
         if len(first_rows) < self._page_rows:
             for row in first_rows:
                 self.batch.delete(row)
@@ -233,15 +235,18 @@ class StagedRevision:
         if first_rows:
             self._forget(low, high)
 
-    def _list_deletion(self, key: bytes, head: bytes) -> bytes:
-        """Add the deletion of `key` to the step's changes, and return the KeyValue that its head row stands for."""
-        previous = self._record_of(head)
-        self._changes.append(Change(key, keyvalue.encode_deleted(key, self._number), True, previous))
-        self.digest.replace(previous, None)
-        return previous
+    def _load(self, keys: list[bytes], heads: list[bytes]) -> Iterator[tuple[list[bytes], list[bytes]]]:
+        """Yield `keys` with the KeyValues of their `heads`, in parts whose large records fit the step's budget."""
+        if large_records.has_references(heads):
+            self._write_rows()  # they may refer to records of this revision
+        while heads:
+            kvs, _ = large_records.records_within(self._backend, heads, self.meter.bytes_left)
+            self.meter.note(0, sum(map(len, kvs)))
+            yield keys[: len(kvs)], kvs
+            keys, heads = keys[len(kvs) :], heads[len(kvs) :]
 
-    def _detach(self, lease: int, row: bytes, high: bytes, detached: dict[int, int]) -> None:
-        """Detach the key of a head row from its lease, during the deletion of all head rows up to `high`.
+    def _detach(self, lease: int, key: bytes, high: bytes, detached: dict[int, int]) -> None:
+        """Detach `key` from its lease, during the deletion of all head rows up to `high`.
 
         `detached` counts the keys by lease. Once there are many, the lease's remaining ones are detached as a range.
         """
@@ -251,11 +256,9 @@ class StagedRevision:
             return
         prefix = rows.attachment_prefix(lease)
         if count < self._page_rows:
-            self.batch.delete(prefix + row[1:])
+            self.batch.delete(prefix + key)
         else:
-            self.batch.delete_range(
-                prefix + row[1:], prefix_end(prefix) if high == rows.HEAD_END else prefix + high[1:]
-            )
+            self.batch.delete_range(prefix + key, prefix_end(prefix) if high == rows.HEAD_END else prefix + high[1:])
 
     def _forget(self, low: bytes, high: bytes) -> None:
         """Hide the head rows in [low, high) from later reads."""
@@ -278,49 +281,52 @@ class StagedRevision:
                 break
             position = page[-1] + b"\0"
             keys = [row[len(prefix) :] for row in page]
-            for key, head in zip(keys, backend.get_many([rows.HEAD + key for key in keys]), strict=True):
-                if head is None:
-                    raise backend.report_corruption(f"a key that is attached to lease {lease:x} is missing")
-                self._list_deletion(key, head)
-                if large_records.is_reference(head):
-                    yield None
+            heads, are_adjacent = self._heads_of(keys)
+            if len(heads) < len(keys):
+                raise backend.report_corruption(f"a key that is attached to lease {lease:x} is missing")
             low, high = rows.HEAD + keys[0], rows.HEAD + keys[-1] + b"\0"
-            if run_high and not self._has_only(run_high, high, len(keys)):
+            if run_high and not (are_adjacent and backend.first_keys(run_high, high, 1) == [low]):
                 self.batch.delete_range(run_low, run_high)
                 run_high = b""
             if run_high:
                 run_high = high
-            elif len(keys) == self._page_rows and self._has_only(low, high, len(keys)):
+            elif len(keys) == self._page_rows and are_adjacent:
                 run_low, run_high = low, high
             else:
                 for key in keys:
                     self.batch.delete(rows.HEAD + key)
-            self._write_tombstones(keys)
-            yield None
+            for part, previous in self._load(keys, heads):
+                self._write_deletions(part, previous)
+                yield None
         if run_high:
             self.batch.delete_range(run_low, run_high)
         self.batch.delete_range(prefix, end)
         self.batch.delete(lease_row(lease))
 
-    def _has_only(self, low: bytes, high: bytes, count: int) -> bool:
-        """Return whether [low, high) has no rows besides the `count` that it is known to have."""
-        return len(self._backend.first_keys(low, high, count + 1)) == count
+    def _heads_of(self, keys: list[bytes]) -> tuple[list[bytes], bool]:
+        """Return the stored heads of those sorted `keys` that exist, and whether no other key lies between them."""
+        wanted = [rows.HEAD + key for key in keys]
+        found = self._backend.rows(wanted[0], wanted[-1] + b"\0", len(wanted))
+        if [row for row, _ in found] == wanted:
+            return [head for _, head in found], True
+        return [head for head in self._backend.get_many(wanted) if head is not None], False
 
-    def _write_tombstones(self, keys: list[bytes]) -> None:
-        """Add the records and history rows for deleting the sorted `keys`.
+    def _write_deletions(self, keys: list[bytes], previous: list[bytes]) -> None:
+        """Add the records, history rows and changes for deleting the sorted `keys`, whose KeyValues are `previous`.
 
         Rows of one kind are put together, because RocksDB inserts ascending keys three times as fast.
         """
-        if not keys:
-            self.meter.note(1, 0)
-            return
-        unwritten = self._unwritten
         records = [keyvalue.encode_tombstone(key) for key in keys]
         revision_rows, history_rows = rows.deletion_rows(keys, self.revision + 1, self.count)
-        for row, record in zip(revision_rows, records, strict=True):
-            unwritten.put(row, record)
+        self._unwritten.put_records(revision_rows, records)
+        put = self._unwritten.rows.put
         for row in history_rows:
-            unwritten.put(row, rows.TOMBSTONE_MARK)
+            put(row, rows.TOMBSTONE_MARK)
+        self._changes += [
+            Change(key, keyvalue.encode_deleted(key, self._number), True, kv)
+            for key, kv in zip(keys, previous, strict=True)
+        ]
+        self.digest.remove(previous)
         size_bytes = sum(map(len, records))
         self.meter.note(len(keys), size_bytes)
         self._note_changes(keys[0], keys[-1], len(keys), size_bytes + len(keys) * (_RECORD_KEY_BYTES + 1))

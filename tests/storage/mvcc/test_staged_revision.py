@@ -86,7 +86,9 @@ def test_a_staged_deletion_between_two_puts_equals_a_direct_one(tmp_path: Path, 
     assert (commit.low, commit.high) == (min(keys), max(keys) + b"\0")
 
 
-@pytest.mark.parametrize("adjacent", [range(0), range(3, 20), [*range(12), *range(13, 50)]])
+@pytest.mark.parametrize(
+    "adjacent", [range(0), range(3, 20), *([*range(gap), *range(gap + 1, 50)] for gap in (8, 9, 11, 12, 14))]
+)
 def test_a_staged_revocation_equals_a_direct_one(tmp_path: Path, adjacent: list[int]) -> None:
     """The lease has every fifth key and the `adjacent` ones, which are deleted as ranges."""
     direct, store = filled_store(tmp_path / "direct"), filled_store(tmp_path / "staged")
