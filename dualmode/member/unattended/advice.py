@@ -163,10 +163,21 @@ def _after_quorum_loss(own: Report, survey: Survey) -> str:
     how = "once with --force-new-cluster"
     if longest.has_force_flag and not longest.is_forcing:
         how = "first without --force-new-cluster, which counts as used there, and then once with it"
-    return (
+    return _export_first(longest, (own, *survey.reports)) + (
         f"If a quorum's data is {LOST_FOR_GOOD}, start {longest.name}, which has the longest log, {how}. The others "
         "then join it, and writes that it lacks are lost. Before you force, check that `dualmode ctl diagnose` with "
         "all endpoints agrees: a silent member may be running with more writes"
+    )
+
+
+def _export_first(survivor: Report, reports: Iterable[Report]) -> str:
+    """Return a sentence about the members whose committed writes conflict with those of `survivor`, or ""."""
+    names = [report.name for report in reports if survivor.shares_history(report) and survivor.has_other_log(report)]
+    if not names:
+        return ""
+    return (
+        f"{survivor.name} lacks writes that are committed on {', '.join(sorted(names, key=name_order))}: first save "
+        "them there with `dualmode snapshot export DATA-DIR FILE`. "
     )
 
 

@@ -228,6 +228,18 @@ def test_claims_about_another_data_directory_leave_a_healthy_member_alone(claims
             "restore",
         ),
         (running_report(0, state=State.DAMAGED), [empty_report(1)], "move all data directories aside", "delete"),
+        (
+            restarting_report(0, log_end=LogEnd(9, 50), committed=LogEnd(9, 50)),
+            [running_report(1, state=State.DAMAGED, committed=LogEnd(2, 50))],
+            "m0 lacks writes that are committed on m1: first save them there with `dualmode snapshot export",
+            "start-anyway",
+        ),
+        (
+            restarting_report(0, committed=LogEnd(2, 50)),
+            [running_report(1, state=State.DAMAGED, committed=LogEnd(2, 40))],
+            "start m0, which has the longest log",
+            "export",
+        ),
     ],
 )
 def test_a_waiting_member_names_the_least_destructive_way_out(
