@@ -35,17 +35,21 @@ REVISION_BUMP: Final = 1_000_000_000
 REVISION_BUMP_PER_SECOND: Final = 100_000
 #: The age counts from this long before the backup's date, which covers a clock that was set to the wrong time zone.
 _CLOCK_ERROR_SECONDS: Final = 86_400
+#: The start of 2025. Counting from 1970 would give revisions of 15 digits, and Lua clients print only 14.
+_REVISIONS_COUNTED_FROM: Final = 1_735_689_600
 _PROGRESS_SECONDS: Final = 5.0
 
 _log = log.get("member")
 
 
-def revision_bump(age_seconds: float) -> int:
-    """Return how much to raise the revision of a backup of this age.
+def revision_bump(revision: int, taken_at: float, now: float) -> int:
+    """Return how much to raise the `revision` of a backup. Both times are Unix times.
 
-    A restored cluster can be lost before its first backup. The next restore must not repeat its revisions.
+    A restored cluster can be lost before its first backup, or have the wrong backup. The next restore must not repeat
+    its revisions, so the result follows the clock. The age matters if an earlier restore has raised `revision` already.
     """
-    return REVISION_BUMP + int(max(0.0, age_seconds + _CLOCK_ERROR_SECONDS) * REVISION_BUMP_PER_SECOND)
+    by_age = REVISION_BUMP + int(max(0.0, now - taken_at + _CLOCK_ERROR_SECONDS) * REVISION_BUMP_PER_SECOND)
+    return max(by_age, int((now - _REVISIONS_COUNTED_FROM) * REVISION_BUMP_PER_SECOND) - revision)
 
 
 class Restorer:
@@ -98,13 +102,13 @@ class Restorer:
             return False
         _log.info("restoring the newest backup", backup=str(backup), revision=backup.revision)
         name, members, token = bootstrap.name, bootstrap.members, bootstrap.cluster_token
-        age_seconds = time.time() - backup.taken_at
-        if age_seconds < -_CLOCK_ERROR_SECONDS:
+        now = time.time()
+        if backup.taken_at > now + _CLOCK_ERROR_SECONDS:
             _log.warning(
                 "the backup is dated more than a day ahead of this machine's clock; if it has been restored before, "
-                "restart the clients that watch, because its revisions repeat"
+                "restart the clients that watch, because its revisions may repeat"
             )
-        bump = revision_bump(age_seconds)
+        bump = revision_bump(backup.revision, backup.taken_at, now)
         # The alarms are about members that no longer exist. One whose cause remains is raised again.
         data_dir = self._staged_member.parent
         plan = RestorePlan(data_dir, name, members, token, members[name], bump_revision=bump, keeps_alarms=False)

@@ -42,9 +42,28 @@ def test_a_location_without_backups_is_a_first_installation_unless_that_is_forbi
         trio.run(restorer.stage, bootstrap, True)
 
 
-def test_a_later_restore_bumps_the_revision_beyond_all_writes_since_an_earlier_one() -> None:
-    """`revision_bump` takes the backup's age in seconds. The test assumes 50,000 writes per second for 60 s."""
-    writes = 60 * 50_000
-    for age_seconds in (600, -30, -5 * 3600, -24 * 3600):  # A fast clock dates a backup ahead.
-        assert revision_bump(age_seconds + 60) > revision_bump(age_seconds) + writes
-    assert revision_bump(-1e9) == 1_000_000_000
+NOW = 1_800_000_000
+#: At 50,000 per second.
+WRITES_PER_MINUTE = 3_000_000
+
+
+def restored_revision(revision, age_seconds, delay_seconds=0):
+    return revision + revision_bump(revision, NOW - age_seconds, NOW + delay_seconds)
+
+
+@pytest.mark.parametrize("revision", [5, NOW * 100_000], ids=["never restored", "restored manually"])
+@pytest.mark.parametrize("age_seconds", [600, -30, -5 * 3600, -24 * 3600])  # A fast clock dates a backup ahead.
+def test_a_second_restore_of_a_backup_passes_all_writes_since_the_first(revision, age_seconds):
+    first = restored_revision(revision, age_seconds)
+    assert first >= revision + 1_000_000_000
+    assert restored_revision(revision, age_seconds, 60) > first + WRITES_PER_MINUTE
+
+
+def test_a_restore_passes_all_writes_since_that_of_any_other_backup():
+    backups = [(5, 30 * 86_400), (90_000_000, 3600), (90_000_001, 10), (90_000_002, -365 * 86_400)]
+    highest = max(restored_revision(*backup) for backup in backups) + WRITES_PER_MINUTE
+    assert min(restored_revision(*backup, 60) for backup in backups) > highest
+
+
+def test_a_restored_revision_has_at_most_14_digits_for_decades():
+    assert restored_revision(5, 0, 25 * 365 * 86_400) < 10**14
