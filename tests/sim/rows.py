@@ -52,6 +52,10 @@ class Batch(list[tuple[str, bytes, bytes]]):
     def put(self, key: bytes, value: bytes) -> None:
         self.append(("put", key, value))
 
+    def put_records(self, keys: list[bytes], values: list[bytes]) -> None:
+        for key, value in zip(keys, values, strict=True):
+            self.put(key, value)
+
     def delete(self, key: bytes) -> None:
         self.append(("delete", key, b""))
 
