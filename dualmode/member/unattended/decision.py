@@ -207,6 +207,9 @@ def _start(own: Report, survey: Survey, circumstances: Circumstances) -> Start |
         )
     witnesses = [report for report in peers if not _is_rolled_back(report, (own, *peers))]
     missing = _missing_witnesses(own, newest.members, survey, witnesses)
+    if not missing and set(own.voter_ids) < set(newest.voter_ids):
+        # Until the leader has applied a promotion, the earlier, smaller quorums commit the entries after it.
+        missing = _missing_witnesses(own, [one for one in own.members if newest.lists(one.id)], survey, witnesses)
     if missing and not has_waited:
         return Wait(advice.without_witnesses(own, survey, missing))
     reports = [own, *witnesses]

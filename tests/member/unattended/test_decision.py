@@ -214,6 +214,15 @@ def test_claims_about_another_data_directory_leave_a_healthy_member_alone(claims
     assert decide(restarting_report(0), survey).floor == VoteFloor(2, LogEnd(2, 50))
 
 
+def test_a_member_that_missed_a_promotion_needs_witnesses_for_the_earlier_quorums_too() -> None:
+    """m2 may have committed entries with m0 alone before it applied the promotion of m3."""
+    survey = Survey(tuple(running_report(number, 4, size=5, applied_index=51) for number in (1, 3)))
+    decision = decide(restarting_report(0, size=5), survey)
+    assert isinstance(decision, Wait)
+    assert "no response from m2" in decision.reason
+    assert not decide(restarting_report(0, 4, size=5), survey).lacks_witnesses
+
+
 @pytest.mark.parametrize(
     ("own_report", "others", "advised", "not_advised"),
     [
