@@ -115,7 +115,8 @@ class Witnesses:
             if KERNEL.now - opening.opened_at < timeout_seconds:
                 _fail("has stopped waiting for its witnesses before the timeout")
             return
-        voters = [one.name for one in own.members if not one.is_learner]
+        # A learner has been part of a quorum only if it was promoted, which made it one more voter.
+        voters = [one.name for one in own.members if not one.is_learner or one.id == own.member_id]
         others = [self._machines[name] for name in voters if name in self._machines.keys() - self._world.excused]
         absent = [one.name for one in others if one.process is None and one.stopped_at < opening.opened_at]
         if absent and len(absent) >= len(voters) // 2:

@@ -297,9 +297,11 @@ class World:
     def disturbed(self) -> Iterator[None]:
         """Record that requests may fail during the block."""
         self._disturbances += 1
-        yield
-        self._disturbances -= 1
-        self.disturb()
+        try:
+            yield
+        finally:
+            self._disturbances -= 1
+            self.disturb()
 
     def is_calm_since(self, moment: float) -> bool:
         """Return whether no fault has been in effect after `moment`."""
