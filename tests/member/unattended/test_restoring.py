@@ -67,3 +67,7 @@ def test_a_restore_passes_all_writes_since_that_of_any_other_backup():
 
 def test_a_restored_revision_has_at_most_14_digits_for_decades():
     assert restored_revision(5, 0, 25 * 365 * 86_400) < 10**14
+
+
+def test_a_backup_dated_far_ahead_still_gets_the_minimum_bump():
+    assert revision_bump(NOW * 100_000, NOW + 1e9, NOW) == 1_000_000_000
