@@ -275,7 +275,7 @@ class Intake:
         has_received, self._has_received = self._has_received, False
         if has_received or not self.due_bytes:
             self._is_probing, self._probed_at = False, None
-        elif share.waiting:
+        if share.waiting and self.due_bytes:
             self._unblock(receiver, now)
         if not share.waiting:
             self._set_slow_bodies_aside(now)
@@ -299,7 +299,7 @@ class Intake:
                 body.claim = self._account.moved_aside(body.claim)
 
     def _unblock(self, receiver: Receiver, now: float) -> None:
-        """Take the next step for a client that sends nothing of its admitted bodies while others of its bodies wait."""
+        """Take the next step in finding out whether the waiting bodies block the admitted ones, or in freeing them."""
         share, probed_at = self._account.requests, self._probed_at
         if not self._is_probing:
             self._is_probing = True

@@ -10,6 +10,7 @@ import pytest
 from dualmode.http.engines import ENGINES
 from dualmode.http.intake import SLOW_SECONDS
 from dualmode.http.interface import STREAMED, WHOLE_OR_STREAMED, ErrorCode
+from dualmode.limits import TICK_SECONDS
 from dualmode.runtime.memory_budget import STALL_SECONDS, Account
 from tests.budgets import is_unused, small_budget
 from tests.http.wire import (
@@ -145,6 +146,16 @@ def test_bodies_finish_behind_intermediaries_that_stop_at_a_stream_without_credi
         assert not client.unsent
         assert 0 < len(client.refused) < 8 if refuses else not client.refused
     assert is_unused(budget)
+
+
+def test_a_blocked_intermediary_continues_at_the_second_tick(engine):
+    client = Uploader(engine, small_budget(2 * BODY_BYTES, 10 * BODY_BYTES), 8, blocks=True)
+    client.send_all()
+    for tick in (1, 2):
+        assert not client.complete
+        client.wire.tick(tick * TICK_SECONDS)
+        client.send_all()
+    assert len(client.complete) == 8
 
 
 def test_a_frozen_client_gets_no_overdraft_and_yields_to_a_waiting_one(engine):
