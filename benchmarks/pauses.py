@@ -30,6 +30,7 @@ from benchmarks.publishing import Measured, published
 from benchmarks.reference.deployment import PREFIX, Deployment, deployed
 from benchmarks.tables import table
 from dualmode.api import etcdserverpb as pb
+from dualmode.runtime.garbage_collection import collector_paused
 from dualmode.runtime.varints import varint
 from dualmode.storage.bbolt.writer import Writer
 from dualmode.storage.leases import LeaseRow, encode_lease
@@ -239,7 +240,8 @@ def main(programs: list[str], only: tuple[str, ...], scales: tuple[float, ...]) 
                     snapshot = Path(root, "snapshot.db") if event.groups else None
                     if snapshot is not None:
                         _write_snapshot(snapshot, event, scale)
-                    with deployed([program] * 3, Path(root), _FLAGS, snapshot=snapshot) as cluster:
+                    # A full collection in this process takes up to 45 ms, which would count as a wait for a member.
+                    with deployed([program] * 3, Path(root), _FLAGS, snapshot=snapshot) as cluster, collector_paused():
                         results.append([name, f"{scale:g}", label(program), *_measure(cluster, event, scale)])
                 click.echo(results[-1], err=True)
     return results, "one run"
