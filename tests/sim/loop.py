@@ -110,8 +110,9 @@ def run(seed: int, main: Callable[[Clock], Awaitable[T]]) -> T:
 @contextmanager
 def _deterministic(seed: int, clock: Clock) -> Iterator[None]:
     """Make trio sort each batch of tasks by age and shuffle it with the seed."""
-    # Hashes and reads share the event loop by measured time, which would make a run depend on the machine's load.
+    # Several tasks share the event loop by measured time, which would make a run depend on the machine's load.
     perf_counter, time.perf_counter = time.perf_counter, clock.current_time
+    thread_time, time.thread_time = time.thread_time, clock.current_time
     before, state = _run._ALLOW_DETERMINISTIC_SCHEDULING, _run._r.getstate()
     _run._ALLOW_DETERMINISTIC_SCHEDULING = True  # type: ignore[misc]
     _run._r.seed(seed)
@@ -121,5 +122,5 @@ def _deterministic(seed: int, clock: Clock) -> Iterator[None]:
     finally:
         _run._ALLOW_DETERMINISTIC_SCHEDULING = before  # type: ignore[misc]
         _run._r.setstate(state)
-        time.perf_counter = perf_counter
+        time.perf_counter, time.thread_time = perf_counter, thread_time
         trio.sleep = sleep

@@ -17,6 +17,7 @@ Safety rests on four rules:
 from __future__ import annotations
 
 import math
+import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Final
@@ -177,8 +178,6 @@ class Replica:
         self._blocked: _BlockedReady | None = None
         #: Whether Raft withholds committed entries because the last batch left some. The task lets applying continue.
         self._is_applying_held = False
-        #: How long the other tasks took when applying last yielded to them.
-        self._previous_others_seconds = 0.0
         self._applied_term = store.applied_term
         self._wake = WakeUp()
         self._round_callback: Callable[[], None] = self._process_inline
@@ -590,10 +589,7 @@ class Replica:
 
     async def _continue_applying(self) -> None:
         """Yield to other tasks, then spend as much time as they took on the entries that wait to be applied."""
-        others_seconds = await self._yield_to_others()
-        # One long turn may only mean that the process was not scheduled. Matching it would double the clients' wait.
-        turn_seconds = min(others_seconds, self._previous_others_seconds, self.applier.budget.turn_seconds)
-        self._previous_others_seconds = others_seconds
+        turn_seconds = min(await self._yield_to_others(), self.applier.budget.turn_seconds)
         if not self.store.backend.can_write:
             await trio.sleep(STORE_FULL_RETRY_SECONDS)
             return
@@ -608,13 +604,14 @@ class Replica:
                 return
 
     async def _yield_to_others(self) -> float:
-        """Give the other tasks their turn, and return how many seconds they took."""
+        """Give the other tasks their turn, and return how many seconds of CPU time they took."""
         if self.applier.budget.pause_seconds:
             await trio.sleep(self.applier.budget.pause_seconds)
-        began, took_seconds = trio.current_time(), 0.0
+        # Elapsed time would include waits for a processor, and matching those would double the clients' wait.
+        began, took_seconds = time.thread_time(), 0.0
         for _ in range(OTHERS_TURN_ITERATIONS):
             await trio.lowlevel.checkpoint()
-            took_seconds = trio.current_time() - began
+            took_seconds = time.thread_time() - began
             if took_seconds >= OTHERS_TURN_SECONDS:
                 break
         return took_seconds

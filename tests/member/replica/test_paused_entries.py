@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from itertools import pairwise
 from pathlib import Path
 
@@ -134,8 +135,9 @@ async def test_revocations_that_are_committed_together_share_the_budget(tmp_path
         assert [one for one in await keys_per_iteration(member, replies) if one] == [15] * 10
 
 
-async def test_applying_gets_as_much_time_as_other_work_takes(tmp_path: Path, mock_clock) -> None:
+async def test_applying_gets_as_much_time_as_other_work_takes(tmp_path: Path, mock_clock, monkeypatch) -> None:
     """Each iteration of the other work takes 20 ms on a clock that stands still while entries are applied."""
+    monkeypatch.setattr(time, "thread_time", mock_clock.current_time)
     async with running_member(tmp_path, environment=QUICK_DISK, apply_budget=ApplyBudget(keys=2)) as member:
         await fill(member, keys=100)
         reply, iterations = propose(member, pb.DeleteRangeRequest(key=b"k", range_end=b"l")), 0
@@ -145,17 +147,21 @@ async def test_applying_gets_as_much_time_as_other_work_takes(tmp_path: Path, mo
                 iterations += 1
             await trio.lowlevel.checkpoint()
         assert count(member) == 0
-        assert 0 < iterations < 10, "the deletion has 50 steps"
+        assert 0 < iterations < 5, "the deletion has 50 steps"
 
 
-async def test_one_stall_does_not_lengthen_the_next_turn_of_applying(tmp_path: Path, mock_clock) -> None:
+async def test_waiting_for_a_processor_does_not_lengthen_applying(tmp_path: Path, mock_clock, monkeypatch) -> None:
+    monkeypatch.setattr(time, "thread_time", lambda: 0.0)
     async with running_member(tmp_path, environment=QUICK_DISK, apply_budget=ApplyBudget(keys=2)) as member:
         await fill(member, keys=100)
-        reply = propose(member, pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
-        while member.store.backend.count(b"R", b"S") < 110:
+        reply, iterations = propose(member, pb.DeleteRangeRequest(key=b"k", range_end=b"l")), 0
+        while not reply.is_over:
+            if member.replica.applying.paused:
+                mock_clock.jump(0.02)
+                iterations += 1
             await trio.lowlevel.checkpoint()
-        mock_clock.jump(0.02)
-        assert max(await keys_per_iteration(member, [reply])) == 2
+        assert count(member) == 0
+        assert iterations >= 50, "each turn takes one step"
 
 
 async def test_a_step_does_less_than_a_batch(tmp_path: Path) -> None:
