@@ -8,8 +8,8 @@ stream to a few hundred bytes (RFC 9113 section 6.9.2). Admitted bodies and smal
 only the waiting bodies stop. What these have already sent is charged to the `arrivals` pool.
 
 An intermediary with one buffer for all streams, such as HAProxy 2, stops at the first stream without credit. It is
-recognised because it acknowledges a PING and yet sends nothing of the admitted bodies. Such a *blocked* connection
-queues for the overdraft, with which all its bodies are admitted together.
+recognised because it acknowledges two PINGs and sends nothing of the admitted bodies in between. Such a *blocked*
+connection queues for the overdraft, with which all its bodies are admitted together.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ _STREAMED_BYTES: Final = 6 * 1024 * 1024
 _BACKLOG_BYTES: Final = 4 * 1024 * 1024
 #: The memory that a waiting body takes in addition to its bytes.
 _WAITING_BYTES: Final = 512
-#: How long after acknowledging the PING a silent connection counts as blocked.
+#: The shortest silence between two acknowledgements from which a connection counts as blocked.
 _BLOCKED_SECONDS: Final = 0.25
 #: How long a connection may stay blocked, with the overdraft and without it, before its waiting bodies are refused.
 OVERDRAFT_SECONDS: Final = 5.0
@@ -120,7 +120,9 @@ class Intake:
         self._is_narrow = False
         self._has_received = False
         self._is_probing = False
-        self._probed_at: float | None = None
+        #: When the client first acknowledged a PING in its current silence, and since when it counts as blocked.
+        self._acknowledged_at: float | None = None
+        self._blocked_at: float | None = None
         self._has_blocked = self._had_overdraft = False
         #: Whether bodies are refused instead of waiting, because one that waits would block the admitted ones.
         self._is_refusing = False
@@ -263,9 +265,16 @@ class Intake:
             self.release(stream_id)
 
     def on_probe_acknowledged(self, now: float) -> None:
-        """Record that the client has seen all credit that preceded the PING."""
-        if self._is_probing and self._probed_at is None:
-            self._probed_at = now
+        """Record that the client is running, and has seen all credit that preceded the PING."""
+        share = self._account.requests
+        was_probing, self._is_probing = self._is_probing, False
+        if not (was_probing and share.waiting and self.due_bytes) or self._has_received:
+            return
+        if self._acknowledged_at is None:
+            self._acknowledged_at = now  # One is no proof, because the client may freeze right after it.
+        elif now - self._acknowledged_at >= _BLOCKED_SECONDS:
+            self._has_blocked, self._blocked_at = True, now
+            share.request_overdraft()
 
     def tick(self, now: float) -> bool:
         """Deal with a blocked or stalled client, and end the narrowing. Return whether a body is making progress."""
@@ -274,13 +283,13 @@ class Intake:
             return False
         has_received, self._has_received = self._has_received, False
         if has_received or not self.due_bytes:
-            self._is_probing, self._probed_at = False, None
+            self._acknowledged_at = self._blocked_at = None
         if share.waiting and self.due_bytes:
             self._unblock(receiver, now)
         if not share.waiting:
             self._set_slow_bodies_aside(now)
         admitted_bytes = 0
-        if self.due_bytes and not (share.waiting and self._probed_at is not None):
+        if self.due_bytes and not (share.waiting and self._blocked_at is not None):
             admitted_bytes = sum([body.claim.size_bytes for body in self._bodies.values() if body.due_bytes])
         if share.must_yield(admitted_bytes, now):
             self._refuse(receiver, self._waiting())
@@ -300,18 +309,16 @@ class Intake:
 
     def _unblock(self, receiver: Receiver, now: float) -> None:
         """Take the next step in finding out whether the waiting bodies block the admitted ones, or in freeing them."""
-        share, probed_at = self._account.requests, self._probed_at
-        if not self._is_probing:
-            self._is_probing = True
-            receiver.probe()
-        elif probed_at is not None and now - probed_at >= _BLOCKED_SECONDS:
-            self._has_blocked = True
-            share.request_overdraft()
-            if share.has_overdraft != self._had_overdraft:
-                self._had_overdraft, self._probed_at = share.has_overdraft, now
-            elif now - probed_at >= (OVERDRAFT_SECONDS if share.has_overdraft else OVERDRAFT_WAIT_SECONDS):
-                self._is_refusing = True
-                self._refuse(receiver, self._waiting())
+        share, blocked_at = self._account.requests, self._blocked_at
+        if blocked_at is None:
+            if not self._is_probing:
+                self._is_probing = True
+                receiver.probe()
+        elif share.has_overdraft != self._had_overdraft:
+            self._had_overdraft, self._blocked_at = share.has_overdraft, now
+        elif now - blocked_at >= (OVERDRAFT_SECONDS if share.has_overdraft else OVERDRAFT_WAIT_SECONDS):
+            self._is_refusing = True
+            self._refuse(receiver, self._waiting())
 
     def _waiting(self) -> list[int]:
         """Return the streams whose bodies wait, newest first, so that removing them in order admits none of them."""

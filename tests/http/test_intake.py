@@ -154,11 +154,13 @@ def test_a_blocked_intermediary_continues_at_the_second_tick(engine):
     for tick in (1, 2):
         assert not client.complete
         client.wire.tick(tick * TICK_SECONDS)
+        client.read()  # This acknowledges the PING.
         client.send_all()
     assert len(client.complete) == 8
 
 
-def test_a_frozen_client_gets_no_overdraft_and_yields_to_a_waiting_one(engine):
+@pytest.mark.parametrize("acknowledged_pings", [0, 1])
+def test_a_frozen_client_gets_no_overdraft_and_yields_to_a_waiting_one(engine, acknowledged_pings):
     budget = small_budget(BODY_BYTES)
     frozen, other = Uploader(engine, budget, 2), Uploader(engine, budget, 1)
     frozen.send_round()
@@ -166,6 +168,8 @@ def test_a_frozen_client_gets_no_overdraft_and_yields_to_a_waiting_one(engine):
         other.send_all()
         assert (other.complete, budget.requests.used_bytes) == ([], BODY_BYTES)
         frozen.wire.tick(float(second))
+        if second < acknowledged_pings:
+            frozen.read()
     other.send_all()
     frozen.read()
     assert (other.complete, sorted(frozen.refused)) == ([1], [1, 3])
