@@ -102,7 +102,12 @@ def _handle_proposals_as_etcd(member: Any) -> None:
             raise Violation("etcd panics when it forwards a proposal that has a term")
         step(message)
 
+    def hold_or_drop(message: Message) -> None:
+        # A transferring leader drops proposals, but one with a slow disk only delays them.
+        if not node.leader or messages._is_backlog_full():
+            hold(message)
+
     node.step = checked_step
-    messages._hold = lambda message: node.leader or hold(message)  # A transferring leader drops proposals.
+    messages._hold = hold_or_drop
     messages.return_proposal = lambda message: None
     member.replica.pending.settle_earlier_terms = lambda term: None
