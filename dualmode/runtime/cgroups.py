@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import errno
+import io
+import os
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
@@ -27,7 +29,7 @@ def memory_limit_bytes(root: Path = Path("/")) -> int:
     for version, directory in _directories(root):
         for name in ("memory.limit_in_bytes",) if version == 1 else ("memory.max", "memory.high"):
             with suppress(ValueError):  # For no limit, version 2 has "max".
-                found.append(int(_read(directory / name)))
+                found.append(int(_read(directory, name)))
         if version == 1:  # This includes the ancestors that a container cannot see.
             found.append(_statistic(directory, "hierarchical_memory_limit"))
     return min((size_bytes for size_bytes in found if 0 < size_bytes < _NO_LIMIT_BYTES), default=0)
@@ -40,7 +42,7 @@ def socket_bytes(root: Path = Path("/")) -> int:
 
 def _directories(root: Path) -> Sequence[tuple[int, Path]]:
     """Return the version and directory of the process's groups, each followed by its visible ancestors."""
-    return _directories_of(root, _read(root / "proc/self/cgroup"))
+    return _directories_of(root, _read(root, "proc/self/cgroup"))
 
 
 # A host with many containers has thousands of mounts, so they are read again only if the process has been moved.
@@ -63,7 +65,7 @@ def _directories_of(root: Path, groups: str) -> Sequence[tuple[int, Path]]:
 
 def _mounts(root: Path) -> Iterator[tuple[int, str, str]]:
     """Yield the version, topmost group and relative mount point of each hierarchy that may limit memory."""
-    for line in _read(root / "proc/self/mountinfo").splitlines():
+    for line in _read(root, "proc/self/mountinfo").splitlines():
         mount, _, source = line.partition(" - ")
         kind, *_, options = source.split(" ") if " " in source else ("", "")
         if kind == "cgroup2" or (kind == "cgroup" and "memory" in options.split(",")):
@@ -76,14 +78,16 @@ def _unescaped(path: str) -> str:
 
 
 def _statistic(directory: Path, name: str) -> int:
-    match = re.search(rf"^{name} (\d+)$", _read(directory / "memory.stat"), re.MULTILINE)
+    match = re.search(rf"^{name} (\d+)$", _read(directory, "memory.stat"), re.MULTILINE)
     return int(match[1]) if match else 0
 
 
-def _read(file: Path) -> str:
+def _read(directory: Path, name: str) -> str:
     """Return the text of a file, or "" if it is missing or inaccessible."""
     try:
-        return file.read_text(errors="surrogateescape")
+        # Several files are read every second, and `Path.read_text` would be a noticeable part of an idle member's work.
+        with io.FileIO(f"{directory}/{name}") as file:
+            return os.fsdecode(file.read())
     except OSError as error:
         if error.errno in _EXHAUSTED:
             raise

@@ -3,7 +3,6 @@
 import errno
 import gc
 import weakref
-from pathlib import Path
 from unittest.mock import patch
 
 import pytest
@@ -91,7 +90,7 @@ def test_a_budget_keeps_its_limit_while_the_process_is_out_of_descriptors(tmp_pa
     budget, changes = MemoryBudget(256 * MIB), []
     follower = LimitFollower(budget, lambda: (cgroups.memory_limit_bytes(tmp_path), 0), 0)
     follower.subscribe(changes.append)
-    with patch.object(Path, "read_text", side_effect=OSError(errno.EMFILE, "Too many open files")):
+    with patch("io.FileIO", side_effect=OSError(errno.EMFILE, "Too many open files")):
         follower.tick(0.0)
     follower.tick(LIMIT_SECONDS)
     assert (budget.limit_bytes, changes) == (256 * MIB, [256 * MIB])
