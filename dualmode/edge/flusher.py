@@ -65,7 +65,7 @@ class Flusher:
         """Whether a block is holding back output, so that `mark` need not wake the flusher's task."""
         return self._is_gathering
 
-    def mark(self, connection: Flushable) -> None:
+    def mark(self, connection: FlusherMember | Flushable) -> None:
         """Schedule `connection` to be flushed."""
         if connection.is_dirty:
             return

@@ -6,7 +6,7 @@ them is a bug, and resets only that stream.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 from typing import Any
 
 import trio
@@ -46,7 +46,7 @@ class Streams:
         self._serving = 0
         self._scopes: set[trio.CancelScope] = set()
 
-    def handle(self, link: Link, events: Sequence[Event]) -> None:
+    def handle(self, link: Link, events: list[Event]) -> None:
         """Dispatch the events from one read or one tick. Never raises."""
         for event in events:
             try:

@@ -7,6 +7,7 @@ from typing import Final
 from dualmode import errors
 from dualmode.member.replica.replica import Replica
 from dualmode.rpc.calls import Kind, Metadata, Method
+from dualmode.rpc.metadata import CallMetadata
 
 _UNARY: Final = Kind.UNARY
 #: Clients choose this label, so further or longer values are all counted as OTHER_VERSION.
@@ -42,7 +43,7 @@ class ClientCalls:
         kinds = (("unary", self._unary), ("stream", self._streams))
         return {(kind, version): count for kind, counts in kinds for version, count in counts.items()}
 
-    def before(self, metadata: Metadata, method: Method) -> None:
+    def before(self, metadata: CallMetadata | Metadata, method: Method) -> None:
         """Count a call. Raises NOT_SUPPORTED_FOR_LEARNER, or NO_LEADER if the call has `hasleader: true`."""
         if self._replica.is_learner and (method.service, method.name) not in FOR_LEARNERS:
             raise errors.NOT_SUPPORTED_FOR_LEARNER

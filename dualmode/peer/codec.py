@@ -32,6 +32,7 @@ PEER_MESSAGE_BYTES: Final = 512 * 1024 * 1024
 #: The size of the cache of encoded member IDs.
 CACHED_MEMBER_IDS: Final = 256
 
+_parse_message: Final = raftpb.Message.FromString
 #: Enum members by wire value.
 _ENTRY_TYPES: Final = {kind.value: kind for kind in EntryType}
 _MESSAGE_TYPES: Final = {kind.value: kind for kind in MessageType}
@@ -127,13 +128,13 @@ def decode_message(data: bytes) -> Message:
     Raises `UnknownMessageError` for an unknown or local message type, which a stream reader skips, as etcd does.
     """
     try:
-        read = raftpb.Message.FromString(data)
+        read = _parse_message(data)
         kind = _MESSAGE_TYPES.get(read.type)
         if kind is None:
             raise UnknownMessageError(f"unknown Raft message type {read.type}")
         if kind in LOCAL_MESSAGES:
             raise UnknownMessageError(f"{kind.printed} from another member")
-        entries = [_entry(one) for one in read.entries]
+        entries = [_entry(one) for one in read.entries[:]]  # Iterating the field itself ends in a slow exception.
     except (DecodeError, KeyError) as error:
         raise PeerError(f"not a Raft message: {error}") from None
     return Message(

@@ -348,7 +348,8 @@ def _check_from_peer(message: Message) -> None:
     if kind == MessageType.PROPOSAL and not message.entries:
         raise RaftError(f"raft: MsgProp from {message.sender:x} has no entries")
     if kind == MessageType.APPEND:
-        for index, entry in enumerate(message.entries, message.index + 1):
+        for position, entry in enumerate(message.entries):
+            index = message.index + 1 + position
             if entry.index != index:
                 raise RaftError(
                     f"raft: MsgApp from {message.sender:x} after {message.index} has entry {entry.index} at {index}"

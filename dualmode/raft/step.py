@@ -5,7 +5,7 @@ A message first passes the rules on terms, and then goes to the handler for the 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from dualmode.raft import candidate, elections, follower, leader, membership
@@ -60,7 +60,7 @@ _ANY_ROLE: Final[dict[MessageType, Handler]] = {
 }
 
 #: The handlers by role and message type. Other messages are ignored.
-_HANDLERS: Final[Mapping[StateType, Mapping[MessageType, Handler]]] = {
+_HANDLERS: Final[dict[StateType, dict[MessageType, Handler]]] = {
     StateType.FOLLOWER: {**follower.HANDLERS, **_ANY_ROLE},
     StateType.CANDIDATE: {**candidate.HANDLERS, **_ANY_ROLE},
     StateType.PRE_CANDIDATE: {**candidate.HANDLERS, **_ANY_ROLE},

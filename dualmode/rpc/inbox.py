@@ -10,6 +10,7 @@ from typing import Final, Protocol
 
 import trio
 
+from dualmode.edge.connection import Connection
 from dualmode.errors import Code, RpcError, copy_of, fixed_error
 from dualmode.http.routing import Link
 from dualmode.runtime.memory_budget import Claim
@@ -59,7 +60,7 @@ class Inbox:
     )
 
     def __init__(self, link: Link, stream_id: int, splitter: Splitter) -> None:
-        self._link = link
+        self._link: Connection | Link = link
         #: The charge for an unfinished message.
         self._partial: Claim | None = None
         self._stream_id = stream_id

@@ -920,7 +920,7 @@ def test_the_history_of_reset_streams_is_bounded() -> None:
 
 
 def test_heads_that_differ_only_in_their_timeout_are_routed_once() -> None:
-    """The routing callback, `classify`, runs again only for a new token or a malformed timeout ("soon").
+    """The routing callback, `classify`, runs again only for a new token or a timeout that is not alphanumeric.
 
     Each request still has its own fields and metadata, and a timeout with a line break is rejected.
     """
@@ -934,11 +934,11 @@ def test_heads_that_differ_only_in_their_timeout_are_routed_once() -> None:
     connection = ServerConnection(classify)
     connection.start(0.0)
     connection.receive(PREFACE + settings(), 0.0)
-    calls = [(b"1S", b"a"), (b"999m", b"a"), (b"5u", b"b"), (b"7u", b"a"), (b"soon", b"a")]
+    calls = [(b"1S", b"a"), (b"999m", b"a"), (b"5u", b"b"), (b"soon", b"a"), (b"1.5S", b"a")]
     for number, (timeout, token) in enumerate(calls):
         fields = (b"grpc-timeout", timeout), (b"token", token)
         (event,) = connection.receive(headers(2 * number + 1, *fields), 0.0)
         assert (event.head.fields, event.head.route, event.head.metadata) == (fields, token, None)
         event.head.metadata = "belongs to this timeout"
-    assert [head.get(b"grpc-timeout") for head in routed] == [b"1S", b"5u", b"soon"]
+    assert [head.get(b"grpc-timeout") for head in routed] == [b"1S", b"5u", b"1.5S"]
     assert connection.receive(headers(99, (b"grpc-timeout", b"1S\n"), (b"token", b"a")), 0.0) == []

@@ -89,7 +89,7 @@ class TlsSession:
 
     def take_output(self) -> bytes:
         """Return the ciphertext that is ready to be sent."""
-        return self._outgoing.read() if self._outgoing.pending else b""
+        return self._outgoing.read()
 
     def close(self) -> None:
         """Queue close_notify. Nothing can be sent after it."""

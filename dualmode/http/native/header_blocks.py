@@ -21,7 +21,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import lru_cache
-from typing import Final, Generic, TypeVar
+from typing import Any, Final, Generic, TypeVar
 
 import hpack
 from hpack.huffman_table import decode_huffman
@@ -191,8 +191,10 @@ class HeaderDecoder(Generic[Meaning]):
 
         Returns the fields, the offset of the first field in another form, and the size of the list so far.
         """
-        dynamic = self._table.dynamic_entries
-        pairs: list[tuple[bytes, bytes]] = []
+        # These are untyped, because compiled code would otherwise allocate a copy of each pair that it reads.
+        static: tuple[Any, ...] = _STATIC
+        dynamic: Any = self._table.dynamic_entries
+        pairs: list[Any] = []
         at = size_bytes = 0
         end = len(block)
         while at < end:
@@ -204,9 +206,9 @@ class HeaderDecoder(Generic[Meaning]):
                 at_next += 1
             if form == _OTHER or index >= _STATIC_END + len(dynamic):
                 break
-            pair = _STATIC[index] if index < _STATIC_END else dynamic[index - _STATIC_END]
+            pair: tuple[bytes, ...] = static[index] if index < _STATIC_END else dynamic[index - _STATIC_END]
+            name, value = pair
             if form != _INDEXED:
-                name = pair[0]
                 if not index:
                     name, at_next = _short_string(block, at_next)
                 value, at_next = _short_string(block, at_next)
@@ -214,8 +216,8 @@ class HeaderDecoder(Generic[Meaning]):
                     break
                 pair = (name, value)
                 if form == _ADDED:
-                    self._table.add(*pair)
-            size_bytes += len(pair[0]) + len(pair[1]) + _FIELD_OVERHEAD_BYTES
+                    self._table.add(name, value)
+            size_bytes += len(name) + len(value) + _FIELD_OVERHEAD_BYTES
             if size_bytes > self._most_bytes:
                 raise hpack.OversizedHeaderListError
             pairs.append(pair)
@@ -265,7 +267,11 @@ _STATIC: Final[Pairs] = ((b"", b""), *_TABLE)
 _STATIC_END: Final = len(_STATIC)
 #: The 7-bit length that means the length continues in the next byte.
 _LONG: Final = 0x7F
-_INDEXED, _ADDED, _PLAIN, _OTHER = range(4)
+#: The forms of a field: an index, a literal that is added to the table, a literal that is not, and all others.
+_INDEXED: Final = 0
+_ADDED: Final = 1
+_PLAIN: Final = 2
+_OTHER: Final = 3
 _NO_FORM: Final = (_OTHER, 0)
 #: The forms whose index continues in the next byte, with the amount to add to that byte.
 _LONG_FORMS: Final = {0xFF: (_INDEXED, 0x7F), 0x7F: (_ADDED, 0x3F), 0x0F: (_PLAIN, 0x0F), 0x1F: (_PLAIN, 0x0F)}

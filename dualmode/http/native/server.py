@@ -6,7 +6,6 @@ takes the single DATA frame as the body, and `respond` writes three frames in on
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
 from typing import Final
 
@@ -54,7 +53,6 @@ JOINED_DATA_BYTES: Final = 2 * 1024
 #: Heads with a deadline that one connection caches: a client calls only a few methods.
 _DEADLINE_HEADS: Final = 16
 _TIMEOUT_FIELD: Final = b"grpc-timeout"
-_TIMEOUT_VALUE: Final = re.compile(rb"[0-9]{1,8}[HMSmun]").fullmatch
 
 _NO_FIELDS: Final = ()
 #: A cached request: its head, its body limit and its content length.
@@ -443,8 +441,11 @@ class ServerConnection(Connection):
 
 
 def _without_timeout(pairs: Pairs) -> Pairs | None:
-    """Return a header list with the value of its `grpc-timeout` blanked, or None if it has no well-formed one."""
+    """Return a header list with the value of its `grpc-timeout` blanked, or None unless that value is alphanumeric.
+
+    Such a value is always valid in HTTP. Whether it is a valid timeout is checked for each call.
+    """
     for position, (name, value) in enumerate(pairs):
         if name == _TIMEOUT_FIELD:
-            return (*pairs[:position], (name, b""), *pairs[position + 1 :]) if _TIMEOUT_VALUE(value) else None
+            return (*pairs[:position], (name, b""), *pairs[position + 1 :]) if value.isalnum() else None
     return None

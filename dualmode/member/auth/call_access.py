@@ -17,7 +17,10 @@ from dualmode.member.state.auth.management import Tokens
 from dualmode.member.state.auth.permissions import Permissions
 from dualmode.member.state.auth.user_permissions import KeySet
 from dualmode.member.state.kv.transaction import Transaction
-from dualmode.rpc.calls import ClientCall
+from dualmode.rpc.calls import ClientCall, Metadata
+from dualmode.rpc.metadata import CallMetadata
+from dualmode.rpc.stream import StreamBase
+from dualmode.rpc.unary import UnaryBase
 from dualmode.runtime import conditions
 from dualmode.runtime.conditions import Problem
 from dualmode.runtime.fair_queue import Party
@@ -52,25 +55,24 @@ class Access:
 
     # --- Identity --------------------------------------------------------------------------------------------
 
-    def caller_of(self, call: ClientCall) -> Caller:
+    def caller_of(self, call: UnaryBase | StreamBase | ClientCall) -> Caller:
         """Return the user of a call, or ANONYMOUS if it has none. Raises INVALID_AUTH_TOKEN."""
         if not self._accounts.is_enabled:
             return ANONYMOUS
-        metadata = call.metadata
+        metadata: CallMetadata | Metadata = call.metadata
         if metadata.token is not None:
             caller = self._tokens.caller_of(metadata.token, self._accounts.revision)
             if caller is None:
                 raise errors.INVALID_AUTH_TOKEN
             return caller
         name = call.peer.common_name
-        if name is None or not self._has_own_certificate(call):
+        if name is None or not self._has_own_certificate(metadata):
             return ANONYMOUS
         return Caller(name, self._accounts.revision)
 
-    def _has_own_certificate(self, call: ClientCall) -> bool:
+    def _has_own_certificate(self, metadata: CallMetadata | Metadata) -> bool:
         # Behind etcd's gateway, the certificate is the gateway's and does not identify the client. dualmode's JSON
         # gateway is part of the listener, so it sees the client's own certificate.
-        metadata = call.metadata
         return self._trusts_certificates and not (metadata.is_gateway and metadata.get(_FOREIGN_GATEWAY) is not None)
 
     def is_certified_json_client(self, call: ClientCall) -> bool:
@@ -81,7 +83,7 @@ class Access:
         """
         metadata, name = call.metadata, call.peer.common_name
         is_direct = metadata.is_gateway and not metadata.is_forwarded
-        is_verified = is_direct and call.peer.is_tls and self._has_own_certificate(call)
+        is_verified = is_direct and call.peer.is_tls and self._has_own_certificate(metadata)
         return is_verified and (name is None or self._accounts.user_permissions(name) is not None)
 
     def named_caller_of(self, call: ClientCall) -> Caller:

@@ -17,7 +17,9 @@ from dualmode import errors, limits
 from dualmode.api import etcdserverpb
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import RpcError, copy_of
+from dualmode.member.auth.call_access import Access
 from dualmode.member.lease import listing
+from dualmode.member.lease.cluster_leader import ClusterLeader
 from dualmode.member.lease.interface import Guard, Leader, NoGuard, ProposeFor
 from dualmode.member.lease.keep_alive_responses import KeepAliveResponses
 from dualmode.member.lease.lessor import Lease, Lessor
@@ -36,6 +38,7 @@ from dualmode.rpc.decode import decode
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.rpc.reserve import Reserve
 from dualmode.rpc.step_scheduler import StepScheduler
+from dualmode.rpc.stream import StreamBase
 from dualmode.runtime.fair_queue import Party
 
 #: How long the leader waits for a quorum before it asks for a retry (etcd: 1 s). It waits for pending entries until the
@@ -94,7 +97,7 @@ class LeaseService:
         self._lessor = lessor
         self._attached = attached
         attached.on_attach = lessor.note_attachment  # `_authorize_renewal` caches permissions for the attached keys.
-        self._leader = leader
+        self._leader: ClusterLeader | Leader = leader
         self._leader_streams = leader_streams
         self._scheduler = scheduler
         self._propose = propose
@@ -102,7 +105,7 @@ class LeaseService:
         self._next_lease_id = next_lease_id
         self._request_timeout_seconds = request_timeout_seconds
         self._now = now
-        self._guard = guard or NoGuard()
+        self._guard: Access | Guard = guard or NoGuard()
         self._responses = KeepAliveResponses()
         self._renewals = RenewalQueue(self._renew, flusher, request_timeout_seconds, max_member_renewals)
         self._max_stream_renewals = max_stream_renewals
@@ -164,7 +167,9 @@ class LeaseService:
             if failure is not None:
                 raise copy_of(failure)
 
-    def _accept(self, stream: ServerStream, renewals: StreamRenewals, messages: list[bytes], raises: bool) -> int:
+    def _accept(
+        self, stream: StreamBase | ServerStream, renewals: StreamRenewals, messages: list[bytes], raises: bool
+    ) -> int:
         """Serve or queue keep-alive requests and return how many were accepted, counting from the first.
 
         Stops at a queue limit and at an invalid or unauthorized request, whose error is raised if `raises` is set.

@@ -174,9 +174,9 @@ class WaitingProposals:
         if by_index and next(reversed(by_index)) >= first_index:
             # This member's earlier entries were overwritten here, but another member may still commit its copies.
             self._track_by_id([by_index.pop(index) for index in list(by_index) if index >= first_index])
-        for index, proposal in enumerate(batch, first_index):
+        for position, proposal in enumerate(batch):
             proposal.term = term
-            by_index[index] = proposal
+            by_index[first_index + position] = proposal
 
     def _track_by_id(self, proposals: list[Proposal]) -> None:
         """Track proposals that have lost their place in this log but may be committed, so must not be repeated."""

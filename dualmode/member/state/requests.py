@@ -167,13 +167,13 @@ def encode(kind: int, message: bytes, request_id: int, caller: Caller = ANONYMOU
     low = LOW_BITS[request_id & 0x3FFF]
     if caller is ANONYMOUS and kind < _HEADER:  # the common case without authentication
         return b"".join((_TAGS[kind], varint(len(message)), message, ids.lead, low, ids.high_varint))
-    header = b"\x08" + low + ids.high_varint
+    header = b"\x08%b%b" % (low, ids.high_varint)
     if caller is not ANONYMOUS:
         username = names.encode(caller.username)
-        header += b"\x12" + varint(len(username)) + username + b"\x18" + varint(caller.auth_revision)
-    header_field = _HEADER_TAG + varint(len(header)) + header
-    lead = _TAGS[kind] + varint(len(message))
-    return b"".join((lead, message, header_field) if kind < _HEADER else (header_field, lead, message))
+        header = b"%b\x12%b%b\x18%b" % (header, varint(len(username)), username, varint(caller.auth_revision))
+    if kind < _HEADER:
+        return b"".join((_TAGS[kind], varint(len(message)), message, _HEADER_TAG, varint(len(header)), header))
+    return b"".join((_HEADER_TAG, varint(len(header)), header, _TAGS[kind], varint(len(message)), message))
 
 
 @dataclass(slots=True, init=False)

@@ -107,7 +107,7 @@ def history_row(key: bytes, main: int, sub: int) -> bytes:
     """Return the key of the history row of one version."""
     if 0 in key:
         key = key.replace(b"\x00", b"\x00\xff")
-    return b"H" + key + _KEY_END + _pack_inverted(~main, ~sub)
+    return b"H%b%b%b" % (key, _KEY_END, _pack_inverted(~main, ~sub))
 
 
 def history_row_of(key: bytes, record_name: bytes) -> bytes:

@@ -502,15 +502,15 @@ class Store:
         batch, pending, main = self._batch, self._pending, self.revision + 1
         assert batch is not None, "a put belongs to a batch"
         size_bytes = 0
-        for sub, change in enumerate(puts, first_sub):
-            kv = change.kv
+        for position, change in enumerate(puts):
+            sub, kv = first_sub + position, change.kv
             batch.put(rows.revision_row(main, sub), kv)
             size_bytes += len(kv) + _RECORD_KEY_BYTES
             if len(kv) >= LARGE_RECORD_BYTES:
                 self._large[b"K" + change.key] = large_records.head_of(kv, main, sub, change.key)
         put = batch.rows.put
-        for sub, change in enumerate(puts, first_sub):
-            put(rows.history_row(change.key, main, sub), b"")
+        for position, change in enumerate(puts):
+            put(rows.history_row(change.key, main, first_sub + position), b"")
             pending.put(b"K" + change.key, change.kv)
         state = self.state
         state.record_count += len(puts)

@@ -13,6 +13,8 @@ from __future__ import annotations
 
 from typing import Final, TypeVar
 
+from google.protobuf.message import Message
+
 from dualmode.api import authpb
 from dualmode.member.state import names
 from dualmode.member.state.auth.user_permissions import UserPermissions, permissions_of
@@ -26,7 +28,7 @@ _REVISION_ROW: Final = b"authRevision"
 #: etcd counts the creation of its buckets as the first change.
 _FIRST_REVISION: Final = 1
 
-Account = TypeVar("Account", "authpb.User", "authpb.Role")
+Account = TypeVar("Account", bound=Message)
 
 
 class Accounts:

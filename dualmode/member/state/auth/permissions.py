@@ -32,13 +32,15 @@ class Permissions:
     def check_read(self, caller: Caller, key: bytes, range_end: bytes) -> None:
         """Require read permission for the whole interval."""
         permissions = self._permissions_of(caller)
-        if not permissions.is_root and not permissions.readable.covers(*interval(key, range_end)):
+        low, high = interval(key, range_end)
+        if not permissions.is_root and not permissions.readable.covers(low, high):
             raise errors.PERMISSION_DENIED
 
     def check_write(self, caller: Caller, key: bytes, range_end: bytes) -> None:
         """Require write permission for the whole interval."""
         permissions = self._permissions_of(caller)
-        if not permissions.is_root and not permissions.writable.covers(*interval(key, range_end)):
+        low, high = interval(key, range_end)
+        if not permissions.is_root and not permissions.writable.covers(low, high):
             raise errors.PERMISSION_DENIED
 
     def readable_keys(self, caller: Caller) -> KeySet:
