@@ -61,7 +61,7 @@ To get an etcd snapshot of this data, stop the member and run:
 
 
 @frozen
-class Listing:
+class DirectoryListing:
     """The contents of a data directory; empty if the directory does not exist."""
 
     path: str
@@ -79,7 +79,7 @@ class Listing:
         return self.marker is not None or "store" in self.member_names
 
 
-def identify(listing: Listing) -> Mode | None:
+def identify(listing: DirectoryListing) -> Mode | None:
     """Return the mode that owns the data directory, or None if it is new. Raises StartError if it is unusable."""
     modes = [mode for mode in Mode if mode in listing.names]
     if len(modes) > 1:
@@ -94,13 +94,13 @@ def identify(listing: Listing) -> Mode | None:
     return modes[0]
 
 
-def check_is_member(listing: Listing) -> None:
+def check_is_member(listing: DirectoryListing) -> None:
     """Raise StartError unless the data directory belongs to a dualmode member."""
     if identify(listing) is not Mode.MEMBER:
         raise StartError(f"there is no member in {listing.path}: specify the data dir that the member was started with")
 
 
-def check_mode(listing: Listing, expected: Mode) -> None:
+def check_mode(listing: DirectoryListing, expected: Mode) -> None:
     """Raise StartError if the data directory belongs to a mode other than `expected`."""
     found = identify(listing)
     if found is not None and found is not expected:
@@ -110,14 +110,14 @@ def check_mode(listing: Listing, expected: Mode) -> None:
         )
 
 
-def unexpected(listing: Listing) -> list[str]:
+def unexpected(listing: DirectoryListing) -> list[str]:
     """Return the entries that neither dualmode nor etcd creates. Like etcd, dualmode warns about them."""
     wal_dir = listing.wal_dir
     own = {wal_dir.name} if wal_dir is not None and wal_dir.parent == Path(listing.path) else set()
     return sorted(listing.names - _EXPECTED - own)
 
 
-def _check_member(listing: Listing) -> None:
+def _check_member(listing: DirectoryListing) -> None:
     if listing.marker is None:
         if listing.has_bbolt or (listing.has_log and not listing.has_etcd_guard):
             log = "" if listing.wal_dir is None else f" --wal-dir {listing.wal_dir}"
@@ -141,7 +141,7 @@ def _check_member(listing: Listing) -> None:
         )
 
 
-def _format(listing: Listing) -> int:
+def _format(listing: DirectoryListing) -> int:
     try:
         version = json.loads(listing.marker or "")["format"]
     except (ValueError, KeyError, TypeError, RecursionError):
@@ -166,13 +166,13 @@ def check_name(given: str, path: Path) -> None:
         )
 
 
-def read_listing(path: Path, wal_dir: Path | None = None) -> Listing:
+def read_listing(path: Path, wal_dir: Path | None = None) -> DirectoryListing:
     """List a data directory, which need not exist. Raises StartError if it cannot be read."""
     names = _names(path)
     member = path / Mode.MEMBER
     has_etcd_guard = os.path.isdir(member / _ETCD_DATABASE)
     member_names = _names(member) - {unfinished_path(member / MARKER).name}
-    return Listing(
+    return DirectoryListing(
         path=str(path),
         names=names,
         member_names=frozenset(name for name in member_names if not _is_empty(member / name)),

@@ -38,13 +38,13 @@ _SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
 _log = log.get("main")
 
 
-class Start(Protocol):
+class EntryPoint(Protocol):
     """A mode's entry point. It calls `ready` once when it is serving, and runs until it is cancelled or stops."""
 
     def __call__(self, *, ready: Callable[[], None]) -> Awaitable[None]: ...
 
 
-def run(start: Start, environ: Mapping[str, str] = os.environ) -> int:
+def run(start: EntryPoint, environ: Mapping[str, str] = os.environ) -> int:
     """Run a mode to completion, log any error, and return the exit code."""
     life = _Run(start, environ.get("NOTIFY_SOCKET", ""))
     try:
@@ -78,7 +78,7 @@ def _report(error: BaseException) -> int:
 class _Run:
     """One run of one mode."""
 
-    def __init__(self, start: Start, notify_socket: str) -> None:
+    def __init__(self, start: EntryPoint, notify_socket: str) -> None:
         self._start = start
         self._notify_socket = notify_socket
         self._notified: set[str] = set()

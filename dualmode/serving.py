@@ -40,8 +40,8 @@ from dualmode.rpc.departed_clients import waits_for_lock
 from dualmode.rpc.loop_monitor import LOOP_MONITOR
 from dualmode.runtime import cgroups, log, platform
 from dualmode.runtime.memory_budget import (
+    BudgetPool,
     MemoryBudget,
-    Pool,
 )
 from dualmode.runtime.memory_monitor import MIN_MEMBER_BYTES, MIN_PROXY_BYTES, GrowthCollector, LimitFollower
 from dualmode.status.metrics import Bindings
@@ -150,7 +150,9 @@ class Serving:
 
     def bindings(self) -> Bindings:
         """Return the metrics of the listeners."""
-        pools: list[tuple[tuple[str, ...], Pool]] = [((name,), pool) for name, pool in self.budget.pools().items()]
+        pools: list[tuple[tuple[str, ...], BudgetPool]] = [
+            ((name,), pool) for name, pool in self.budget.pools().items()
+        ]
         return {
             "dualmode_audit_records_dropped_total": lambda: 0 if self._audit_log is None else self._audit_log.dropped,
             "dualmode_connections": lambda: self.admission.open,

@@ -41,7 +41,7 @@ Runner = Callable[[MemberSettings | ProxySettings], int]
 
 
 @frozen
-class Choice:
+class ChosenMode:
     """The selected mode, its settings, and the warnings to log about them."""
 
     mode: Mode
@@ -96,7 +96,7 @@ def _report_unusable_data_dir(loaded: Loaded, error: StartError) -> None:
             trio.run(report_error, settings, error)
 
 
-def choose(loaded: Loaded) -> Choice:
+def choose(loaded: Loaded) -> ChosenMode:
     """Select the mode and resolve its settings. As in etcd, an existing data directory overrides --proxy.
 
     Raises `ConfigError` with all configuration errors, or `StartError` if the data directory is unusable.
@@ -125,7 +125,7 @@ def choose(loaded: Loaded) -> Choice:
     settings = loaded.settings(mode)
     if mode is Mode.MEMBER and not (listing.has_log and listing.member_names):
         _check_data_dir_is_not_bypassed(loaded, directory)
-    return Choice(mode, settings, loaded.notices_for(mode) + notices)
+    return ChosenMode(mode, settings, loaded.notices_for(mode) + notices)
 
 
 def _apply_packaged_data_dir(loaded: Loaded) -> None:
@@ -215,7 +215,7 @@ def _run_workers(settings: ProxySettings, on_ready: Callable[[], None]) -> int:
     shared = replace(settings, serving=replace(settings.serving, reuse_port=True))
     with collector_paused():
         from dualmode import lifecycle
-        from dualmode.proxy.workers.supervisor import Supervisor, check_ports_are_free
+        from dualmode.proxy.workers.supervisor import WorkerSupervisor, check_ports_are_free
 
         run_mode = _import_mode(shared)  # before forking, so that the workers share the memory
 
@@ -231,7 +231,7 @@ def _run_workers(settings: ProxySettings, on_ready: Callable[[], None]) -> int:
         on_ready()
 
     check_ports_are_free(settings.serving)
-    return Supervisor(settings.workers, run_worker, announce, partial(notify, "STOPPING=1")).run()
+    return WorkerSupervisor(settings.workers, run_worker, announce, partial(notify, "STOPPING=1")).run()
 
 
 def _import_mode(settings: MemberSettings | ProxySettings) -> Callable[..., Awaitable[None]]:

@@ -1,14 +1,14 @@
 """Memory budgets that a few small requests can fill."""
 
 from dualmode.http.routing import PeerIdentity
-from dualmode.runtime.memory_budget import Account, MemoryBudget, Pool
+from dualmode.runtime.memory_budget import Account, BudgetPool, MemoryBudget
 
 
 def small_budget(limit_bytes, ceiling_bytes=1 << 30):
     """Return a budget whose pools all have the same limit and ceiling."""
     budget = MemoryBudget()
     for name in budget.pools():
-        setattr(budget, name, Pool(limit_bytes, ceiling_bytes))
+        setattr(budget, name, BudgetPool(limit_bytes, ceiling_bytes))
     return budget
 
 

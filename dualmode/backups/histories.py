@@ -26,10 +26,10 @@ from dualmode.backups.changes.segments import Segment, parse_segment
 from dualmode.backups.errors import NoBackupsError
 from dualmode.backups.listing import Backup, Listing, time_order
 from dualmode.backups.names import (
-    Health,
     Merger,
     Record,
     Sample,
+    SourceHealth,
     parse_stem,
 )
 
@@ -37,12 +37,12 @@ from dualmode.backups.names import (
 MAX_CLOCK_SKEW_SECONDS: Final = 3600.0
 #: What an operator needs to know about a backup that is not sound.
 DOUBTS: Final = {
-    Health.ISOLATED: "its member had no quorum, so it may lack recent writes",
-    Health.CORRUPT: "its member had the CORRUPT alarm",
+    SourceHealth.ISOLATED: "its member had no quorum, so it may lack recent writes",
+    SourceHealth.CORRUPT: "its member had the CORRUPT alarm",
 }
 
 
-class Entry(NamedTuple):
+class RecordedBackup(NamedTuple):
     """A backup with its record."""
 
     backup: Backup
@@ -54,8 +54,8 @@ class History:
     """The backups of one history, sorted by time."""
 
     name: str
-    entries: list[Entry]
-    tip: Entry
+    entries: list[RecordedBackup]
+    tip: RecordedBackup
     #: Empty for etcd, and for a cluster that was never forced or restored.
     epoch_id: str
     #: The segments of its chains that go beyond the tip.
@@ -76,13 +76,13 @@ class History:
     @property
     def evidence(self) -> Record | None:
         """The most advanced record that describes the cluster, or None if all are from an earlier release."""
-        if self.tip.record.health is not Health.UNKNOWN:
+        if self.tip.record.health is not SourceHealth.UNKNOWN:
             return self.tip.record
-        records = [record for _, record in self.entries if record.health in (Health.SOUND, Health.ISOLATED)]
+        records = [record for _, record in self.entries if record.health in (SourceHealth.SOUND, SourceHealth.ISOLATED)]
         return max(records, key=lambda record: record.revision, default=None)
 
 
-def _with_records(listing: Listing) -> Iterator[Entry]:
+def _with_records(listing: Listing) -> Iterator[RecordedBackup]:
     """Yield each backup with its record. One without a record joins the previous one, unless the revision went back."""
     records = {record.stem: record for record in listing.records}
     # A lifecycle rule can expire the oldest record before its backup, so the start of each history counts too.
@@ -94,9 +94,9 @@ def _with_records(listing: Listing) -> Iterator[Entry]:
             history, _, revision, _ = pending.pop()
         if (record := records.get(backup.stem)) is None:
             joined = history if history and backup.revision >= revision else backup.stem
-            record = Record(backup.stem, joined, Health.UNKNOWN, 0, backup.revision)
+            record = Record(backup.stem, joined, SourceHealth.UNKNOWN, 0, backup.revision)
         history, revision = record.history, backup.revision
-        yield Entry(backup, record)
+        yield RecordedBackup(backup, record)
 
 
 def _merged_names(mergers: Sequence[Merger]) -> dict[str, str]:
@@ -117,13 +117,13 @@ class Histories:
         names = self._names = _merged_names(listing.mergers)
         #: Every backup, sorted by time.
         self.entries = [
-            Entry(backup, record._replace(history=names.get(record.history, record.history)))
+            RecordedBackup(backup, record._replace(history=names.get(record.history, record.history)))
             for backup, record in self._recorded
         ]
         self._supersessions = [one._replace(by=names.get(one.by, one.by)) for one in listing.supersessions]
         #: The backups whose date in the future an operator has accepted, each with its history.
         self._misdated = {(marker.stem, marker.by) for marker in self._supersessions}
-        grouped: dict[str, list[Entry]] = {}
+        grouped: dict[str, list[RecordedBackup]] = {}
         for entry in self.entries:
             grouped.setdefault(entry.record.history, []).append(entry)
         epochs = {marker.stem: marker.epoch_id for marker in listing.epochs}
@@ -139,15 +139,15 @@ class Histories:
             self.by_name[name] = History(name, entries, tip, epoch_id, later, uncovered)
         self.current = [history for history in self.by_name.values() if not self._is_superseded(history)]
 
-    def rank(self, entry: Entry) -> tuple[bool, int, bool, float]:
+    def rank(self, entry: RecordedBackup) -> tuple[bool, int, bool, float]:
         """Return the key by which the best backup of a history, its tip, sorts last.
 
         A backup that is not corrupt wins, then the higher revision, then one with a trusted date, then the later one.
         """
         backup, record = entry
-        return record.health is not Health.CORRUPT, record.revision, not self.is_excused(entry), backup.taken_at
+        return record.health is not SourceHealth.CORRUPT, record.revision, not self.is_excused(entry), backup.taken_at
 
-    def is_excused(self, entry: Entry) -> bool:
+    def is_excused(self, entry: RecordedBackup) -> bool:
         """Return whether an operator has accepted the backup in spite of its date."""
         return (entry.record.stem, entry.record.history) in self._misdated
 
@@ -205,7 +205,7 @@ class Histories:
         """Return these histories as they are once `mergers` are stored."""
         return Histories(replace(self.listing, mergers=[*self.listing.mergers, *mergers]))
 
-    def dated_ahead(self, history: History, now: float) -> list[Entry]:
+    def dated_ahead(self, history: History, now: float) -> list[RecordedBackup]:
         """Return the backups of `history` that are dated well after `now`, unless an operator has accepted that."""
         ahead = (entry for entry in history.entries if entry.backup.taken_at > now + MAX_CLOCK_SKEW_SECONDS)
         return [entry for entry in ahead if not self.is_excused(entry)]

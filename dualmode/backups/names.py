@@ -47,7 +47,7 @@ class ParsedName(NamedTuple):
     extra_suffix: str
 
 
-class Health(StrEnum):
+class SourceHealth(StrEnum):
     """The state of the member that supplied a backup."""
 
     SOUND = "sound"
@@ -73,7 +73,7 @@ class Record(NamedTuple):
     stem: str
     #: The stem of the first backup of its history.
     history: str
-    health: Health
+    health: SourceHealth
     #: 0 if it is unknown.
     cluster_id: int
     #: The store's revision. The one in the stem is lower if the last deletions have been compacted.
@@ -205,7 +205,7 @@ def parse_marker(name: str) -> Marker | Upload | None:
         marker, parsed = Upload(match[3], int(match[2]), match[1] == "ed"), parse_name(match[3])
     elif match := _RECORD.fullmatch(name):
         samples = tuple(Sample(*(int(part, 16) for part in parts)) for parts in re.findall(_SAMPLE, match[6]))
-        marker = Record(match[1], match[2], Health(match[3]), int(match[4], 16), int(match[5]), samples)
+        marker = Record(match[1], match[2], SourceHealth(match[3]), int(match[4], 16), int(match[5]), samples)
         parsed = parse_stem(marker.stem)
     elif match := _EPOCH.fullmatch(name):
         marker, parsed = EpochRecord(match[1], match[2]), parse_stem(match[1])

@@ -22,10 +22,10 @@ from dualmode.backups.errors import (
 )
 from dualmode.backups.fetching import fetched
 from dualmode.backups.folding import Folded, KeyCounts, Row, compacted_revision, live_rows, write_folded
-from dualmode.backups.histories import Entry, History
+from dualmode.backups.histories import History, RecordedBackup
 from dualmode.backups.interface import CHANGES_FOLDER, Location, Progress, no_progress
 from dualmode.backups.listing import Backup
-from dualmode.backups.names import Health, Record
+from dualmode.backups.names import Record, SourceHealth
 from dualmode.backups.points import AtBackup, AtRevision, AtTime, Point, format_time
 from dualmode.backups.reporting import command_for, describe_chain
 from dualmode.backups.selection import select_newest
@@ -38,10 +38,10 @@ _CHOOSE: Final = "choose an earlier point with `dualmode backup prepare --to`"
 _MAX_DATE_SHIFT_SECONDS: Final = 10.0
 
 
-class State(NamedTuple):
+class PastState(NamedTuple):
     """A state that can be restored. `str()` describes it."""
 
-    entry: Entry
+    entry: RecordedBackup
     revision: int
     #: The Unix time at which the cluster had this state, if that is known.
     time: float | None
@@ -51,12 +51,12 @@ class State(NamedTuple):
     is_later: bool = False
 
     @classmethod
-    def of(cls, entry: Entry) -> State:
+    def of(cls, entry: RecordedBackup) -> PastState:
         """Return the last state in a backup."""
         return cls(entry, entry.record.revision, entry.backup.taken_at)
 
     @classmethod
-    def within(cls, chain: Chain, revision: int, time: float | None) -> State:
+    def within(cls, chain: Chain, revision: int, time: float | None) -> PastState:
         """Return the state at a revision of a chain whose backup is present."""
         assert chain.base is not None, "the chain is in a history"
         return cls(chain.base, revision, time or None, chain if revision > chain.start else None)
@@ -69,7 +69,7 @@ class State(NamedTuple):
 class _Moment(NamedTuple):
     """The last state of one history up to a time."""
 
-    state: State
+    state: PastState
     #: Whether a continuous backup had stopped recording by that time.
     is_in_gap: bool
     #: Whether the history went on after that time.
@@ -115,14 +115,14 @@ class Past:
         self._opened = None
         self._files.close()
 
-    def rows(self, state: State, ttls: dict[int, int] | None = None) -> Iterator[Row]:
+    def rows(self, state: PastState, ttls: dict[int, int] | None = None) -> Iterator[Row]:
         """Return the rows of the keys that exist in `state`, oldest first. `ttls` receives the chain's leases."""
         base = self.snapshot(state.entry.backup)
         if state.chain is None:
             return live_rows(base, state.revision, self.progress)
         return self.replayer.live_rows(base, state.chain, state.revision, {} if ttls is None else ttls)
 
-    def write(self, state: State, revision: int, target: Path) -> KeyCounts:
+    def write(self, state: PastState, revision: int, target: Path) -> KeyCounts:
         """Write `state` as a snapshot at `revision`, its own or a higher one, and count its keys."""
         ttls: dict[int, int] = {}
         base, is_whole = self.snapshot(state.entry.backup), state.revision == state.entry.record.revision
@@ -130,7 +130,7 @@ class Past:
         return write_folded(folded, target, self.progress)
 
     @contextmanager
-    def file(self, state: State) -> Iterator[Path]:
+    def file(self, state: PastState) -> Iterator[Path]:
         """Yield a temporary snapshot of `state`, at its own revision."""
         with tempfile.TemporaryDirectory(prefix="dualmode-", dir=self._scratch) as directory:
             self.write(state, state.revision, path := Path(directory, "snapshot"))
@@ -141,7 +141,7 @@ class Past:
         """Return the chains whose backups are in `history`, the latest first."""
         return [chain for chain in self.chains if chain.is_in(history.name)]
 
-    def find(self, point: Point | None, candidate: str = "") -> State:
+    def find(self, point: Point | None, candidate: str = "") -> PastState:
         """Return the state at `point`, by default the newest. `candidate` names a backup of the history to search.
 
         If that is not the tip, a revision is taken from its own chain, even if a later backup has other writes there.
@@ -149,7 +149,7 @@ class Past:
         """
         return self._dated(self._find(point, candidate))
 
-    def _find(self, point: Point | None, candidate: str) -> State:
+    def _find(self, point: Point | None, candidate: str) -> PastState:
         if point is None:
             return self._newest(candidate)
         histories = self.searched(candidate)
@@ -157,7 +157,7 @@ class Past:
             case AtBackup(stem):
                 for entry in (entry for history in histories for entry in history.entries):
                     if entry.backup.stem == stem:
-                        return State.of(entry)
+                        return PastState.of(entry)
                 raise UnrestorablePointError(
                     f"{self.location} has no backup {stem}; `dualmode backup list` shows the names"
                 )
@@ -165,12 +165,12 @@ class Past:
                 for chain in self.chains_of(histories[0]) if candidate else ():
                     is_named = chain.base and chain.base.backup.name == candidate and chain.base != histories[0].tip
                     if is_named and chain.start < revision <= chain.reach:
-                        return State.within(chain, revision, None)
+                        return PastState.within(chain, revision, None)
                 return self._at_revision(histories, revision)
             case AtTime(time):
                 return self._at_time(histories, time)
 
-    def _dated(self, state: State) -> State:
+    def _dated(self, state: PastState) -> PastState:
         """Return `state` with `is_later` set, for printing."""
         chain, (backup, record), time = state.chain, state.entry, state.time
         if chain is None:  # A backup is dated by its start, and another chain may know the state at that time.
@@ -183,7 +183,7 @@ class Past:
             return state._replace(is_later=self.replayer.read(chain.segments[-1]).marks[-1].revision < chain.last)
         return state._replace(is_later=True)
 
-    def _listed(self, states: list[State]) -> str:
+    def _listed(self, states: list[PastState]) -> str:
         return "; ".join(str(self._dated(state)) for state in states)
 
     def searched(self, candidate: str) -> list[History]:
@@ -197,7 +197,7 @@ class Past:
         chains = [chain for chain in self.chains_of(history) if chain.last > history.tip.record.revision]
         return [chain for chain in chains if chain.last == max(one.last for one in chains)]
 
-    def _newest(self, candidate: str) -> State:
+    def _newest(self, candidate: str) -> PastState:
         try:
             backup = select_newest(self.histories, candidate)
         except NoBackupsError:
@@ -205,15 +205,17 @@ class Past:
             raise
         history = next((one for one in self.histories.current if one.tip.backup == backup), None)
         if history is None:  # An operator has chosen a doubtful candidate.
-            return State.of(Entry(backup, Record(backup.stem, backup.stem, Health.UNKNOWN, 0, backup.revision)))
+            return PastState.of(
+                RecordedBackup(backup, Record(backup.stem, backup.stem, SourceHealth.UNKNOWN, 0, backup.revision))
+            )
         self.check_uncovered_chains(history)
         if chains := self.furthest(history):
             chain = self._unbroken(chains, chains[0].last)
             self._check_is_unforked(chain, history, chain.last)
-            state = State.within(chain, chain.last, chain.until)
+            state = PastState.within(chain, chain.last, chain.until)
         else:
             idle = (chain.until for chain in self.chains if chain.base == history.tip)
-            state = State.of(history.tip)._replace(time=max([backup.taken_at, *idle]))
+            state = PastState.of(history.tip)._replace(time=max([backup.taken_at, *idle]))
         self._check_for_lost_backups(state.revision)
         self._check_for_renamed_changes(history, state.revision)
         return state
@@ -262,7 +264,7 @@ class Past:
         if best.reach < revision:
             raise DamagedBackupError(
                 f"{self.location} lacks some of the changes up to revision {revision}. The nearest state that can be "
-                f"restored is {State.within(best, best.reach, None)}; {_CHOOSE}"
+                f"restored is {PastState.within(best, best.reach, None)}; {_CHOOSE}"
             )
         return best
 
@@ -282,9 +284,9 @@ class Past:
             f"them, run {command_for(chain, revision)}. For the later data, give --to a time or the name of a backup"
         )
 
-    def _at_revision(self, histories: list[History], revision: int) -> State:
+    def _at_revision(self, histories: list[History], revision: int) -> PastState:
         """Search the current histories, and then the superseded ones, which can have used the same revisions."""
-        nearest: list[State] = []
+        nearest: list[PastState] = []
         current = [history for history in histories if history in self.histories.current]
         for group in (current, [history for history in histories if history not in current]):
             if found := [state for history in group if (state := self._revision_in(history, revision, nearest))]:
@@ -293,38 +295,38 @@ class Past:
         earlier = [state for state in nearest if state.revision < revision]
         raise self._unrestorable(f"revision {revision}", [*earlier[-1:], *nearest[len(earlier) :][:1]])
 
-    def _revision_in(self, history: History, revision: int, nearest: list[State]) -> State | None:
+    def _revision_in(self, history: History, revision: int, nearest: list[PastState]) -> PastState | None:
         """Return the state at `revision` in one history. If there is none, add those that it has to `nearest`."""
         entries, chains = usable_entries(history), self.chains_of(history)
         # A later backup has compacted at least as much.
         following = next((entry for entry in entries if entry.record.revision >= revision), None)
         if following and following.record.revision == revision:
             self._check_agrees(following, uncovered_chains(self.histories, history), revision)
-            return State.of(following)
+            return PastState.of(following)
         chain = next((chain for chain in chains if chain.start < revision <= chain.reach), None)
         # A chain has the users and leases of its time. But one that ends before the next backup may be a dead end.
         if following and (chain is None or chain.last < following.record.revision):
             if (oldest := compacted_revision(self.snapshot(following.backup))) <= revision:
                 self._check_agrees(following, chains, revision)
-                return State(following, revision, None)
-            nearest.append(State(following, oldest, None))
+                return PastState(following, revision, None)
+            nearest.append(PastState(following, oldest, None))
         if chain is not None:
             self._check_is_unforked(chain, history, revision)
-            return State.within(chain, revision, None)
-        nearest += [*map(State.of, entries), *(State.within(one, one.reach, None) for one in chains)]
+            return PastState.within(chain, revision, None)
+        nearest += [*map(PastState.of, entries), *(PastState.within(one, one.reach, None) for one in chains)]
         return None
 
-    def _check_agrees(self, entry: Entry, chains: list[Chain], revision: int) -> None:
+    def _check_agrees(self, entry: RecordedBackup, chains: list[Chain], revision: int) -> None:
         """Raise if one of `chains` has `revision` too, but with other writes than the backup."""
         for chain in (chain for chain in chains if chain.start < revision <= chain.reach):
             if self.replayer.contradicts_snapshot(chain, self.snapshot(entry.backup), revision):
                 raise self._forked(chain, revision)
 
-    def _at_time(self, histories: list[History], time: float) -> State:
+    def _at_time(self, histories: list[History], time: float) -> PastState:
         """Return the last state up to `time`, unless another history was being backed up around that time too."""
         found = [one for history in histories if (one := self._time_in(history, time))]
         later = (entry for history in histories for entry in usable_entries(history) if _taken_at(entry) > time)
-        following = [State.of(entry) for entry in sorted(later, key=_taken_at)[:1]]
+        following = [PastState.of(entry) for entry in sorted(later, key=_taken_at)[:1]]
         latest = max((one.state.time or 0 for one in found), default=0)
         found = [one for one in found if one.has_later or one.state.time == latest]
         if len(found) == 1 and not found[0].is_in_gap:
@@ -339,14 +341,14 @@ class Past:
     def _time_in(self, history: History, time: float) -> _Moment | None:
         entries = usable_entries(history)
         has_later = any(_taken_at(entry) > time for entry in entries)
-        covered: list[tuple[State, float]] = []
-        moments = [_Moment(State.of(entry), False, has_later) for entry in entries if _taken_at(entry) <= time]
+        covered: list[tuple[PastState, float]] = []
+        moments = [_Moment(PastState.of(entry), False, has_later) for entry in entries if _taken_at(entry) <= time]
         for chain in self.chains_of(history):
             if chain.since <= time and (bracket := self.replayer.bracket(chain, time)):
-                state = State.within(chain, bracket.mark.revision, bracket.mark.time)
+                state = PastState.within(chain, bracket.mark.revision, bracket.mark.time)
                 if bracket.is_covered and _taken_at(state.entry) > time + _MAX_DATE_SHIFT_SECONDS:
                     # Either an earlier backup's clock was fast, or this job's was slow.
-                    earlier = [State.of(entry) for entry in entries if _taken_at(entry) <= time]
+                    earlier = [PastState.of(entry) for entry in entries if _taken_at(entry) <= time]
                     raise _clocks_disagree(time, [*earlier[-1:], state])
                 moments.append(_Moment(state, True, has_later))
                 covered += [(state, bracket.at_most)] * bracket.is_covered
@@ -363,31 +365,31 @@ class Past:
         intact = (state for state in preferred if state.chain is None or state.chain.reach >= state.revision)
         return _Moment(next(intact, states[0]), False, True)
 
-    def _only(self, found: list[State], point: str) -> State:
+    def _only(self, found: list[PastState], point: str) -> PastState:
         if len(found) > 1:
             raise AmbiguousBackupsError(
                 f"{len(found)} histories in {self.location} have a state for {point}: {self._listed(found)}"
             )
         return found[0]
 
-    def _unrestorable(self, point: str, nearest: list[State]) -> UnrestorablePointError:
+    def _unrestorable(self, point: str, nearest: list[PastState]) -> UnrestorablePointError:
         return UnrestorablePointError(
             f"no backup in {self.location} has the state of {point}. The nearest that can be restored: "
             f"{self._listed(nearest) or 'none'}"
         )
 
 
-def usable_entries(history: History) -> list[Entry]:
+def usable_entries(history: History) -> list[RecordedBackup]:
     """Return the backups of `history` whose member was not corrupt, by revision."""
-    entries = (entry for entry in history.entries if entry.record.health is not Health.CORRUPT)
+    entries = (entry for entry in history.entries if entry.record.health is not SourceHealth.CORRUPT)
     return sorted(entries, key=lambda entry: entry.record.revision)
 
 
-def _clocks_disagree(time: float, states: list[State]) -> UnrestorablePointError:
+def _clocks_disagree(time: float, states: list[PastState]) -> UnrestorablePointError:
     return UnrestorablePointError(
         f"the backups' clocks disagree about {format_time(time)}: {'; '.join(map(str, states))}. Choose a revision"
     )
 
 
-def _taken_at(entry: Entry) -> float:
+def _taken_at(entry: RecordedBackup) -> float:
     return entry.backup.taken_at

@@ -4,17 +4,26 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from dualmode.backups.histories import MAX_CLOCK_SKEW_SECONDS, Entry, Histories, History
+from dualmode.backups.histories import MAX_CLOCK_SKEW_SECONDS, Histories, History, RecordedBackup
 from dualmode.backups.lineage import Lineage
-from dualmode.backups.names import EpochRecord, Health, Marker, Merger, Record, SeenRevision, Supersession, stem_of
-from dualmode.backups.relations import Origin, Relation, relate
+from dualmode.backups.names import (
+    EpochRecord,
+    Marker,
+    Merger,
+    Record,
+    SeenRevision,
+    SourceHealth,
+    Supersession,
+    stem_of,
+)
+from dualmode.backups.relations import Origin, SnapshotRelation, relate
 
 
 def place(histories: Histories, name: str, origin: Origin, lineage: Lineage) -> list[Marker]:
     """Return the markers for the new backup `name`, which say what it continues and supersedes."""
     relations = relate(histories, origin, lineage)
-    joined = next((history for history, relation in relations.items() if relation is Relation.CONTINUES), None)
-    superseded = [history for history, relation in relations.items() if relation is Relation.REPLACES]
+    joined = next((history for history, relation in relations.items() if relation is SnapshotRelation.CONTINUES), None)
+    superseded = [history for history, relation in relations.items() if relation is SnapshotRelation.REPLACES]
     # The markers are written before the backup, which may never arrive. They must not favour an older backup over
     # data that it lacks, so they name a new history, which counts only once it has a backup.
     if joined and any(other.last_revision > 1 for other in superseded):
@@ -30,7 +39,10 @@ def place(histories: Histories, name: str, origin: Origin, lineage: Lineage) -> 
 def place_above_all(histories: Histories, name: str, lineage: Lineage) -> list[Marker]:
     """Return the markers that make the prepared backup `name` the only current history. No cluster has it yet."""
     stem = stem_of(name)
-    return [Record(stem, stem, Health.SOUND, 0, lineage.revision, lineage.samples), *_supersede_others(histories, stem)]
+    return [
+        Record(stem, stem, SourceHealth.SOUND, 0, lineage.revision, lineage.samples),
+        *_supersede_others(histories, stem),
+    ]
 
 
 def mergers(histories: Histories, record: Record, earlier: Histories) -> list[Merger]:
@@ -40,7 +52,7 @@ def mergers(histories: Histories, record: Record, earlier: Histories) -> list[Me
     cluster and epoch during this one. It is wrong if two clusters with one ID were given this location at once.
     """
     own = histories.by_name.get(histories.name_of(record))
-    if own is None or record.history != record.stem or record.health is not Health.SOUND or not record.cluster_id:
+    if own is None or record.history != record.stem or record.health is not SourceHealth.SOUND or not record.cluster_id:
         return []
     known = {backup.stem for backup, _ in earlier.entries}
 
@@ -61,7 +73,7 @@ def _next_number(histories: Histories) -> int:
     return 1 + max((marker.number for marker in histories.listing.supersessions), default=0)
 
 
-def _supersede(histories: Histories, entries: Sequence[Entry], by: str) -> list[Supersession]:
+def _supersede(histories: Histories, entries: Sequence[RecordedBackup], by: str) -> list[Supersession]:
     number = _next_number(histories)
     return [Supersession(entry.record.stem, by, number) for entry in entries]
 

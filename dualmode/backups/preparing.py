@@ -18,7 +18,7 @@ from dualmode.backups.encryption import encrypt
 from dualmode.backups.folding import KeyCounts
 from dualmode.backups.lineage import Lineage, read_lineage
 from dualmode.backups.names import backup_name
-from dualmode.backups.past import Past, State
+from dualmode.backups.past import Past, PastState
 from dualmode.backups.placing import place_above_all
 from dualmode.backups.revisions import known_revisions, new_revision
 from dualmode.backups.verification import verify_snapshot
@@ -32,7 +32,9 @@ class Prepared(NamedTuple):
     keys: KeyCounts
 
 
-def prepare(past: Past, state: State, recipients: Sequence[Any], now: float, output: Path | None = None) -> Prepared:
+def prepare(
+    past: Past, state: PastState, recipients: Sequence[Any], now: float, output: Path | None = None
+) -> Prepared:
     """Store `state` at a new revision, as the newest backup of its location or as the file `output`.
 
     Nothing is deleted. Raises StorageError, OSError and the errors of `Past`.
@@ -57,7 +59,7 @@ def prepare(past: Past, state: State, recipients: Sequence[Any], now: float, out
 
 @contextmanager
 def _written(
-    past: Past, state: State, revision: int, recipients: Sequence[Any], directory: Path | None
+    past: Past, state: PastState, revision: int, recipients: Sequence[Any], directory: Path | None
 ) -> Iterator[tuple[Path, KeyCounts, Lineage]]:
     with (
         tempfile.TemporaryDirectory(prefix=SCRATCH_PREFIX, dir=directory) as beside,

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from dualmode.backups.histories import DOUBTS, Entry, Histories, History
+from dualmode.backups.histories import DOUBTS, Histories, History, RecordedBackup
 from dualmode.backups.interface import ABANDONED_SECONDS
 from dualmode.backups.listing import Backup, time_order
-from dualmode.backups.names import Health, Record
+from dualmode.backups.names import Record, SourceHealth
 from dualmode.backups.retention import KeepRule
 
 
@@ -24,14 +24,14 @@ def prunable(histories: Histories, name: str, rule: KeepRule, now: float) -> lis
     """
     own = histories.history_of(name)
     new = next(entry for entry in own.entries if entry.backup.name == name)
-    if rule == KeepRule() or new.record.health is not Health.SOUND or histories.dated_ahead(own, now):
+    if rule == KeepRule() or new.record.health is not SourceHealth.SOUND or histories.dated_ahead(own, now):
         return []
     affected = list(histories.by_name.values()) if histories.current == [own] else [own]
     usable = (entry for history in affected for entry in history.entries if entry.record.health not in DOUBTS)
     kept = rule.kept(backup.taken_at for backup, _ in usable if backup.taken_at <= new.backup.taken_at)
     prunable = []
     for history in affected:
-        sound = [entry for entry in history.entries if entry.record.health is Health.SOUND]
+        sound = [entry for entry in history.entries if entry.record.health is SourceHealth.SOUND]
         if (proof := new if history is own else max(sound, key=histories.rank, default=None)) is None:
             continue
         prunable += [
@@ -45,7 +45,7 @@ def prunable(histories: Histories, name: str, rule: KeepRule, now: float) -> lis
     return sorted(prunable, key=time_order)
 
 
-def _abandoned_in(histories: Histories, history: History, now: float) -> list[Entry]:
+def _abandoned_in(histories: Histories, history: History, now: float) -> list[RecordedBackup]:
     records = {record.stem: record for record in histories.listing.records if record.history == history.name}
     old = (backup for backup in histories.listing.unconfirmed if now - backup.taken_at > ABANDONED_SECONDS)
-    return [Entry(backup, records[backup.stem]) for backup in old if backup.stem in records]
+    return [RecordedBackup(backup, records[backup.stem]) for backup in old if backup.stem in records]

@@ -19,18 +19,18 @@ from typing import Final, NamedTuple
 from dualmode.api.snapshot_epochs import NO_EPOCHS, SnapshotEpochs
 from dualmode.backups.histories import DOUBTS, Histories, History
 from dualmode.backups.lineage import Lineage
-from dualmode.backups.names import Health
+from dualmode.backups.names import SourceHealth
 
 
 class Origin(NamedTuple):
     """The member that supplied a snapshot. `cluster_id` is 0 if it is unknown."""
 
     cluster_id: int
-    health: Health
+    health: SourceHealth
     epochs: SnapshotEpochs = NO_EPOCHS
 
 
-class Relation(Enum):
+class SnapshotRelation(Enum):
     """What a new snapshot means for a history."""
 
     CONTINUES = auto()
@@ -79,14 +79,14 @@ _RULES: Final = {
 # fmt: on
 
 
-def relate(histories: Histories, origin: Origin, lineage: Lineage) -> dict[History, Relation]:
+def relate(histories: Histories, origin: Origin, lineage: Lineage) -> dict[History, SnapshotRelation]:
     """Return the relation of a new snapshot to each history. It continues at most one."""
     evidence = {history: _evidence(history, origin, lineage) for history in histories.by_name.values()}
-    relations = dict.fromkeys(evidence, Relation.UNRELATED)
+    relations = dict.fromkeys(evidence, SnapshotRelation.UNRELATED)
     continued = _continued(histories, evidence, origin, lineage)
     if continued is not None:
-        relations[continued] = Relation.CONTINUES
-    if origin.health is not Health.SOUND or (continued and evidence[continued] is _Evidence.PRESUMED):
+        relations[continued] = SnapshotRelation.CONTINUES
+    if origin.health is not SourceHealth.SOUND or (continued and evidence[continued] is _Evidence.PRESUMED):
         return relations
     is_first = not any(
         _RULES[found].is_same_cluster and any(record.health not in DOUBTS for _, record in history.entries)
@@ -97,7 +97,7 @@ def relate(histories: Histories, origin: Origin, lineage: Lineage) -> dict[Histo
         # A history at revision 1 has no write to lose, so any sound backup replaces it.
         is_empty = rule.has_last_write and history.last_revision <= 1
         if history is not continued and (is_empty or (rule.first_replaces if is_first else rule.later_replaces)):
-            relations[history] = Relation.REPLACES
+            relations[history] = SnapshotRelation.REPLACES
     return relations
 
 
@@ -110,9 +110,11 @@ def _continued(
         if evidence[history] is _Evidence.PRESUMED:  # Without records, only the latest history can be meant.
             return history in histories.current and history.name == histories.entries[-1].record.history
         # The snapshot of a member that lags or is corrupt says nothing new about its cluster.
-        is_behind = origin.health is Health.ISOLATED and lineage.revision < history.last_revision
+        is_behind = origin.health is SourceHealth.ISOLATED and lineage.revision < history.last_revision
         is_same = history.evidence is not None and history.evidence.cluster_id == origin.cluster_id != 0
-        return (is_same and (is_behind or origin.health is Health.CORRUPT)) or _RULES[evidence[history]].may_continue
+        return (is_same and (is_behind or origin.health is SourceHealth.CORRUPT)) or _RULES[
+            evidence[history]
+        ].may_continue
 
     def preference(history: History) -> tuple[bool, bool, bool, int, float]:
         rule, tip = _RULES[evidence[history]], history.tip
@@ -121,7 +123,7 @@ def _continued(
 
     best = max(filter(may_continue, evidence), key=preference, default=None)
     # A superseded cluster that still runs must be noticed, whatever its revision and clock.
-    return None if origin.health is Health.SOUND and best not in histories.current else best
+    return None if origin.health is SourceHealth.SOUND and best not in histories.current else best
 
 
 def _evidence(history: History, origin: Origin, lineage: Lineage) -> _Evidence:
@@ -137,7 +139,7 @@ def _evidence(history: History, origin: Origin, lineage: Lineage) -> _Evidence:
             return _Evidence.RESTORED
         # etcd and earlier releases name no epoch, whichever one their cluster is in.
         is_same = is_same and not (history.epoch_id and origin.epochs.ids)
-    if tip.health is Health.CORRUPT:
+    if tip.health is SourceHealth.CORRUPT:
         return _Evidence.SAME if is_same else _Evidence.NONE
     last, later = history.last_revision, history.later_samples
     if lineage.revision < last or any(map(lineage.contradicts, later)):

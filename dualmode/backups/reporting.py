@@ -6,19 +6,19 @@ from collections.abc import Sequence
 
 from dualmode.backups.changes.chains import Chain
 from dualmode.backups.changes.expiry import stranded_chains
-from dualmode.backups.histories import DOUBTS, MAX_CLOCK_SKEW_SECONDS, Entry, Histories, History
+from dualmode.backups.histories import DOUBTS, MAX_CLOCK_SKEW_SECONDS, Histories, History, RecordedBackup
 from dualmode.backups.interface import CHANGES_FOLDER
 from dualmode.backups.listing import Backup
-from dualmode.backups.names import Health
+from dualmode.backups.names import SourceHealth
 from dualmode.backups.points import format_time
 
 
-def describe_doubt(name: str, health: Health) -> str:
+def describe_doubt(name: str, health: SourceHealth) -> str:
     """Return the problem with the backup `name`, whose member was isolated or corrupt."""
     return f"{name} replaces no older backup, because {DOUBTS[health]}. Repair the cluster, or add a healthy endpoint"
 
 
-def describe(entry: Entry) -> str:
+def describe(entry: RecordedBackup) -> str:
     """Return the revision and the cluster of a backup, and any doubt about it."""
     record = entry.record
     cluster = f" of cluster {record.cluster_id:x}" if record.cluster_id else ""

@@ -15,7 +15,7 @@ from dualmode.storage.bbolt.reader import BboltFile
 from dualmode.storage.mvcc.keyvalue import key_of
 
 
-class Change(NamedTuple):
+class FoundChange(NamedTuple):
     """The events of one revision, or the difference across revisions that were compacted between two backups."""
 
     #: The last revision before the change that can be restored.
@@ -30,7 +30,7 @@ class Change(NamedTuple):
     until: float | None
 
 
-def find_changes(past: Past, history: History, is_wanted: Callable[[bytes], bool], after: int) -> Iterator[Change]:
+def find_changes(past: Past, history: History, is_wanted: Callable[[bytes], bool], after: int) -> Iterator[FoundChange]:
     """Yield the changes to the wanted keys after the revision `after`, oldest first. Raises the errors of `Past`."""
     entries, chains = usable_entries(history), past.chains_of(history)
     skipped = max(0, sum(entry.record.revision <= after for entry in entries) - 1)
@@ -51,10 +51,10 @@ def find_changes(past: Past, history: History, is_wanted: Callable[[bytes], bool
             if (oldest := compacted_revision(file)) > reached:
                 events = _catch_up(file, oldest, is_wanted, live)
                 if events and reached and oldest > after:
-                    yield Change(reached, oldest, events, backup, since, backup.taken_at)
+                    yield FoundChange(reached, oldest, events, backup, since, backup.taken_at)
                 reached = oldest
             for revision, events in revisions(file.items(b"key")):
-                yield Change(revision - 1, revision, events, backup, since, backup.taken_at)
+                yield FoundChange(revision - 1, revision, events, backup, since, backup.taken_at)
             reached = record.revision
         since = backup.taken_at if record.revision == reached else since
         for segment in (one for chain in chains if chain.start == record.revision for one in chain.unbroken):
@@ -63,7 +63,7 @@ def find_changes(past: Past, history: History, is_wanted: Callable[[bytes], bool
                 for revision, events in revisions(rows):
                     earlier = [since, *(mark.time for mark in marks if mark.revision < revision)]
                     until = next((mark.time for mark in marks if mark.revision >= revision), None)
-                    yield Change(revision - 1, revision, events, backup, earlier[-1], until)
+                    yield FoundChange(revision - 1, revision, events, backup, earlier[-1], until)
                 since, reached = segment.until or since, segment.last
                 past.progress("revision reached", reached)
 

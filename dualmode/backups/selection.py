@@ -5,7 +5,7 @@ from __future__ import annotations
 from dualmode.backups.errors import AmbiguousBackupsError, DamagedBackupError, NoBackupsError
 from dualmode.backups.histories import Histories
 from dualmode.backups.listing import Backup, time_order
-from dualmode.backups.names import Health
+from dualmode.backups.names import SourceHealth
 from dualmode.backups.reporting import describe, describe_end, stranded_hints
 
 
@@ -47,7 +47,7 @@ def fallbacks(histories: Histories, damaged: Backup) -> list[Backup]:
     """Return the backups that could be restored instead of `damaged`: those of its history, best first."""
     names = {record.history for backup, record in histories.entries if backup == damaged}
     entries = [entry for entry in histories.entries if entry.record.history in names and entry.backup != damaged]
-    usable = [entry for entry in entries if entry.record.health is not Health.CORRUPT]
+    usable = [entry for entry in entries if entry.record.health is not SourceHealth.CORRUPT]
     return [entry.backup for entry in sorted(usable, key=histories.rank, reverse=True)]
 
 
@@ -55,10 +55,10 @@ def _candidates(histories: Histories) -> dict[Backup, str]:
     """Return the backups that could be the newest, each with the reason why it is not chosen automatically."""
     listing, candidates = histories.listing, {}
     for history in histories.current:
-        is_doubtful = len(histories.current) > 1 or history.tip.record.health is Health.CORRUPT
+        is_doubtful = len(histories.current) > 1 or history.tip.record.health is SourceHealth.CORRUPT
         candidates[history.tip.backup] = describe_end(history) if is_doubtful else ""
         latest = history.entries[-1]
-        if latest.record.health is Health.CORRUPT and not histories.is_excused(latest):
+        if latest.record.health is SourceHealth.CORRUPT and not histories.is_excused(latest):
             candidates[latest.backup] = describe(latest)
     # Release 0.2.0 confirmed an upload by deleting its marker, which a replica of the bucket does not receive.
     recorded = {record.stem for record in listing.records}

@@ -27,7 +27,7 @@ from dualmode.backups.errors import LocationError, NoBackupsError
 from dualmode.backups.histories import Histories
 from dualmode.backups.interface import Location, Progress, no_progress
 from dualmode.backups.lineage import read_lineage
-from dualmode.backups.names import Coverage, Health, Marker, Record, backup_name
+from dualmode.backups.names import Coverage, Marker, Record, SourceHealth, backup_name
 from dualmode.backups.placing import mergers, place
 from dualmode.backups.pruning import is_replaced, prunable
 from dualmode.backups.relations import Origin
@@ -41,7 +41,7 @@ Save = Callable[[Path], Origin]
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class BackupPlan:
     """The destinations, retention and encryption of backups."""
 
     location: Location | None
@@ -69,7 +69,10 @@ class BackupResult:
 
 
 def take(
-    plan: Plan, save: Save, progress: Progress = no_progress, announce: Callable[[Record, Path], None] | None = None
+    plan: BackupPlan,
+    save: Save,
+    progress: Progress = no_progress,
+    announce: Callable[[Record, Path], None] | None = None,
 ) -> BackupResult:
     """Take a backup according to `plan`.
 
@@ -113,7 +116,10 @@ def take(
     if location and placement:
         pruning_error, problems = _prune(location, name, plan, placement)
     else:
-        pruning_error, problems = "", [describe_doubt(name, origin.health)] if origin.health is not Health.SOUND else []
+        pruning_error, problems = (
+            "",
+            [describe_doubt(name, origin.health)] if origin.health is not SourceHealth.SOUND else [],
+        )
     return BackupResult(name, revision, size_bytes, time.monotonic() - started, pruning_error, problems)
 
 
@@ -136,7 +142,7 @@ def _placement(earlier: Histories, name: str, origin: Origin, snapshot: Path, pr
     return _Placement(earlier, record, [*earlier.missing_records(), *markers], coverages(earlier, record, lineage))
 
 
-def _prune(location: Location, name: str, plan: Plan, placement: _Placement) -> tuple[str, list[str]]:
+def _prune(location: Location, name: str, plan: BackupPlan, placement: _Placement) -> tuple[str, list[str]]:
     """Delete what the stored backup `name` replaces. Return an error message or "", and the location's problems."""
     now, record, marker_errors = time.time(), placement.record, []
 

@@ -117,7 +117,7 @@ def _only(messages: Sequence[Message]) -> Message:
     return messages[0]
 
 
-class UnaryCall(_Call):
+class UnaryClientCall(_Call):
     """A call with one request and one response."""
 
     def __init__(self, connection: UpstreamConnection) -> None:
@@ -147,7 +147,7 @@ class UnaryCall(_Call):
         self.connection.acknowledge(self.stream_id, flow_bytes)
 
 
-class LargeUnaryCall(UnaryCall):
+class LargeUnaryCall(UnaryClientCall):
     """A unary call that returns a response of `least_bytes` or more in its receive buffer, without copying it."""
 
     def __init__(self, connection: UpstreamConnection, least_bytes: int) -> None:
@@ -287,10 +287,10 @@ class ConnectionCalls:
 
     async def unary(self, path: str, message: bytes, metadata: Metadata = (), timeout: float | None = None) -> bytes:
         """Make a unary call and return the response. `timeout` is also sent to the server."""
-        call: UnaryCall | None = None
+        call: UnaryClientCall | None = None
         with trio.move_on_after(math.inf if timeout is None else timeout):
             connection = await self._ready()
-            call = UnaryCall(connection)
+            call = UnaryClientCall(connection)
             call.start(Fields(*request_pairs(connection.target, path, metadata, timeout)), message)
             return await call.result()
         raise CallError(Code.DEADLINE_EXCEEDED, "context deadline exceeded", may_have_left=call is not None)

@@ -44,7 +44,7 @@ def parse_integer(text: str) -> int:
 
 
 @frozen
-class Kind:
+class ValueKind:
     """The type of an option's value. `parse` raises ValueError for invalid text and is the inverse of `show`."""
 
     name: str
@@ -119,7 +119,7 @@ def _show_cluster(members: Mapping[str, tuple[Url, ...]]) -> str:
     return _join(f"{name}={url}" for name, urls in members.items() for url in urls)
 
 
-def choice(*values: str, aliases: Mapping[str, str] | None = None) -> Kind:
+def choice(*values: str, aliases: Mapping[str, str] | None = None) -> ValueKind:
     """Return a type that accepts one of `values`, in any letter case. `aliases` maps aliases to values."""
     by_folded = {value.casefold(): value for value in values} | dict(aliases or {})
 
@@ -129,30 +129,32 @@ def choice(*values: str, aliases: Mapping[str, str] | None = None) -> Kind:
             raise ValueError(f'"{text}" is not one of {", ".join(filter(None, values))}')
         return value
 
-    return Kind("choice", "|".join(values), parse)
+    return ValueKind("choice", "|".join(values), parse)
 
 
-TEXT: Final = Kind("text", "TEXT", str)
-FILE: Final = Kind("file", "FILE", _parse_path)
-DIRECTORY: Final = Kind("directory", "DIR", _parse_path)
-BOOL: Final = Kind("boolean", "true|false", _parse_bool, lambda value: "true" if value else "false")
-NUMBER: Final = Kind("number", "N", parse_integer)
-COUNT: Final = Kind("count", "N", _parse_count)
-MILLISECONDS: Final = Kind("milliseconds", "MS", _parse_count)
-SECONDS: Final = Kind("seconds", "S", _parse_count)
-DURATION: Final = Kind("duration", "DURATION", parse_duration, format_duration, lambda nanoseconds: f"{nanoseconds}ns")
-LIST: Final = Kind("list", "A,B", _parse_list, _join)
-ORIGINS: Final = Kind("list", "URL,URL", parse_origins, _join)
-URLS: Final = Kind("URLs", "URL,URL", parse_urls, _join)
-LISTEN_URLS: Final = Kind("listen URLs", "URL,URL", _parse_listen_urls, _join)
-HOSTS: Final = Kind(
+TEXT: Final = ValueKind("text", "TEXT", str)
+FILE: Final = ValueKind("file", "FILE", _parse_path)
+DIRECTORY: Final = ValueKind("directory", "DIR", _parse_path)
+BOOL: Final = ValueKind("boolean", "true|false", _parse_bool, lambda value: "true" if value else "false")
+NUMBER: Final = ValueKind("number", "N", parse_integer)
+COUNT: Final = ValueKind("count", "N", _parse_count)
+MILLISECONDS: Final = ValueKind("milliseconds", "MS", _parse_count)
+SECONDS: Final = ValueKind("seconds", "S", _parse_count)
+DURATION: Final = ValueKind(
+    "duration", "DURATION", parse_duration, format_duration, lambda nanoseconds: f"{nanoseconds}ns"
+)
+LIST: Final = ValueKind("list", "A,B", _parse_list, _join)
+ORIGINS: Final = ValueKind("list", "URL,URL", parse_origins, _join)
+URLS: Final = ValueKind("URLs", "URL,URL", parse_urls, _join)
+LISTEN_URLS: Final = ValueKind("listen URLs", "URL,URL", _parse_listen_urls, _join)
+HOSTS: Final = ValueKind(
     "list", "HOST,HOST:PORT", parse_hosts, lambda hosts: _join(host.address.removesuffix(":0") for host in hosts)
 )
-ENDPOINTS: Final = Kind("endpoints", "URL,URL", _parse_endpoints, _join)
-COUNTS_BY_PREFIX: Final = Kind(
+ENDPOINTS: Final = ValueKind("endpoints", "URL,URL", _parse_endpoints, _join)
+COUNTS_BY_PREFIX: Final = ValueKind(
     "counts by prefix",
     "PREFIX=N,...",
     _parse_counts_by_prefix,
     lambda counts: _join(f"{prefix}={count}" for prefix, count in counts.items()),
 )
-CLUSTER: Final = Kind("cluster", "NAME=URL,...", parse_initial_cluster, _show_cluster)
+CLUSTER: Final = ValueKind("cluster", "NAME=URL,...", parse_initial_cluster, _show_cluster)

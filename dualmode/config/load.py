@@ -18,7 +18,7 @@ from dualmode.config.flags import parse_flags
 from dualmode.config.given import RawValue, ReadResult
 from dualmode.config.option import Mode, Option
 from dualmode.config.options import BY_NAME
-from dualmode.config.overrides import Override, find_overrides, hidden_settings, is_etcd_variable
+from dualmode.config.overrides import OverriddenOption, find_overrides, hidden_settings, is_etcd_variable
 from dualmode.config.proxy_commands import ETCD_COMMANDS, addresses_with_scheme, join_repeated, without_member_variables
 from dualmode.config.resolve import PEER_TLS_OF_PROXIES, member_settings, proxy_settings, uses_peer_tls
 from dualmode.config.settings import MemberSettings, ProxySettings
@@ -67,7 +67,7 @@ class Loaded:
             return proxy_settings(self.values)
         return replace(member_settings(self.values), ineffective_options=(*self.misspelt, *ineffective(self.values)))
 
-    def overrides(self, mode: Mode) -> list[Override]:
+    def overrides(self, mode: Mode) -> list[OverriddenOption]:
         """Return the options that ETCD_* variables change although a configuration file is given."""
         return find_overrides(self.values, self.without_etcd_variables, mode)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import Any, Final
 
-from dualmode.config.kinds import Kind
+from dualmode.config.kinds import ValueKind
 from dualmode.config.wrapping import unquote, unwrap
 from dualmode.runtime.frozen import frozen
 
@@ -36,7 +36,7 @@ class Option:
     """The definition of one option, from which its flag, environment variables and YAML key derive."""
 
     name: str
-    kind: Kind
+    kind: ValueKind
     #: The default, as text that `kind` can parse.
     default: str
     help: str

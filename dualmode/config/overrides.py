@@ -27,7 +27,7 @@ _CERTIFICATE_CHECKS: Final = ("client-cert-auth", "peer-client-cert-auth")
 
 
 @frozen
-class Override:
+class OverriddenOption:
     """An option whose value would be different without the ETCD_* variables."""
 
     option: str
@@ -76,7 +76,7 @@ def _differ(raw: RawValue, other: RawValue) -> bool:
         return True
 
 
-def find_overrides(values: Values, without_etcd_variables: Values, mode: Mode) -> list[Override]:
+def find_overrides(values: Values, without_etcd_variables: Values, mode: Mode) -> list[OverriddenOption]:
     """Return the options of `mode` that ETCD_* variables change; none if there is no configuration file."""
     if not values["config-file"]:
         return []
@@ -90,7 +90,7 @@ def find_overrides(values: Values, without_etcd_variables: Values, mode: Mode) -
             turns_off_tls = (
                 _drops_tls(before, after) if name in _URL_OPTIONS else name in _CERTIFICATE_CHECKS and before
             )
-            overrides.append(Override(name, source.text, without_etcd_variables.source(name), turns_off_tls))
+            overrides.append(OverriddenOption(name, source.text, without_etcd_variables.source(name), turns_off_tls))
     return overrides
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from dualmode.api import etcdserverpb as pb
-from dualmode.backups.names import Health
+from dualmode.backups.names import SourceHealth
 from dualmode.backups.relations import Origin
 from dualmode.client.core.cluster import Cluster
 from dualmode.client.core.link import finish
@@ -24,13 +24,13 @@ _STATUS: Final = "/etcdserverpb.Maintenance/Status"
 _ALARM: Final = "/etcdserverpb.Maintenance/Alarm"
 #: The CORRUPT alarm among the errors in a member's status.
 _CORRUPT: Final = re.compile(r"(?:memberID:\s*([0-9]+)\s+)?alarm:\s*CORRUPT")
-_BEST_FIRST: Final = (Health.SOUND, Health.ISOLATED, Health.CORRUPT)
+_BEST_FIRST: Final = (SourceHealth.SOUND, SourceHealth.ISOLATED, SourceHealth.CORRUPT)
 
 
 def wait_for_cluster(session: Session, timeout_seconds: float) -> None:
     """Return once an endpoint responds with a quorum, or after about `timeout_seconds`."""
     deadline = time.monotonic() + timeout_seconds
-    while all(examine(session, endpoint).health is Health.ISOLATED for endpoint in session.endpoints):
+    while all(examine(session, endpoint).health is SourceHealth.ISOLATED for endpoint in session.endpoints):
         if time.monotonic() >= deadline:
             return
         with suppress(OSError):  # The log may be on a disk that is full.
@@ -44,7 +44,7 @@ def save_from_healthiest(session: Session, path: Path) -> Origin:
     doubtful: dict[str, Origin] = {}
     for endpoint in session.endpoints:
         origin = examine(session, endpoint)
-        if origin.health is not Health.SOUND:
+        if origin.health is not SourceHealth.SOUND:
             doubtful[endpoint] = origin
             continue
         try:
@@ -65,7 +65,9 @@ def _save(session: Session, endpoint: str, origin: Origin, path: Path) -> Origin
     after = examine(session, endpoint, needs_quorum=False)
     # A member that was still starting has not reported its cluster, and its backup would begin a new history.
     cluster_id = origin.cluster_id or after.cluster_id
-    return Origin(cluster_id, Health.CORRUPT if after.health is Health.CORRUPT else origin.health, saved.epochs)
+    return Origin(
+        cluster_id, SourceHealth.CORRUPT if after.health is SourceHealth.CORRUPT else origin.health, saved.epochs
+    )
 
 
 def examine(session: Session, endpoint: str, needs_quorum: bool = True) -> Origin:
@@ -92,5 +94,5 @@ def _examine(cluster: Cluster, needs_quorum: bool) -> Origin:
             header, is_current = header if header.cluster_id else listed.header, True
             alarmed = {alarm.memberID for alarm in listed.alarms if alarm.alarm == pb.CORRUPT}
     if alarmed & {header.member_id, 0}:  # An alarm for member 0 means that the members differ and none has a majority.
-        return Origin(header.cluster_id, Health.CORRUPT)
-    return Origin(header.cluster_id, Health.SOUND if is_current else Health.ISOLATED)
+        return Origin(header.cluster_id, SourceHealth.CORRUPT)
+    return Origin(header.cluster_id, SourceHealth.SOUND if is_current else SourceHealth.ISOLATED)

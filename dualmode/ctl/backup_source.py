@@ -19,7 +19,7 @@ from dualmode.backups.interface import Location
 from dualmode.backups.listing import Backup
 from dualmode.backups.locations import open_location, single_file
 from dualmode.backups.names import ENCRYPTED_SUFFIX
-from dualmode.backups.past import Past, State
+from dualmode.backups.past import Past, PastState
 from dualmode.backups.points import AtTime, Point, parse_point
 from dualmode.backups.reporting import stranded_warnings
 from dualmode.backups.verification import check_name, newest_revision_in
@@ -62,7 +62,7 @@ def has_changes(text: str) -> bool:
     return not single_file(text) and read_histories(open_location(text)).listing.has_changes
 
 
-def find_state(past: Past, point: Point | None, candidate: str) -> State:
+def find_state(past: Past, point: Point | None, candidate: str) -> PastState:
     """Return `past.find(point, candidate)`, with the flag that resolves an ambiguity in its error.
 
     Prints a warning if the newest state is meant, and may lack stored changes.
@@ -89,7 +89,7 @@ def require_identity(name: str, identity: Path | None) -> None:
         raise bad_arguments(f"{name} is encrypted: specify the secret key file with --identity")
 
 
-class Source(NamedTuple):
+class BackupSource(NamedTuple):
     """A backup file. `str()` returns its path or URL."""
 
     location: Location
@@ -101,19 +101,19 @@ class Source(NamedTuple):
         return self.location.address_of(self.name)
 
 
-def select_source(text: str) -> Source:
+def select_source(text: str) -> BackupSource:
     """Return the file that `text` names, or the newest backup in the location that it names. Raises DualmodeError."""
     if file := single_file(text):
-        return Source(*file)
+        return BackupSource(*file)
     try:
         newest = newest_backup(open_location(text))
     except AmbiguousBackupsError as error:
         raise AmbiguousBackupsError(f"{error}. Specify the path or URL of one") from None
-    return Source(newest.location, newest.name, newest)
+    return BackupSource(newest.location, newest.name, newest)
 
 
 def backup_records(
-    source: Source, identity: Path | None, key: bytes, range_end: bytes
+    source: BackupSource, identity: Path | None, key: bytes, range_end: bytes
 ) -> Generator[tuple[mvccpb.KeyValue, bool], None, None]:
     """Yield (record, whether it is a deletion) for each version in a range of a backup, oldest first.
 

@@ -12,7 +12,7 @@ from dualmode.api import mvccpb
 from dualmode.backups.changes.following import Reading
 from dualmode.backups.errors import BrokenChainError
 from dualmode.client.core.cluster import REQUIRE_LEADER
-from dualmode.client.core.link import Stream, finish
+from dualmode.client.core.link import CallStream, finish
 from dualmode.client.drivers.blocking import BlockingLink
 from dualmode.client.status import CallError
 from dualmode.ctl.session import Session
@@ -30,7 +30,7 @@ class ClusterUpstream:
     def __init__(self, session: Session) -> None:
         self._link = BlockingLink()
         self._cluster = session.cluster(self._link)
-        self._stream: Stream | None = None
+        self._stream: CallStream | None = None
         self._fragments: list[mvccpb.Event] = []
 
     def watch(self, revision: int) -> None:

@@ -17,7 +17,7 @@ from dualmode.backups.errors import BrokenChainError, LocationError
 from dualmode.backups.folding import Row
 from dualmode.backups.interface import Location
 from dualmode.backups.metrics import write_changes_metric
-from dualmode.backups.names import Health, Record
+from dualmode.backups.names import Record, SourceHealth
 from dualmode.backups.taking import BackupResult
 from dualmode.client.status import CallError
 from dualmode.ctl.backup_endpoints import examine
@@ -181,7 +181,7 @@ class ContinuousBackup:
         return result
 
     def _announce(self, record: Record, snapshot: Path) -> None:
-        if record.health is Health.SOUND:
+        if record.health is SourceHealth.SOUND:
             first = Segment(record.stem, secrets.token_hex(4), 0, record.revision, record.revision)
             self._announced = first, record.cluster_id, last_rows(snapshot)
             # It precedes the backup, so that another job cannot prune that before the first changes are stored.
@@ -225,7 +225,9 @@ class ContinuousBackup:
                 replaced.stop.set()
 
     def _has_sound_member(self) -> bool:
-        return any(examine(self._session, endpoint).health is Health.SOUND for endpoint in self._session.endpoints)
+        return any(
+            examine(self._session, endpoint).health is SourceHealth.SOUND for endpoint in self._session.endpoints
+        )
 
     def _on_stored(self, segment: Segment) -> None:
         if self._location.path is not None and segment.until:

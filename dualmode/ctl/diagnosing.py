@@ -29,7 +29,7 @@ from dualmode.peer.failures import Failure, FailureKind, failure_of
 from dualmode.runtime.frozen import frozen
 from dualmode.status.diagnosis import diagnose
 from dualmode.status.findings import DIAGNOSIS_PATH, LEADERLESS, WAITING, Diagnosis, ListedMember
-from dualmode.status.observation import Observation, Peer
+from dualmode.status.observation import Observation, ObservedPeer
 from dualmode.status.problems import finding
 from dualmode.status.waits import WaitKind
 from dualmode.urls import parse_address
@@ -260,8 +260,8 @@ def _from_api(facts: _ApiFacts, outcomes: dict[str, _Outcome]) -> Diagnosis:
     )
 
 
-def _peer(member: pb.Member, outcomes: dict[str, _Outcome]) -> Peer:
-    peer = Peer(member.name or f"{member.ID:x}", not member.isLearner, bool(member.name))
+def _peer(member: pb.Member, outcomes: dict[str, _Outcome]) -> ObservedPeer:
+    peer = ObservedPeer(member.name or f"{member.ID:x}", not member.isLearner, bool(member.name))
     if f"{member.ID:x}" in map(_member_id, outcomes.values()):
         return peer
     failures = {url: one for url in member.clientURLs if isinstance(one := outcomes.get(url), Failure)}

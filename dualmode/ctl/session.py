@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from dualmode.client.request_heads import Metadata
     from dualmode.ctl.call import Call
     from dualmode.ctl.global_flags import GlobalOptions
-    from dualmode.ctl.output.reply import Reply
+    from dualmode.ctl.output.reply import CommandResult
 
 #: The largest gRPC timeout in seconds, used for calls that have no time limit.
 _UNLIMITED_SECONDS: Final = 99_999_999
@@ -54,7 +54,7 @@ class Session:
             # A derived session may have other endpoints, and cannot look up records inside a running event loop.
             self.options = options.with_changes(endpoints=",".join(self.endpoints), discovery_srv="")
 
-    def show(self, reply: Reply) -> None:
+    def show(self, reply: CommandResult) -> None:
         """Print `reply` in the selected output format."""
         self.write(reply.render(self.options.form, self.options.hex and self.options.prints_as_3_7))
 

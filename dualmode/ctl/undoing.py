@@ -20,7 +20,7 @@ _BATCH_KEYS: Final = 100
 _BATCH_BYTES: Final = 400_000
 
 
-class Outcome(StrEnum):
+class WriteOutcome(StrEnum):
     """What has become of a planned write. The values appear in the output."""
 
     PLANNED = "planned"
@@ -33,9 +33,9 @@ class Outcome(StrEnum):
 
 #: The errors that refuse a whole transaction although they concern one key, or only the size of the batch.
 _REFUSALS: Final = {
-    errors.LEASE_NOT_FOUND.message: Outcome.LEASE_EXPIRED,
-    errors.REQUEST_TOO_LARGE.message: Outcome.TOO_LARGE,
-    errors.TOO_MANY_OPERATIONS.message: Outcome.TOO_LARGE,
+    errors.LEASE_NOT_FOUND.message: WriteOutcome.LEASE_EXPIRED,
+    errors.REQUEST_TOO_LARGE.message: WriteOutcome.TOO_LARGE,
+    errors.TOO_MANY_OPERATIONS.message: WriteOutcome.TOO_LARGE,
 }
 
 
@@ -49,7 +49,7 @@ class Write:
     lease: int
     #: The key's mod_revision when the write was planned, or 0 if it did not exist.
     seen_revision: int
-    outcome: Outcome = Outcome.PLANNED
+    outcome: WriteOutcome = WriteOutcome.PLANNED
 
     @property
     def action(self) -> str:
@@ -66,17 +66,17 @@ class Write:
         read = pb.RequestOp(request_range=pb.RangeRequest(key=self.key))
         return pb.RequestOp(request_txn=pb.TxnRequest(compare=[unchanged], success=[write], failure=[read]))
 
-    def outcome_of(self, response: pb.TxnResponse) -> Outcome:
+    def outcome_of(self, response: pb.TxnResponse) -> WriteOutcome:
         """Interpret the response to `operation`."""
         if response.succeeded:
-            return Outcome.DONE
+            return WriteOutcome.DONE
         return self.outcome_if_changed(response.responses[0].response_range.kvs)
 
-    def outcome_if_changed(self, kvs: Sequence[mvccpb.KeyValue]) -> Outcome:
+    def outcome_if_changed(self, kvs: Sequence[mvccpb.KeyValue]) -> WriteOutcome:
         """Return the outcome if the key has changed to `kvs`, which is empty if it was deleted."""
         found = [(kv.value, kv.lease) for kv in kvs]
         wanted = [] if self.value is None else [(self.value, self.lease)]
-        return Outcome.ALREADY_DONE if found == wanted else Outcome.CONFLICT
+        return WriteOutcome.ALREADY_DONE if found == wanted else WriteOutcome.CONFLICT
 
 
 #: The earlier state of a range: the value and the lease of each key.
@@ -106,7 +106,7 @@ async def check_later_changes(history: RangeHistory, revision: int, writes: Sequ
 
     A transaction cannot tell that a missing key was created and deleted again, and a preview makes no transactions.
     """
-    planned = {write.key: write for write in writes if write.outcome is Outcome.PLANNED}
+    planned = {write.key: write for write in writes if write.outcome is WriteOutcome.PLANNED}
     if not planned:
         return
     async for events in history.events(revision, await history.current_revision()):
@@ -127,12 +127,12 @@ async def check_leases(cluster: Cluster, writes: Sequence[Write], without_expire
             if without_expired_leases:
                 write.lease = 0
             else:
-                write.outcome = Outcome.LEASE_EXPIRED
+                write.outcome = WriteOutcome.LEASE_EXPIRED
 
 
 async def execute(cluster: Cluster, writes: Sequence[Write], progress: Callable[[int], None]) -> None:
     """Make the planned writes in batches and record their outcomes. `progress` receives the number processed."""
-    planned = [write for write in writes if write.outcome is Outcome.PLANNED]
+    planned = [write for write in writes if write.outcome is WriteOutcome.PLANNED]
     done = 0
     for operations in batches((write.operation() for write in planned), _BATCH_KEYS, _BATCH_BYTES):
         await _commit(cluster, planned[done : done + len(operations)], operations)

@@ -28,7 +28,7 @@ import trio
 from dualmode import limits
 from dualmode.edge.flusher import Flusher, FlusherMember
 from dualmode.edge.handshake import Handshake
-from dualmode.edge.lifetime import Lifetime, State
+from dualmode.edge.lifetime import Lifetime, LifetimeState
 from dualmode.edge.options import ServerOptions
 from dualmode.edge.output_memory import OutputMemory
 from dualmode.edge.pipelining import serve_pipelined
@@ -604,12 +604,12 @@ class Connection(FlusherMember):
     def _check_timers(self, now: float) -> None:
         http, http1, lifetime = self._http, self._http1, self._lifetime
         state = lifetime.expire(now, self._socket_stream.unsent_bytes)
-        if state is State.CLOSED or (lifetime.is_serving and self._is_revoked(now)):
+        if state is LifetimeState.CLOSED or (lifetime.is_serving and self._is_revoked(now)):
             self.abort()
             return
         if http is None or not lifetime.is_serving:
             return
-        if state is State.RETIRING:
+        if state is LifetimeState.RETIRING:
             if http1 is None:
                 self._begin_close(now)
             else:

@@ -23,7 +23,7 @@ from dualmode.edge.options import ServerOptions
 _MAX_AGE_JITTER: Final = (0.9, 1.1)
 
 
-class State(Enum):
+class LifetimeState(Enum):
     """The states in the table above."""
 
     OPENING = 0
@@ -40,7 +40,7 @@ class Lifetime:
 
     def __init__(self, options: ServerOptions, now: float) -> None:
         self._options = options
-        self.state = State.OPENING
+        self.state = LifetimeState.OPENING
         #: Whether the state is ENDING or CLOSED. Every read checks this, so it is not computed.
         self.is_ending = False
         self._expires_at = now + options.handshake_timeout_seconds
@@ -53,7 +53,7 @@ class Lifetime:
     @property
     def is_serving(self) -> bool:
         """Whether the state is OPEN or RETIRING."""
-        return self.state is State.OPEN or self.state is State.RETIRING
+        return self.state is LifetimeState.OPEN or self.state is LifetimeState.RETIRING
 
     @property
     def has_short_timer(self) -> bool:
@@ -71,25 +71,28 @@ class Lifetime:
 
     def open(self) -> None:
         """Enter OPEN."""
-        self.state, self._expires_at = State.OPEN, self._retires_at
+        self.state, self._expires_at = LifetimeState.OPEN, self._retires_at
 
     def end(self, now: float, unsent_bytes: int) -> None:
         """Enter ENDING, or start its linger time again."""
-        self.state, self.is_ending = State.ENDING, True
+        self.state, self.is_ending = LifetimeState.ENDING, True
         self._expires_at, self._unsent_bytes = now + self._options.linger_seconds, unsent_bytes
 
     def close(self) -> None:
         """Enter CLOSED."""
-        self.state, self.is_ending, self._expires_at = State.CLOSED, True, math.inf
+        self.state, self.is_ending, self._expires_at = LifetimeState.CLOSED, True, math.inf
 
-    def expire(self, now: float, unsent_bytes: int) -> State | None:
+    def expire(self, now: float, unsent_bytes: int) -> LifetimeState | None:
         """Check the timer. Return RETIRING if that has just begun, CLOSED if the owner must abort, and else None."""
         if now < self._expires_at:
             return None
-        if self.state is State.OPEN:
-            self.state, self._expires_at = State.RETIRING, now + (self._options.max_age_grace_seconds or math.inf)
-            return State.RETIRING
-        if self.state is State.ENDING and unsent_bytes < self._unsent_bytes:
+        if self.state is LifetimeState.OPEN:
+            self.state, self._expires_at = (
+                LifetimeState.RETIRING,
+                now + (self._options.max_age_grace_seconds or math.inf),
+            )
+            return LifetimeState.RETIRING
+        if self.state is LifetimeState.ENDING and unsent_bytes < self._unsent_bytes:
             self.end(now, unsent_bytes)
             return None
-        return State.CLOSED
+        return LifetimeState.CLOSED

@@ -27,7 +27,7 @@ OVERDRAFT_SECONDS: Final = 5.0
 OVERDRAFT_WAIT_SECONDS: Final = 30.0
 
 
-class State(Enum):
+class BlockageState(Enum):
     """What is known about the admitted bodies of a connection that also has waiting ones."""
 
     FLOWING = 0
@@ -50,7 +50,7 @@ class BlockageDetector:
     __slots__ = ("_awaits_ping", "_since", "_state", "has_ever_blocked")
 
     def __init__(self) -> None:
-        self._state = State.FLOWING
+        self._state = BlockageState.FLOWING
         self._since = 0.0
         self._awaits_ping = False
         #: Whether the connection is known to be such an intermediary, and need not prove it again.
@@ -59,21 +59,21 @@ class BlockageDetector:
     @property
     def is_blocked(self) -> bool:
         """Whether the admitted bodies are known to be stuck behind a waiting one."""
-        return self._state is State.BLOCKED or self._state is State.OVERDRAWN
+        return self._state is BlockageState.BLOCKED or self._state is BlockageState.OVERDRAWN
 
     def on_progress(self) -> None:
         """Record that an admitted body has progressed, or that none is incomplete."""
-        self._state = State.FLOWING
+        self._state = BlockageState.FLOWING
 
     def on_acknowledged(self, now: float, is_silent: bool) -> bool:
         """Handle the acknowledgement of a PING, and return whether it proves that the connection is blocked."""
         was_awaited, self._awaits_ping = self._awaits_ping, False
         if not (was_awaited and is_silent):
             return False
-        if self._state is State.FLOWING:
-            self._enter(State.SILENT, now)
+        if self._state is BlockageState.FLOWING:
+            self._enter(BlockageState.SILENT, now)
         elif now - self._since >= _BLOCKED_SECONDS:
-            self._enter(State.BLOCKED, now)
+            self._enter(BlockageState.BLOCKED, now)
             self.has_ever_blocked = True
         return self.is_blocked
 
@@ -82,11 +82,11 @@ class BlockageDetector:
         if not self.is_blocked:
             was_awaited, self._awaits_ping = self._awaits_ping, True
             return Action.WAIT if was_awaited else Action.SEND_PING
-        state = State.OVERDRAWN if has_overdraft else State.BLOCKED
+        state = BlockageState.OVERDRAWN if has_overdraft else BlockageState.BLOCKED
         if state is not self._state:
             self._enter(state, now)
         is_late = now - self._since >= (OVERDRAFT_SECONDS if has_overdraft else OVERDRAFT_WAIT_SECONDS)
         return Action.REFUSE_WAITING if is_late else Action.WAIT
 
-    def _enter(self, state: State, now: float) -> None:
+    def _enter(self, state: BlockageState, now: float) -> None:
         self._state, self._since = state, now

@@ -19,7 +19,7 @@ from dualmode.member.snapshots.importing import import_data_dir
 from dualmode.member.snapshots.restoring import ProgressCallback, RestorePlan, restore_snapshot
 from dualmode.member.unattended.vote_floor import unused_term
 from dualmode.storage.backend import Backend
-from dualmode.storage.bbolt.load import Loaded
+from dualmode.storage.bbolt.load import LoadedDatabase
 from dualmode.storage.directory_lock import DirectoryLock
 from dualmode.storage.mvcc import rows
 
@@ -33,7 +33,7 @@ class Sizes(NamedTuple):
     after_bytes: int
 
 
-def restore(source: Path, progress: ProgressCallback, raises_term: bool = False, **plan: Any) -> Loaded:
+def restore(source: Path, progress: ProgressCallback, raises_term: bool = False, **plan: Any) -> LoadedDatabase:
     """Create the data directory of a new cluster's member from a snapshot; see `restore_snapshot`.
 
     `raises_term` starts the member in a term that the lost cluster cannot have reached. With the same flags the cluster

@@ -85,7 +85,7 @@ class MemberRoutes:
         self._limits: ClientLimits | None = None
         refusals = []
         if serving.rates.is_on:
-            names = LimitKeys(member.access, Clients(serving.rates.unlimited_clients))
+            names = MemberLimitKeys(member.access, Clients(serving.rates.unlimited_clients))
             self._limits = ClientLimits(serving.rates, names, time.monotonic)
             methods = [paced(method, self._limits) for method in methods]
             refusals.append(self._limits.buckets.refusals)
@@ -160,7 +160,7 @@ class _Call:
     peer: PeerIdentity
 
 
-class LimitKeys:
+class MemberLimitKeys:
     """The `throttling.guard.NameOf` function of a member."""
 
     def __init__(self, access: Access, clients: Clients) -> None:

@@ -24,7 +24,7 @@ from dualmode.edge.tls.client_handshake import client_handshake
 from dualmode.errors import NoResponseError, PeerError, UnreachableError, reason_of
 from dualmode.http.interface import Pairs
 from dualmode.peer.chunked_body import ChunkedBody
-from dualmode.peer.inbound_stream import Body
+from dualmode.peer.inbound_stream import BodyDecoder
 from dualmode.peer.interface import PEER_BODY_BYTES
 from dualmode.runtime.frozen import frozen
 from dualmode.runtime.lazy_imports import lazily
@@ -117,7 +117,7 @@ class OpenedStream:
         self.status = response.status_code
         self.fields: Pairs = tuple((bytes(name).lower(), bytes(value)) for name, value in response.headers)
         is_chunked = self.status == 200 and self.get(b"transfer-encoding") is not None  # h11 allows only "chunked".
-        self.body: Body = ChunkedBody() if is_chunked else _H11Body(connection)
+        self.body: BodyDecoder = ChunkedBody() if is_chunked else _H11Body(connection)
         #: Data that arrived with the headers and has not been fed to `body`.
         self.buffered = connection.trailing_data[0] if is_chunked else b""
 

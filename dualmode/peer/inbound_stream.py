@@ -16,7 +16,7 @@ from dualmode.peer.message_stream import MessageDecoder
 from dualmode.peer.peer_counters import PeerCounters
 
 
-class Body(Protocol):
+class BodyDecoder(Protocol):
     """A decoder for the framing of an HTTP response body."""
 
     is_over: bool
@@ -31,7 +31,7 @@ class InboundStream:
     def __init__(
         self,
         socket_stream: SocketStream,
-        body: ChunkedBody | Body,
+        body: ChunkedBody | BodyDecoder,
         decoder: AppendDecoder | MessageDecoder,
         receiver: RaftReceiver,
         counters: PeerCounters,

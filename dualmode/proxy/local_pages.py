@@ -11,7 +11,7 @@ import json
 from collections.abc import Callable
 
 from dualmode.http.routing import Route
-from dualmode.proxy.cache.ranges import RangeCache
+from dualmode.proxy.cache.ranges import ResponseCache
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.endpoints.health_checks import health
 from dualmode.proxy.registration.service import RegistrationService
@@ -26,7 +26,7 @@ from dualmode.status.routes import PageRoute
 def local_pages(
     upstreams: Upstreams,
     watches: SharedWatchService | None,
-    cache: RangeCache | None = None,
+    cache: ResponseCache | None = None,
     registration: RegistrationService | None = None,
     extra_metrics: Bindings | None = None,
     worker: Worker | None = None,

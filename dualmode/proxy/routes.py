@@ -19,7 +19,7 @@ from dualmode.proxy import pipeline
 from dualmode.proxy.cache.route import RANGE, CachedRangeRoute
 from dualmode.proxy.forwarding.grpc_route import GrpcForwardRoute
 from dualmode.proxy.forwarding.http_route import HttpForwardRoute
-from dualmode.proxy.identity.limit_keys import LimitKeys
+from dualmode.proxy.identity.limit_keys import ProxyLimitKeys
 from dualmode.proxy.identity.logins import Logins
 from dualmode.proxy.local_pages import local_pages
 from dualmode.proxy.member_pages import MONITORING, add_member_pages
@@ -113,5 +113,5 @@ def client_limits(rates: RateSettings, users: TokenUsers, logins: Logins | None)
     if not rates.is_on:
         return None
     clients = Clients(rates.unlimited_clients)
-    names = LimitKeys(clients, users.caller_of, logins)
+    names = ProxyLimitKeys(clients, users.caller_of, logins)
     return ClientLimits(rates, names, time.monotonic)

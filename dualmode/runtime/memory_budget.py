@@ -59,7 +59,7 @@ def _do_nothing() -> None:
     """Stand in for a callback that is not set."""
 
 
-class Pool:
+class BudgetPool:
     """One part of the budget, and the shares that wait for it.
 
     The reserve defaults to the size of the limit. Claims above `light_bytes` may use it until half of it is in use, or
@@ -114,7 +114,7 @@ class Pool:
         """Whether the reserve has room for work that is admitted however much its own connection holds."""
         return self.reserve_used_bytes < self.reserve_bytes and self.used_bytes < self.limit_bytes + self.reserve_bytes
 
-    def take_sizes_of(self, other: Pool) -> None:
+    def take_sizes_of(self, other: BudgetPool) -> None:
         """Adopt another pool's sizes, except `light_bytes`, by which the shares have been counted."""
         self.limit_bytes, self.ceiling_bytes = other.limit_bytes, other.ceiling_bytes
         self.reserve_bytes, self.classes = other.reserve_bytes, other.classes
@@ -173,7 +173,7 @@ class Share:
         "waiting",
     )
 
-    def __init__(self, pool: Pool, party: Party) -> None:
+    def __init__(self, pool: BudgetPool, party: Party) -> None:
         self.pool = pool
         self._party = party
         self.held_bytes = 0
@@ -422,14 +422,14 @@ class MemoryBudget:
         # Waiting is harmless, but without a known limit nothing is refused that a small machine could hold.
         quarter_bytes = limit_bytes // 4 or _AMPLE_BYTES
         # A write is held twice, as a request and as a log entry.
-        self.requests = Pool(pool_bytes // 2, quarter_bytes)
-        self.arrivals = Pool(pool_bytes, quarter_bytes * 3 // 4)
+        self.requests = BudgetPool(pool_bytes // 2, quarter_bytes)
+        self.arrivals = BudgetPool(pool_bytes, quarter_bytes * 3 // 4)
         # A slow reader holds its response for as long as it likes, so this reserve must have room for many of them.
         reserve_bytes = min(quarter_bytes // 2, 4 * pool_bytes)
-        self.responses = Pool(
+        self.responses = BudgetPool(
             pool_bytes, quarter_bytes * 3 // 2, _EVERYDAY_BYTES, reserve_bytes, quarter_bytes * 3 // 4
         )
-        self.standing = Pool(quarter_bytes, quarter_bytes)
+        self.standing = BudgetPool(quarter_bytes, quarter_bytes)
         #: What the views of a member's slow readers may keep.
         self.flushed_memtable_bytes = max(quarter_bytes - _IDLE_MEMBER_BYTES // 4, 0)
 
@@ -448,7 +448,7 @@ class MemoryBudget:
             for name, pool in self.pools().items():
                 pool.take_sizes_of(sized.pools()[name])
 
-    def pools(self) -> dict[str, Pool]:
+    def pools(self) -> dict[str, BudgetPool]:
         """Return the pools by the names that the metrics use."""
         return {
             "requests": self.requests,

@@ -13,7 +13,7 @@ from typing import Final
 from dualmode.peer.failures import FailureKind
 from dualmode.status.findings import LOST_FOR_GOOD, Finding, RemedyKind
 from dualmode.status.lasting import lasting_findings
-from dualmode.status.observation import Explanation, Observation, Peer
+from dualmode.status.observation import Explanation, Observation, ObservedPeer
 from dualmode.status.problems import by_urgency, finding, sentences
 from dualmode.status.waits import WaitKind
 
@@ -89,11 +89,11 @@ def _availability(seen: Observation) -> Iterator[Finding]:
             yield finding("too-few-members", "", evidence, remedy)
 
 
-def _errors(peers: Sequence[Peer]) -> list[str]:
+def _errors(peers: Sequence[ObservedPeer]) -> list[str]:
     return [f"{peer.name}: {peer.error}" for peer in peers]
 
 
-def _waiting(seen: Observation, missing: Sequence[Peer]) -> Finding:
+def _waiting(seen: Observation, missing: Sequence[ObservedPeer]) -> Finding:
     told = seen.unattended or Explanation()
     advice, kind, wait = told.advice, told.remedy_kind, told.wait_kind
     if any(peer.error_kind is FailureKind.TLS for peer in missing):
@@ -107,7 +107,7 @@ def _waiting(seen: Observation, missing: Sequence[Peer]) -> Finding:
     return replace(found, summary=summary, public_remedy=wait.remedy)
 
 
-def _no_leader(seen: Observation, voters: int, missing: Sequence[Peer]) -> Finding:
+def _no_leader(seen: Observation, voters: int, missing: Sequence[ObservedPeer]) -> Finding:
     needed, connected = voters // 2 + 1, voters - len(missing)
     remedy, kind = _restoring_quorum(seen, missing, has_quorum=connected >= needed)
     count = f"{needed} of {voters} members are needed, and {seen.name} counts {connected}"
@@ -117,7 +117,7 @@ def _no_leader(seen: Observation, voters: int, missing: Sequence[Peer]) -> Findi
     return replace(found, summary=f"{found.summary} at this member", public_remedy=WaitKind.NO_LEADER.remedy)
 
 
-def _restoring_quorum(seen: Observation, missing: Sequence[Peer], has_quorum: bool) -> tuple[str, RemedyKind]:
+def _restoring_quorum(seen: Observation, missing: Sequence[ObservedPeer], has_quorum: bool) -> tuple[str, RemedyKind]:
     kinds = {peer.error_kind for peer in missing}
     if FailureKind.TLS in kinds:
         return TLS_REMEDY, RemedyKind.FIX_TLS
@@ -161,11 +161,11 @@ def _restoring_quorum(seen: Observation, missing: Sequence[Peer], has_quorum: bo
     return sentences(*steps, force), RemedyKind.REPLACE_CLUSTER
 
 
-def _shows_running(peer: Peer) -> bool:
+def _shows_running(peer: ObservedPeer) -> bool:
     return peer.error_kind in (FailureKind.TLS, FailureKind.REJECTED)
 
 
-def _reaching(observer: str, peer: Peer) -> str:
+def _reaching(observer: str, peer: ObservedPeer) -> str:
     """Return the step that fits the way in which the connection from `observer` to a peer fails."""
     name = peer.name
     return {
@@ -191,7 +191,7 @@ def _reaching(observer: str, peer: Peer) -> str:
     }[peer.error_kind]
 
 
-def _member_down(seen: Observation, peer: Peer, spare: int) -> Finding:
+def _member_down(seen: Observation, peer: ObservedPeer, spare: int) -> Finding:
     remedy, kind = sentences(_reaching(seen.name, peer)), RemedyKind.OTHER
     if peer.error_kind is FailureKind.TLS:
         kind = RemedyKind.FIX_TLS

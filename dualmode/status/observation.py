@@ -11,7 +11,7 @@ from dualmode.status.waits import WaitKind
 
 
 @frozen
-class Peer:
+class ObservedPeer:
     """Another member, as the observing one sees it."""
 
     name: str
@@ -77,7 +77,7 @@ class Observation:
     lacks_leader: bool = False
     #: Why a linearizable read has just failed, or "" if it succeeded or was not tried.
     read_error: str = ""
-    peers: tuple[Peer, ...] = ()
+    peers: tuple[ObservedPeer, ...] = ()
     #: The recent exit of a process that is configured for this cluster, but is not in its member list.
     unlisted_exit: ExitNotice | None = None
     #: The type of each active alarm, with the name of its member.

@@ -17,7 +17,7 @@ _FAILURES = (EtcdError, StartError, TimeoutError, RuntimeError)
 
 
 @dataclass
-class _Kept(Generic[Shared]):
+class _Started(Generic[Shared]):
     """A started member or cluster, the client that resets it, and the options that it was requested with."""
 
     shared: Shared
@@ -30,9 +30,9 @@ class _Kept(Generic[Shared]):
         server.close()
 
 
-def _start(shared: Any, options: dict[str, Any]) -> _Kept[Any]:
+def _start(shared: Any, options: dict[str, Any]) -> _Started[Any]:
     try:
-        return _Kept(shared, shared.start().client(), dict(options))
+        return _Started(shared, shared.start().client(), dict(options))
     except BaseException:
         shared.close()
         raise
@@ -46,7 +46,7 @@ class Pool(Generic[Shared]):
         self._create = create
         self._size = size
         self._restore = restore
-        self._kept: _Kept[Shared] | None = None
+        self._kept: _Started[Shared] | None = None
 
     def empty_one(self, options: dict[str, Any]) -> Shared:
         """Return a running member or cluster with these options and an empty store."""
@@ -62,7 +62,7 @@ class Pool(Generic[Shared]):
         if kept is not None:
             kept.close()
 
-    def _reset(self, kept: _Kept[Shared]) -> bool:
+    def _reset(self, kept: _Started[Shared]) -> bool:
         with suppress(*_FAILURES):
             if self._restore(kept.shared, kept.client):
                 return True
@@ -76,7 +76,7 @@ class MemberPool(Pool[Member]):
 
     def __init__(self) -> None:
         super().__init__(Member, 1, restore_member)
-        self._lent: _Kept[Member] | None = None
+        self._lent: _Started[Member] | None = None
 
     def lend(self, options: dict[str, Any]) -> Member:
         """Return an empty member that `empty_one` also returns for these options, until `take_back`."""

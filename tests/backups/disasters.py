@@ -32,10 +32,10 @@ from dualmode.backups.changes import chains
 from dualmode.backups.errors import NoBackupsError
 from dualmode.backups.fetching import fetched
 from dualmode.backups.locations import open_location
-from dualmode.backups.names import Health, parse_name
+from dualmode.backups.names import SourceHealth, parse_name
 from dualmode.backups.relations import Origin
 from dualmode.backups.retention import KeepRule
-from dualmode.backups.taking import Plan, take
+from dualmode.backups.taking import BackupPlan, take
 from dualmode.errors import DualmodeError
 from dualmode.storage.bbolt.writer import Writer
 from tests.backups.listing import list_backups
@@ -117,7 +117,7 @@ class Taken:
 
     step: int
     cluster: Cluster
-    health: Health
+    health: SourceHealth
     is_complete: bool = True
 
 
@@ -182,7 +182,7 @@ class World:
         key, self.identity = pyrage.x25519.Identity.generate(), directory / "key"
         self.identity.write_text(str(key))
         keep = self.random.choice([KeepRule(1), KeepRule(3), KeepRule(2, 2, 1)])
-        self.plan = Plan(self.main, "", keep, [key.to_public()] * (self.random.random() < 0.3))
+        self.plan = BackupPlan(self.main, "", keep, [key.to_public()] * (self.random.random() < 0.3))
         #: See `_reuses`.
         self.compacted_ids, self.reused_ids = set(), set()
         self.clusters = [Cluster(0, 1000, 0)]
@@ -231,7 +231,7 @@ class World:
 
     def restore(self, is_fork=False):
         sources = [self.truth[backup.name] for backup in list_backups(self.main)]
-        if not (sources := [taken.cluster for taken in sources if taken.health is not Health.CORRUPT]):
+        if not (sources := [taken.cluster for taken in sources if taken.health is not SourceHealth.CORRUPT]):
             return
         serial, lost = next(self.serials), self.clusters[0].cluster_id
         cluster = replace(self.random.choice([sources[0], *sources]), serial=serial, cluster_id=serial)
@@ -255,12 +255,12 @@ class World:
             accept(self.main, self.random.choice(backups).name, time.time())
             self.dismissed += [taken.cluster.past for taken in self.truth.values()]
 
-    def backup(self, health=Health.SOUND, cluster=None):
+    def backup(self, health=SourceHealth.SOUND, cluster=None):
         cluster = replace(cluster or self.random.choice(self.clusters))
-        if health is Health.CORRUPT:
+        if health is SourceHealth.CORRUPT:
             cluster.records = cluster.records[1:]
             cluster.write(b"garbage", 4 * next(self.serials) + 1)
-        elif health is Health.ISOLATED and self.random.random() < 0.5:  # It lags.
+        elif health is SourceHealth.ISOLATED and self.random.random() < 0.5:  # It lags.
             earlier = [taken for taken in self.promised if taken.cluster.serial == cluster.serial]
             cluster = self.random.choice(earlier).cluster if earlier else cluster
         self.taking = Taken(self.step, cluster, health)
@@ -271,15 +271,15 @@ class World:
             return Origin(cluster.cluster_id, health)
 
         result = take(self.plan, save)
-        if health is Health.SOUND:
+        if health is SourceHealth.SOUND:
             self.promised.append(self.taking)
         return result
 
     def isolated_backup(self):
-        self.backup(Health.ISOLATED)
+        self.backup(SourceHealth.ISOLATED)
 
     def corrupt_backup(self):
-        self.backup(Health.CORRUPT)
+        self.backup(SourceHealth.CORRUPT)
 
     def backup_on_full_disk(self):
         self.is_disk_full = True
@@ -296,7 +296,7 @@ class World:
     def check_survival(self):
         """Every write in a sound backup is still in a sound backup that is listed."""
         present = [self.truth[backup.name] for backup in list_backups(self.main)]
-        pasts = [taken.cluster.past for taken in present if taken.health is Health.SOUND and taken.is_complete]
+        pasts = [taken.cluster.past for taken in present if taken.health is SourceHealth.SOUND and taken.is_complete]
         for taken in self.promised:
             assert any(taken.cluster.past <= past for past in pasts), f"the backup of step {taken.step} is lost"
 
@@ -315,7 +315,7 @@ class World:
         self.counts["restores"] += 1
         chosen = self.truth[backup.name]
         assert data == chosen.cluster.snapshot()
-        assert chosen.health is not Health.CORRUPT, f"{backup} is from a corrupt member"
+        assert chosen.health is not SourceHealth.CORRUPT, f"{backup} is from a corrupt member"
         for taken in self.promised:
             ours, theirs = chosen.cluster, taken.cluster
             is_left = ours.root == theirs.root and ours.serial != theirs.serial and chosen.step > taken.step

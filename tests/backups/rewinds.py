@@ -21,7 +21,7 @@ from dualmode.backups.changes.following import Follower, Reading, last_rows
 from dualmode.backups.changes.segments import Contents, Segment, encode
 from dualmode.backups.errors import BrokenChainError
 from dualmode.backups.folding import revision_in
-from dualmode.backups.names import Health
+from dualmode.backups.names import SourceHealth
 from dualmode.backups.past import Past
 from dualmode.backups.points import AtRevision, AtTime
 from dualmode.backups.preparing import prepare
@@ -82,13 +82,13 @@ class RewindWorld(World):
 
     def snapshot(self, job=None):
         job, cluster = self.random.randrange(2) if job is None else job, self.clusters[0]
-        self.taking = Taken(self.step, cluster, Health.SOUND)
+        self.taking = Taken(self.step, cluster, SourceHealth.SOUND)
 
         def save(path):
             path.write_bytes(cluster.snapshot())
             if self.random.random() < 0.3:
                 self.upload()
-            return Origin(cluster.cluster_id, Health.SOUND)
+            return Origin(cluster.cluster_id, SourceHealth.SOUND)
 
         def announce(record, path):
             first = Segment(record.stem, f"{next(self.serials):x}", 0, record.revision, record.revision)

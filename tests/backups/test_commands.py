@@ -15,7 +15,7 @@ from dualmode.backups.directory import Directory
 from dualmode.backups.errors import LocationError
 from dualmode.backups.names import backup_name
 from dualmode.backups.retention import KeepRule
-from dualmode.backups.taking import Plan, take
+from dualmode.backups.taking import BackupPlan, take
 from dualmode.errors import StorageError
 from tests.backups.commands import run_backup
 from tests.backups.listing import list_backups
@@ -130,7 +130,7 @@ def test_no_plaintext_is_written_to_the_backup_directory(member, tmp_path, monke
         raise StorageError("the save failed")
 
     with pytest.raises(StorageError):
-        take(Plan(Directory(tmp_path), "", KeepRule(), [recipient]), save)
+        take(BackupPlan(Directory(tmp_path), "", KeepRule(), [recipient]), save)
     assert not saved_paths[0].is_relative_to(tmp_path)
     assert not saved_paths[0].parent.exists()
 
@@ -192,7 +192,7 @@ def test_a_damaged_backup_is_discarded_and_nothing_is_pruned(tmp_path):
     old = tmp_path / backup_name(time.time() - 1e7, 1, False)
     old.write_bytes(b"the one that there is")
     with pytest.raises(StorageError):
-        take(Plan(Directory(tmp_path), "", KeepRule(hours=1)), lambda path: path.write_bytes(b"\0" * 65536))
+        take(BackupPlan(Directory(tmp_path), "", KeepRule(hours=1)), lambda path: path.write_bytes(b"\0" * 65536))
     assert [path_of(entry) for entry in backups_in(tmp_path)] == [old]
     assert [path.name for path in tmp_path.iterdir()] == [old.name]
 

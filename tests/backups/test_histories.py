@@ -19,7 +19,7 @@ import dualmode
 from dualmode.api import etcdserverpb as pb
 from dualmode.backups.catalogue import newest_backup
 from dualmode.backups.directory import Directory
-from dualmode.backups.names import Health, backup_name
+from dualmode.backups.names import SourceHealth, backup_name
 from dualmode.backups.relations import Origin
 from dualmode.ctl import backup_endpoints
 from dualmode.ctl.snapshot_save import save
@@ -206,7 +206,7 @@ def test_a_backup_waits_for_an_election(tmp_path):
     [("corrupt isolated sound", "c", 0), ("sound sound sound", "a", 0), ("corrupt isolated isolated", "b", 1)],
 )
 def test_the_healthiest_endpoint_supplies_the_backup(member, tmp_path, monkeypatch, health, expected, status):
-    tried, origins = [], {name: Origin(1, Health(word)) for name, word in zip("abc", health.split(), strict=True)}
+    tried, origins = [], {name: Origin(1, SourceHealth(word)) for name, word in zip("abc", health.split(), strict=True)}
 
     def save_from(options, path, endpoint):
         tried.append(endpoint)
@@ -318,7 +318,7 @@ def test_a_member_that_starts_during_a_backup_stays_in_its_history(tmp_path, mon
 
     def examine_too_early(session, endpoint):
         monkeypatch.setattr(backup_endpoints, "examine", real_examine)
-        return Origin(0, Health.ISOLATED)
+        return Origin(0, SourceHealth.ISOLATED)
 
     with dualmode.Member() as member:
         put(member, a="1", b="1")

@@ -12,12 +12,12 @@ import pytest
 from dualmode.backups.changes.following import Follower, last_rows
 from dualmode.backups.changes.segments import Segment, encode
 from dualmode.backups.directory import Directory
-from dualmode.backups.names import Health
+from dualmode.backups.names import SourceHealth
 from dualmode.backups.past import Past
 from dualmode.backups.points import AtTime, format_time, parse_point
 from dualmode.backups.relations import Origin
 from dualmode.backups.retention import KeepRule
-from dualmode.backups.taking import Plan, take
+from dualmode.backups.taking import BackupPlan, take
 from dualmode.main import main
 from dualmode.storage.mvcc.keyvalue import key_of
 from tests.backups.commands import run_backup
@@ -25,7 +25,7 @@ from tests.backups.disasters import Cluster
 from tests.backups.rewinds import ModelUpstream
 
 
-def saving(cluster, health=Health.SOUND, meanwhile=lambda: None):
+def saving(cluster, health=SourceHealth.SOUND, meanwhile=lambda: None):
     def save(path):
         path.write_bytes(cluster.snapshot())
         meanwhile()
@@ -42,7 +42,7 @@ def back_up(directory, cluster, *keys, clock=time.time):
         first = Segment(record.stem, "1", 0, record.revision, record.revision)
         followers.append(Follower(ModelUpstream(lambda: cluster), first, record.cluster_id, last_rows(path), clock))
 
-    take(Plan(location, "", KeepRule()), saving(cluster), announce=announce)
+    take(BackupPlan(location, "", KeepRule()), saving(cluster), announce=announce)
     (follower,) = followers
     follower.connect()
 
@@ -175,9 +175,9 @@ def test_writes_that_prepare_did_not_see_make_the_location_ambiguous(tmp_path, c
     assert (run_backup("check", tmp_path, "--read-all") == 0) == (remedy == "accept the cluster")
 
 
-def take_and_prune(directory, cluster, health=Health.SOUND, meanwhile=lambda: None):
+def take_and_prune(directory, cluster, health=SourceHealth.SOUND, meanwhile=lambda: None):
     """Take a backup that keeps as little as possible, and return its result. `meanwhile` runs after the snapshot."""
-    plan = Plan(Directory(directory), "", KeepRule(1), keep_changes_seconds=-3600)
+    plan = BackupPlan(Directory(directory), "", KeepRule(1), keep_changes_seconds=-3600)
     return take(plan, saving(cluster, health, meanwhile))
 
 
@@ -227,7 +227,7 @@ def test_a_chain_that_arrives_after_a_wiped_clusters_backup_began_is_kept(
     if arrival == "during the backup":
         take_and_prune(backups, wiped, meanwhile=arrive)
     else:
-        take(Plan(Directory(backups), "", KeepRule()), saving(wiped))
+        take(BackupPlan(Directory(backups), "", KeepRule()), saving(wiped))
         arrive()
     for _ in range(2):
         for key in (b"x", b"y", b"z", b"w") * 2 * compacts:
@@ -285,7 +285,7 @@ def test_a_late_chain_of_the_same_cluster_does_not_stop_a_restore(tmp_path, clus
         ahead.write(name, 1)
     if compacts:
         ahead.compact()
-    take(Plan(Directory(tmp_path), "", KeepRule(), [secret.to_public()]), saving(ahead))
+    take(BackupPlan(Directory(tmp_path), "", KeepRule(), [secret.to_public()]), saving(ahead))
     for name in (b"a", b"b"):
         follow(name)
     assert run_backup("check", tmp_path) == 0
@@ -312,7 +312,7 @@ def test_a_chain_that_cannot_expire_is_named_with_its_remedy(tmp_path, cluster, 
     back_up(tmp_path, cluster, b"a")
     (old,) = tmp_path.glob("*.db")
     cluster.write(b"a", 1)
-    take(Plan(Directory(tmp_path), "", KeepRule()), saving(cluster))
+    take(BackupPlan(Directory(tmp_path), "", KeepRule()), saving(cluster))
     assert run_backup("list", tmp_path) == 0
     assert "Not pruned" not in capsys.readouterr().out
     next(tmp_path.glob(".covered*")).unlink()
@@ -353,7 +353,7 @@ def test_a_time_that_selects_an_earlier_state_is_not_printed_as_that_of_a_later_
     assert "revision 4, recorded after 2023-11-14T22:13:22Z" in str(Past(Directory(tmp_path), None).find(None))
     follow()
     monkeypatch.setattr(time, "time", lambda: 1.7e9 + 3)
-    take(Plan(Directory(tmp_path), "", KeepRule()), saving(cluster))
+    take(BackupPlan(Directory(tmp_path), "", KeepRule()), saving(cluster))
     assert "revision 5, recorded after 2023-11-14T22:13:23Z" in str(Past(Directory(tmp_path), None).find(None))
 
 
@@ -373,7 +373,7 @@ def test_a_backup_of_the_same_cluster_continues_a_chain(tmp_path, cluster, case)
     if case == "concurrent":
         take_and_prune(tmp_path, cluster, meanwhile=lambda: follow(b"b"))
     elif case == "lagging":
-        take_and_prune(tmp_path, lagging, Health.ISOLATED)
+        take_and_prune(tmp_path, lagging, SourceHealth.ISOLATED)
     else:
         cluster.write(b"a", 1)
         cluster.compact()

@@ -14,7 +14,7 @@ from dualmode.backups.directory import Directory
 from dualmode.backups.errors import LocationError
 from dualmode.backups.names import Coverage
 from dualmode.backups.retention import KeepRule
-from dualmode.backups.taking import Plan, take
+from dualmode.backups.taking import BackupPlan, take
 from tests.backups.disasters import Cluster
 from tests.backups.test_past import back_up, saving
 
@@ -105,10 +105,10 @@ def test_a_refused_marker_or_a_locked_chain_does_not_stop_other_pruning(tmp_path
     monkeypatch.setattr(time, "time", count(1.8e9, 2).__next__)
     location, cluster = WriteOnce(tmp_path), Cluster(1, 7, 1)
     cluster.write(b"first", 1)
-    plain = take(Plan(location, "", KeepRule()), saving(cluster)).name
+    plain = take(BackupPlan(location, "", KeepRule()), saving(cluster)).name
     back_up(tmp_path, cluster, b"a", clock=time.time)
     with_chain = max(tmp_path.glob("*.db")).name
     location.refused = refused
-    result = take(Plan(location, "", KeepRule(1), keep_changes_seconds=-3600), saving(cluster))
+    result = take(BackupPlan(location, "", KeepRule(1), keep_changes_seconds=-3600), saving(cluster))
     assert f"cannot change {refused}" in "".join([result.pruning_error, *result.problems])
     assert {file.name for file in tmp_path.glob("*.db")} == {with_chain, result.name}, f"{plain} is pruned"

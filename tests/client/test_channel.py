@@ -10,7 +10,7 @@ import pytest
 import trio
 import trio.testing
 
-from dualmode.client.calls import CLIENT_UNSENT_BYTES, UnaryCall
+from dualmode.client.calls import CLIENT_UNSENT_BYTES, UnaryClientCall
 from dualmode.client.request_heads import RequestHeads, timeout_text
 from dualmode.client.status import CallError
 from dualmode.edge.mux import MuxBuilder
@@ -290,7 +290,7 @@ async def test_an_exception_in_one_calls_reset_handler_does_not_leave_other_call
     def park(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         pass
 
-    class FailingCall(UnaryCall):
+    class FailingCall(UnaryClientCall):
         def on_reset(self, error_code: int, may_have_left: bool, reason: str) -> None:
             raise ZeroDivisionError
 

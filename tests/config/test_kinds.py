@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dualmode.config import kinds
-from dualmode.config.kinds import Kind
+from dualmode.config.kinds import ValueKind
 from dualmode.config.urls import Url
 
 
@@ -44,7 +44,7 @@ from dualmode.config.urls import Url
         (kinds.TEXT, " as it is ", " as it is "),
     ],
 )
-def test_valid_text_is_parsed_and_round_trips(kind: Kind, text: str, value: Any) -> None:
+def test_valid_text_is_parsed_and_round_trips(kind: ValueKind, text: str, value: Any) -> None:
     assert kind.parse(text) == value
     assert kind.parse(kind.show(value)) == value
 
@@ -70,7 +70,7 @@ def test_valid_text_is_parsed_and_round_trips(kind: Kind, text: str, value: Any)
         (kinds.choice("on", "off"), "new", '"new" is not one of on, off'),
     ],
 )
-def test_invalid_text_is_refused_with_the_reason(kind: Kind, text: str, expected: str) -> None:
+def test_invalid_text_is_refused_with_the_reason(kind: ValueKind, text: str, expected: str) -> None:
     with pytest.raises(ValueError, match=expected):
         kind.parse(text)
 

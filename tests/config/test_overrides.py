@@ -10,7 +10,7 @@ from dualmode import datadir
 from dualmode.config.load import load
 from dualmode.config.option import Mode
 from dualmode.errors import ConfigError, StartError
-from dualmode.start import Choice, choose
+from dualmode.start import ChosenMode, choose
 
 TLS = """\
 listen-client-urls: https://127.0.0.1:2379
@@ -26,7 +26,7 @@ def _in_tmp_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
 
 
-def choose_with_file(file: str, *flags: str, command: str = "", **environ: str) -> Choice:
+def choose_with_file(file: str, *flags: str, command: str = "", **environ: str) -> ChosenMode:
     """Load `file` with these flags and variables, and return the chosen mode and settings."""
     Path("member.yml").write_text(file)
     return choose(load(command, ["--config-file=member.yml", *flags], environ))

@@ -11,7 +11,7 @@ import pytest
 from dualmode.config.option import Mode
 from dualmode.datadir import (
     FORMAT,
-    Listing,
+    DirectoryListing,
     check_mode,
     check_name,
     claim,
@@ -27,7 +27,7 @@ CURRENT_MARKER = f'{{"format": {FORMAT}}}'
 
 
 def _listing(names: str = "", member: str = "", marker: str | None = None, log: bool = False, bbolt: bool = False):  # type: ignore[no-untyped-def]
-    return Listing("d", frozenset(names.split()), frozenset(member.split()), log, bbolt, marker)
+    return DirectoryListing("d", frozenset(names.split()), frozenset(member.split()), log, bbolt, marker)
 
 
 @pytest.mark.parametrize(
@@ -44,7 +44,7 @@ def _listing(names: str = "", member: str = "", marker: str | None = None, log: 
         (_listing("member", "dualmode.json wal store snap", CURRENT_MARKER, log=True, bbolt=True), Mode.MEMBER),
     ],
 )
-def test_the_mode_is_identified_from_the_directory_listing(listing: Listing, mode: Mode | None) -> None:
+def test_the_mode_is_identified_from_the_directory_listing(listing: DirectoryListing, mode: Mode | None) -> None:
     """`_listing` takes the names in the data dir, the names in `member/` and the text of `dualmode.json`.
 
     A `member` or `proxy` subdirectory decides the mode.
@@ -70,7 +70,7 @@ def test_the_mode_is_identified_from_the_directory_listing(listing: Listing, mod
         (_listing("member", "dualmode.json", '{"format": 0}'), "dualmode.json is damaged"),
     ],
 )
-def test_a_foreign_or_damaged_data_dir_is_refused(listing: Listing, message: str) -> None:
+def test_a_foreign_or_damaged_data_dir_is_refused(listing: DirectoryListing, message: str) -> None:
     """`_listing` takes the names in the data dir, the names in `member/` and the text of `dualmode.json`.
 
     That file marks the data as dualmode's. A WAL (`log`) or bbolt database without it belongs to etcd.
@@ -95,7 +95,7 @@ def test_unexpected_files_are_listed() -> None:
 
 
 def test_a_missing_directory_has_an_empty_listing(tmp_path: Path) -> None:
-    assert read_listing(tmp_path / "new") == Listing(str(tmp_path / "new"))
+    assert read_listing(tmp_path / "new") == DirectoryListing(str(tmp_path / "new"))
 
 
 def test_claiming_for_a_member_creates_a_private_directory_and_writes_the_marker_once(tmp_path: Path) -> None:

@@ -18,7 +18,7 @@ from dualmode.edge.polling import Polling
 from dualmode.edge.server import Server
 from dualmode.http.interface import HttpClientConnection
 from dualmode.http.native import ClientConnection
-from dualmode.proxy.endpoints.connecting import Opened
+from dualmode.proxy.endpoints.connecting import ProbedConnection
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.endpoints.http_transports import HttpTransports
 from dualmode.proxy.endpoints.load_balancing import LoadBalancer
@@ -48,11 +48,11 @@ def upstreams_to(
     flusher = Flusher()
     rounds = SharedRounds(Polling(flusher), flusher)
 
-    async def open_without_probe(target: Url, start_task: Callable[..., Any]) -> Opened:
+    async def open_without_probe(target: Url, start_task: Callable[..., Any]) -> ProbedConnection:
         connection = await connect(target, None, make_http, flusher, start_task, timeout_seconds)
         connection.rounds = rounds
         start_task(rounds.polling.run)
-        return Opened(connection, EndpointInfo())
+        return ProbedConnection(connection, EndpointInfo())
 
     return Upstreams(targets, open_without_probe, flusher, balancer, **limits)
 

@@ -8,11 +8,15 @@ from dualmode.peer.failures import FailureKind
 from dualmode.status.comparison import combine
 from dualmode.status.diagnosis import diagnose
 from dualmode.status.findings import Diagnosis, ListedMember, RemedyKind
-from dualmode.status.observation import Explanation, Observation, Peer
+from dualmode.status.observation import Explanation, Observation, ObservedPeer
 
-UP, DOWN, ALSO_DOWN = Peer("m2"), Peer("m3", error="10.0.0.3 refused"), Peer("m2", error="10.0.0.2 refused")
-LEARNER = Peer("m4", is_voter=False)
-REJECTING = Peer("m2", error="unknown CA", error_kind=FailureKind.TLS)
+UP, DOWN, ALSO_DOWN = (
+    ObservedPeer("m2"),
+    ObservedPeer("m3", error="10.0.0.3 refused"),
+    ObservedPeer("m2", error="10.0.0.2 refused"),
+)
+LEARNER = ObservedPeer("m4", is_voter=False)
+REJECTING = ObservedPeer("m2", error="unknown CA", error_kind=FailureKind.TLS)
 DAY = 86_400
 
 
@@ -54,7 +58,11 @@ def test_problems_are_found_from_their_thresholds_with_the_most_urgent_first(fac
 
 @pytest.mark.parametrize(
     "facts",
-    [{"peers": (UP, DOWN)}, {"alarms": (("CORRUPT", "m3"),)}, {"is_disk_hung": True, "peers": (UP, Peer("m3"))}],
+    [
+        {"peers": (UP, DOWN)},
+        {"alarms": (("CORRUPT", "m3"),)},
+        {"is_disk_hung": True, "peers": (UP, ObservedPeer("m3"))},
+    ],
 )
 @pytest.mark.parametrize("kind", [{}, {"unattended": Explanation()}, {"is_etcd": True}])
 def test_only_a_manual_dualmode_cluster_is_told_to_use_replace_lost_member(facts, kind):
@@ -161,7 +169,7 @@ def test_a_member_that_responds_is_not_told_to_start_without_its_data():
 
 def test_a_member_whose_peers_are_in_another_cluster_is_not_told_to_force():
     [found] = findings(
-        lacks_leader=True, peers=(Peer("m2", error="mismatch", error_kind=FailureKind.OTHER_CLUSTER), DOWN)
+        lacks_leader=True, peers=(ObservedPeer("m2", error="mismatch", error_kind=FailureKind.OTHER_CLUSTER), DOWN)
     )
     assert "--force-new-cluster" not in found.remedy
 
@@ -179,7 +187,7 @@ def test_an_unattended_cluster_below_its_size_is_reported(peers, problems):
 
 @pytest.mark.parametrize("has_joined", [True, False])
 def test_a_voter_that_never_joined_is_named_after_a_restart_but_not_from_a_partial_log(has_joined):
-    added = Peer("ab", has_started=False, error="refused")
+    added = ObservedPeer("ab", has_started=False, error="refused")
     [found] = findings(lacks_leader=True, is_serving=False, has_joined=has_joined, peers=(added,))
     assert ("has never joined" in found.remedy) == has_joined
     assert ("No acknowledged write is lost" in found.remedy) == has_joined
@@ -205,13 +213,13 @@ def test_an_expired_certificate_explains_why_a_running_member_cannot_be_reached(
 
 @pytest.mark.parametrize("facts", [{}, {"lacks_leader": True}, {"is_serving": False}])
 def test_a_tls_failure_links_the_page_on_certificates(facts):
-    [found] = findings(peers=(REJECTING, Peer("m3")), **facts)
+    [found] = findings(peers=(REJECTING, ObservedPeer("m3")), **facts)
     assert found.page == "docs/recover/certificates.md"
 
 
 @pytest.mark.parametrize("lacks_leader", [False, True])
 def test_the_error_of_an_exit_is_protected_and_is_shown_until_the_member_runs(lacks_leader):
-    exited = Peer("m3", error="refused", error_kind=FailureKind.EXITED, exit_error="/data is damaged")
+    exited = ObservedPeer("m3", error="refused", error_kind=FailureKind.EXITED, exit_error="/data is damaged")
     informed = member("m1", "follower", *findings(peers=(UP, exited), lacks_leader=lacks_leader))
     assert "/data" in str(combine([member("m2", "leader", *findings(peers=(UP, DOWN))), informed]))
     assert "/data" not in str(informed.without_details())
@@ -220,12 +228,12 @@ def test_the_error_of_an_exit_is_protected_and_is_shown_until_the_member_runs(la
 
 @pytest.mark.parametrize(("max_learners", "blocks"), [(1, True), (2, False)])
 def test_a_learner_that_is_down_is_named_as_what_blocks_new_members(max_learners, blocks):
-    [found] = findings(peers=(UP, Peer("m4", False, error="refused")), max_learners=max_learners)
+    [found] = findings(peers=(UP, ObservedPeer("m4", False, error="refused")), max_learners=max_learners)
     assert ("too many learner members" in found.evidence) == ("member remove m4" in found.remedy) == blocks
 
 
 def test_a_member_that_cannot_resolve_a_running_peer_is_named():
-    unresolved = Peer("m3", error="no such name", error_kind=FailureKind.UNRESOLVED)
+    unresolved = ObservedPeer("m3", error="no such name", error_kind=FailureKind.UNRESOLVED)
     [found] = combine([member("m1", "follower", *findings(peers=(UP, unresolved))), member("m3", "leader")])
     assert found.evidence.startswith("m3 is running, but m1 cannot reach it.")
     assert "resolver of m1" in found.remedy

@@ -10,7 +10,7 @@ from dualmode.member.unattended.survey import Survey
 from dualmode.status.comparison import combine
 from dualmode.status.diagnosis import diagnose
 from dualmode.status.findings import Diagnosis, RemedyKind
-from dualmode.status.observation import Observation, Peer
+from dualmode.status.observation import Observation, ObservedPeer
 from tests.member.unattended.reports import empty_report, restarting_report
 
 FORCE = (
@@ -63,7 +63,7 @@ def test_0_4_0_recognises_each_remedy_that_forces_or_restores():
     given += [
         advice.without_leader(own, silent) for own in (restarting_report(0), empty_report(0, state=State.DAMAGED))
     ]
-    [manual] = diagnose(Observation("m0", lacks_leader=True, peers=(Peer("m1", error="refused"),)))
+    [manual] = diagnose(Observation("m0", lacks_leader=True, peers=(ObservedPeer("m1", error="refused"),)))
     for text, kind in [*((one.text, one.remedy_kind) for one in given), (manual.remedy, manual.remedy_kind)]:
         assert (kind, "lost for good" in text) == (RemedyKind.REPLACE_CLUSTER, True)
 

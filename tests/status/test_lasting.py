@@ -10,11 +10,11 @@ from dualmode.peer.failures import FailureKind
 from dualmode.runtime.conditions import Condition
 from dualmode.status.comparison import combine
 from dualmode.status.findings import WAITING, Diagnosis, ListedMember, RemedyKind
-from dualmode.status.observation import Explanation, Peer
+from dualmode.status.observation import Explanation, ObservedPeer
 from dualmode.status.waits import WaitKind
 from tests.status.test_diagnosis import ALSO_DOWN, DOWN, LEARNER, UP, findings, member
 
-THIRD, READY = Peer("m3"), (("m4", "ab"),)
+THIRD, READY = ObservedPeer("m3"), (("m4", "ab"),)
 
 
 @pytest.mark.parametrize(
@@ -23,16 +23,25 @@ THIRD, READY = Peer("m3"), (("m4", "ab"),)
         ({"peers": (UP, LEARNER), "ready_learners": READY, "max_learners": 2}, [("learner-not-promoted", "m4")]),
         ({"peers": (UP, THIRD, LEARNER), "ready_learners": READY}, [("learner-not-promoted", "m4")]),
         ({"peers": (UP, THIRD, LEARNER), "ready_learners": READY, "max_learners": 2}, []),
-        ({"peers": (UP, THIRD, Peer("m4", False, error="timeout")), "ready_learners": READY}, [("member-down", "m4")]),
+        (
+            {"peers": (UP, THIRD, ObservedPeer("m4", False, error="timeout")), "ready_learners": READY},
+            [("member-down", "m4")],
+        ),
         ({"elections": 3}, []),
         ({"elections": 4}, [("frequent-elections", "")]),
         ({"elections": 4, "peers": (UP,) * 4}, []),
-        ({"peers": (UP, Peer("m3", clock_ahead_seconds=5))}, [("clock-skew", "m3")]),
-        ({"peers": (Peer("m2", clock_ahead_seconds=5), Peer("m3", clock_ahead_seconds=5))}, [("clock-skew", "m1")]),
-        ({"peers": (Peer("m2", disconnects=4), Peer("m3", disconnects=5))}, [("member-unstable", "m3")]),
-        ({"peers": (Peer("m2", round_trip_seconds=0.2),)}, [("slow-network", "")]),
-        ({"peers": (Peer("m2", round_trip_seconds=0.2),), "heartbeat_seconds": 0.3}, []),
-        ({"peers": (Peer("m2", needs_release="3.5.9"),)}, [("etcd-outdated", "m2")]),
+        ({"peers": (UP, ObservedPeer("m3", clock_ahead_seconds=5))}, [("clock-skew", "m3")]),
+        (
+            {"peers": (ObservedPeer("m2", clock_ahead_seconds=5), ObservedPeer("m3", clock_ahead_seconds=5))},
+            [("clock-skew", "m1")],
+        ),
+        (
+            {"peers": (ObservedPeer("m2", disconnects=4), ObservedPeer("m3", disconnects=5))},
+            [("member-unstable", "m3")],
+        ),
+        ({"peers": (ObservedPeer("m2", round_trip_seconds=0.2),)}, [("slow-network", "")]),
+        ({"peers": (ObservedPeer("m2", round_trip_seconds=0.2),), "heartbeat_seconds": 0.3}, []),
+        ({"peers": (ObservedPeer("m2", needs_release="3.5.9"),)}, [("etcd-outdated", "m2")]),
         ({"blocked_share": 0.3}, [("overloaded", "m1")]),
         ({"failing_writes_seconds": 90, "memory_refusals_seconds": 89}, [("writes-fail", "m1")]),
         ({"failing_writes_seconds": 89, "memory_refusals_seconds": 90}, [("memory-short", "m1")]),
@@ -42,8 +51,11 @@ THIRD, READY = Peer("m3"), (("m4", "ab"),)
         ({"minute_growth_bytes": 10**6, "quota_bytes": 10**7}, []),
         ({"prefix_shares": (("a/", 0.95), ("b/", 0.5))}, [("prefix-nearly-full", "")]),
         ({"unattended": Explanation(repairs=2)}, [("repeated-repairs", "m1")]),
-        ({"peers": (Peer("m2", conditions=(Condition("connection-limit", "e", "r"),)),)}, [("connection-limit", "m2")]),
-        ({"peers": (Peer("m2", conditions=(Condition("of a later release", "e", "r"),)),)}, []),
+        (
+            {"peers": (ObservedPeer("m2", conditions=(Condition("connection-limit", "e", "r"),)),)},
+            [("connection-limit", "m2")],
+        ),
+        ({"peers": (ObservedPeer("m2", conditions=(Condition("of a later release", "e", "r"),)),)}, []),
     ],
 )
 def test_conditions_are_found_from_their_thresholds(facts, found):
@@ -52,7 +64,7 @@ def test_conditions_are_found_from_their_thresholds(facts, found):
 
 @pytest.mark.parametrize("kind", [kind for kind in FailureKind if kind is not FailureKind.UNKNOWN])
 def test_only_a_member_that_may_be_stopped_is_told_to_start(kind):
-    [found] = findings(peers=(UP, Peer("m3", error="error", error_kind=kind)))
+    [found] = findings(peers=(UP, ObservedPeer("m3", error="error", error_kind=kind)))
     assert "m3 is stopped" not in found.remedy
 
 
@@ -114,7 +126,7 @@ def test_members_that_advertise_one_local_address_are_reported(urls, is_reported
 
 @pytest.mark.parametrize(("others", "loses_nothing"), [((), True), ((ALSO_DOWN,), False)])
 def test_forcing_is_called_safe_only_beside_a_second_voter_that_never_joined(others, loses_nothing):
-    [found] = findings(lacks_leader=True, peers=(Peer("ab", has_started=False, error="refused"), *others))
+    [found] = findings(lacks_leader=True, peers=(ObservedPeer("ab", has_started=False, error="refused"), *others))
     assert ("No acknowledged write is lost" in found.remedy) == loses_nothing
     assert ("are then gone" in found.remedy) != loses_nothing
 
@@ -122,7 +134,7 @@ def test_forcing_is_called_safe_only_beside_a_second_voter_that_never_joined(oth
 @pytest.mark.parametrize(("responding", "is_only_there"), [(1, True), (2, False)])
 def test_writes_are_not_called_blocked_if_tls_hides_a_quorum(responding, is_only_there):
     """Members with expired certificates keep serving on their open connections."""
-    peers = tuple(Peer(name, error="expired", error_kind=FailureKind.TLS) for name in ("m2", "m3"))
+    peers = tuple(ObservedPeer(name, error="expired", error_kind=FailureKind.TLS) for name in ("m2", "m3"))
     alone = Diagnosis("", "no leader", findings(peers=peers, lacks_leader=True), "m1", cluster_size=3)
     [found] = combine([alone] * responding)
     assert ("may still serve" in found.summary, "blocked" in found.summary) == (is_only_there, not is_only_there)

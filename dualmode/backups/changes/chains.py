@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from itertools import groupby
 
 from dualmode.backups.changes.segments import Segment, parse_segment
-from dualmode.backups.histories import Entry, Histories
+from dualmode.backups.histories import Histories, RecordedBackup
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -16,7 +16,7 @@ class Chain:
 
     segments: list[Segment]
     #: Its backup, or None if that is missing.
-    base: Entry | None
+    base: RecordedBackup | None
 
     @property
     def start(self) -> int:

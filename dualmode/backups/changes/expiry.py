@@ -13,7 +13,7 @@ from __future__ import annotations
 from dualmode.backups.changes.chains import Chain, group_chains
 from dualmode.backups.histories import Histories, History
 from dualmode.backups.lineage import Lineage
-from dualmode.backups.names import Coverage, Health, Record
+from dualmode.backups.names import Coverage, Record, SourceHealth
 
 
 def coverages(earlier: Histories, record: Record, lineage: Lineage) -> list[Coverage]:
@@ -24,7 +24,7 @@ def coverages(earlier: Histories, record: Record, lineage: Lineage) -> list[Cove
     wrong in the same way as that of `relations._evidence`.
     """
     history = earlier.by_name.get(record.history)
-    if history is None or record.health is not Health.SOUND:
+    if history is None or record.health is not SourceHealth.SOUND:
         return []
 
     def is_continued(chain: Chain) -> bool:
@@ -42,7 +42,7 @@ def coverages(earlier: Histories, record: Record, lineage: Lineage) -> list[Cove
 
 def _is_followed(chain: Chain, history: History) -> bool:
     """Return whether `history` has a sound backup from after the end of `chain`, by its revision or by its time."""
-    others = (entry for entry in history.entries if entry != chain.base and entry.record.health is Health.SOUND)
+    others = (entry for entry in history.entries if entry != chain.base and entry.record.health is SourceHealth.SOUND)
     return any(
         record.revision >= chain.last or (record.revision >= chain.start and backup.taken_at > chain.until)
         for backup, record in others
@@ -72,14 +72,14 @@ def expired_chains(histories: Histories, chains: list[Chain], name: str, before:
     A clock that is far ahead can only shorten the period to which a restore can return.
     """
     own = histories.history_of(name)
-    if own.tip.record.health is not Health.SOUND or histories.dated_ahead(own, now):
+    if own.tip.record.health is not SourceHealth.SOUND or histories.dated_ahead(own, now):
         return []
 
     def is_expired(chain: Chain) -> bool:
         if chain.base and not _is_covered(histories, chain):
             return False
         history = histories.by_name[chain.base.record.history] if chain.base else own
-        is_replaced = any(one.health is Health.SOUND and one.revision >= chain.last for _, one in history.entries)
+        is_replaced = any(one.health is SourceHealth.SOUND and one.revision >= chain.last for _, one in history.entries)
         return is_replaced and max(chain.until, chain.base.backup.taken_at if chain.base else 0) < before
 
     return list(filter(is_expired, chains))

@@ -25,8 +25,8 @@ from dualmode.runtime.backoff import Backoff
 if TYPE_CHECKING:
     from google.protobuf.message import Message
 
-    from dualmode.client.core.endpoints import Server
-    from dualmode.client.core.link import DriverLink, Flag, Stream
+    from dualmode.client.core.endpoints import ServerEndpoint
+    from dualmode.client.core.link import CallStream, DriverLink, OneTimeEvent
     from dualmode.client.core.tracing import Trace
 
 #: The first and the longest delay between two rounds of attempts on all endpoints.
@@ -99,7 +99,7 @@ class Cluster:
     def __init__(
         self,
         link: DriverLink,
-        servers: list[Server],
+        servers: list[ServerEndpoint],
         user: str,
         password: str,
         timeout: float,
@@ -132,7 +132,7 @@ class Cluster:
         self._doubted_token: Pairs | None = None
         self._replace_token_at = 0.0
         #: Process id -> the login in progress there. A forked child must not wait for its parent's.
-        self._logins: dict[int, Flag] = {}
+        self._logins: dict[int, OneTimeEvent] = {}
         self._trace = trace
         self._unary = link.unary if trace is None else partial(_traced_unary, link, trace)
         self._auto_sync_seconds = auto_sync_seconds
@@ -210,7 +210,7 @@ class Cluster:
         timeout: float | None = None,
         login_seconds: float | None = None,
         failures: int = 0,
-    ) -> Stream:
+    ) -> CallStream:
         """Start a stream at the current endpoint, logging in first if necessary. Raises CallError.
 
         `timeout` is how long the caller can wait for the first response. It also limits the login, unless
@@ -237,7 +237,7 @@ class Cluster:
     async def read_stream(
         self,
         path: str,
-        read: Callable[[Stream, float], Awaitable[Result]],
+        read: Callable[[CallStream, float], Awaitable[Result]],
         timeout: float | None = None,
         metadata: Pairs = (),
     ) -> Result:
@@ -276,7 +276,7 @@ class Cluster:
         if self._user and token and token[0] in metadata and token[0][1].rpartition(".")[2].isdigit():
             self._doubted_token = token
 
-    def note_failure(self, server: Server, metadata: Any, error: CallError) -> None:
+    def note_failure(self, server: ServerEndpoint, metadata: Any, error: CallError) -> None:
         """Arrange for the next attempt to use a new token or the next endpoint, whichever `error` calls for."""
         if error.code == Code.DEADLINE_EXCEEDED:
             self.doubt_token(metadata)
@@ -285,7 +285,7 @@ class Cluster:
         elif error.retry_after_seconds is None:  # a rate limit is meant for the client, so it does not shop around
             self.skip(server)
 
-    def skip(self, server: Server) -> None:
+    def skip(self, server: ServerEndpoint) -> None:
         """Switch to the next endpoint, unless another call has already left `server`."""
         servers = self.servers
         if servers[0] is server:
@@ -300,7 +300,7 @@ class Cluster:
         from dualmode.api import etcdserverpb as pb
         from dualmode.client.core.discovery import may_follow
 
-        async def list_members(stream: Stream, remaining_seconds: float) -> tuple[Stream, bytes, float]:
+        async def list_members(stream: CallStream, remaining_seconds: float) -> tuple[CallStream, bytes, float]:
             deadline = monotonic() + remaining_seconds
             stream.send(pb.MemberListRequest(linearizable=True).SerializeToString(), is_last=True)
             await stream.complete(deadline)
@@ -414,9 +414,9 @@ class Retries:
         #: The latest failure at an endpoint of another cluster, which a later failure elsewhere must not hide.
         self._stray_message = ""
         #: The latest failure that was not a timeout. The last attempt may have too little time to meet it again.
-        self._failure: tuple[CallError, Server] | None = None
+        self._failure: tuple[CallError, ServerEndpoint] | None = None
 
-    async def after(self, error: CallError, server: Server, metadata: Any, repeatable: bool) -> float:
+    async def after(self, error: CallError, server: ServerEndpoint, metadata: Any, repeatable: bool) -> float:
         """Wait until the next attempt is due and return its timeout, or raise `error` if there will be none."""
         cluster = self._cluster
         if cluster.link.is_closed:
@@ -440,7 +440,7 @@ class Retries:
             raise self._explained(error, server) from None
         return remaining_seconds
 
-    def _delay_seconds(self, error: CallError, server: Server, metadata: Any, repeatable: bool) -> float | None:
+    def _delay_seconds(self, error: CallError, server: ServerEndpoint, metadata: Any, repeatable: bool) -> float | None:
         """Return the delay before the next attempt, or None if the call must not be retried."""
         cluster, count = self._cluster, len(self._cluster.servers)
         if error.retry_after_seconds is not None:
@@ -462,7 +462,7 @@ class Retries:
         self.failures += 1
         return 0.0 if self.failures % count else self._backoff.next_delay_seconds()
 
-    def _explained(self, error: CallError, server: Server) -> CallError:
+    def _explained(self, error: CallError, server: ServerEndpoint) -> CallError:
         """Prepare the final error for the caller: add a remedy and drop the client's internal frames."""
         error.may_have_left |= self._may_have_left
         if error.code in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED):
@@ -485,7 +485,7 @@ def _connect_seconds(remaining_seconds: float, endpoints: int, failures: int, di
 async def _traced_unary(
     link: DriverLink,
     trace: Trace,
-    server: Server,
+    server: ServerEndpoint,
     path: str,
     message: bytes,
     metadata: Pairs,
@@ -499,13 +499,13 @@ async def _traced_unary(
         return await link.unary(server, path, message, tuple(call.metadata), timeout, connect_seconds, repeatable)
 
 
-def _traced(path: str, server: Server, metadata: Pairs) -> Any:
+def _traced(path: str, server: ServerEndpoint, metadata: Pairs) -> Any:
     from dualmode.client.core.tracing import Call
 
     return Call(path, str(server.url), list(metadata))
 
 
-def with_advice(code: Code, message: str, server: Server, *, is_other_cluster: bool = False) -> CallError:
+def with_advice(code: Code, message: str, server: ServerEndpoint, *, is_other_cluster: bool = False) -> CallError:
     """Return a new error about `server`, with its remedy as a note."""
     error = CallError(code, message)
     error.is_other_cluster = is_other_cluster

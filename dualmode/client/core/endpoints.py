@@ -23,7 +23,7 @@ _FILES: Final = {"ETCDCTL_CACERT": "ca_file", "ETCDCTL_CERT": "cert_file", "ETCD
 _TRUE: Final = frozenset({"1", "t", "T", "true", "TRUE", "True"})
 
 
-class Server:
+class ServerEndpoint:
     """An endpoint and its TLS settings. Links key their connections by the identity of this object."""
 
     __slots__ = ("guard", "has_responded", "heads", "tls", "tls_failure", "url")
@@ -55,7 +55,7 @@ def endpoint_url(endpoint: str, tls_files: Iterable[str], insecure_transport: bo
 
 def servers_of(
     endpoints: tuple[str, ...], ca_file: str, cert_file: str, key_file: str, server_name: str, insecure: bool
-) -> list[Server]:
+) -> list[ServerEndpoint]:
     """Parse endpoints, each a URL, a `host:port` or a comma-separated list. Raises StartError and TypeError."""
     if wrong := [type(one).__name__ for one in endpoints if not isinstance(one, str)]:
         raise TypeError(f"an endpoint must be a str, not {wrong[0]}; pass a list as Client(*endpoints)")
@@ -67,10 +67,12 @@ def servers_of(
 
         tls = ClientTls(ClientTlsOptions(ca_file, cert_file, key_file, server_name, insecure, protocols=("h2",)))
     guard = ClusterGuard(urls)
-    return [Server(url, tls if url.is_tls else None, guard) for url in urls]
+    return [ServerEndpoint(url, tls if url.is_tls else None, guard) for url in urls]
 
 
-def synchronized(current: list[Server], configured: list[Server], advertised: Sequence[str]) -> list[Server]:
+def synchronized(
+    current: list[ServerEndpoint], configured: list[ServerEndpoint], advertised: Sequence[str]
+) -> list[ServerEndpoint]:
     """Return the endpoints to use, given the client URLs that the members advertise.
 
     The configured endpoints are always kept. An advertised URL is used only if the rule permits it and the client
@@ -86,7 +88,7 @@ def synchronized(current: list[Server], configured: list[Server], advertised: Se
     urls = guard.rule.learned
     kept = [server for server in current if server in configured or server.url in urls]
     known = {server.url for server in kept}
-    return kept + [Server(url, tls, guard) for url in urls if url not in known]
+    return kept + [ServerEndpoint(url, tls, guard) for url in urls if url not in known]
 
 
 def call_seconds(timeout: float | None) -> float:
@@ -98,7 +100,9 @@ def call_seconds(timeout: float | None) -> float:
     return min(timeout, FOREVER_SECONDS)
 
 
-def check_arguments(endpoints: tuple[str, ...], servers: list[Server], user: str, password: str, *tls: str) -> None:
+def check_arguments(
+    endpoints: tuple[str, ...], servers: list[ServerEndpoint], user: str, password: str, *tls: str
+) -> None:
     """Raise ValueError for a client argument that would have no effect."""
     if endpoints and not any(one.strip(", ") for one in endpoints):
         raise ValueError("the endpoint is an empty string; omit it to use localhost:2379")

@@ -18,13 +18,13 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 from dualmode.client import status
 from dualmode.client.core.interruptions import Interruption
 from dualmode.client.core.logger import LOGGER
-from dualmode.client.core.session import Exchange, Session, Waiter
+from dualmode.client.core.session import CallState, ConnectionSession, Waiter
 from dualmode.client.status import CallError
 from dualmode.errors import Code
 from dualmode.rpc.grpc.framing import frame
 
 if TYPE_CHECKING:
-    from dualmode.client.core.endpoints import Server
+    from dualmode.client.core.endpoints import ServerEndpoint
     from dualmode.client.request_heads import Metadata
 
 Result = TypeVar("Result")
@@ -32,14 +32,14 @@ Work = Callable[[], Coroutine[Any, Any, None]]
 
 #: How long a cancelled or closing caller waits for its leases to be revoked. After that they expire with their TTL.
 CLEANUP_SECONDS: Final = 1.0
-#: How often drivers call `Session.tick`.
+#: How often drivers call `ConnectionSession.tick`.
 TICK_SECONDS: Final = 1.0
 
 
-class Connection(Protocol):
+class DriverConnection(Protocol):
     """A driver's socket and its session. It connects in the background or on first use."""
 
-    session: Session
+    session: ConnectionSession
 
     def waiter(self) -> Waiter:
         """Return a waiter for one call on this connection."""
@@ -47,14 +47,14 @@ class Connection(Protocol):
     def apply(self, method: Callable[..., Result], *arguments: Any) -> Result:
         """Call a method of the session with exclusive access, then send the session's output."""
 
-    def cancel(self, exchange: Exchange) -> None:
+    def cancel(self, exchange: CallState) -> None:
         """Cancel a call. This is safe in any thread, in a signal handler and in a finalizer."""
 
     def close(self) -> None:
         """Fail all calls and close the socket."""
 
 
-class Flag(Protocol):
+class OneTimeEvent(Protocol):
     """A one-time event."""
 
     def set(self) -> None:
@@ -67,13 +67,18 @@ class Flag(Protocol):
         """Wait at most `timeout` seconds for the flag, and return whether it is set."""
 
 
-class Stream:
+class CallStream:
     """A call in progress. One thread or task at a time may receive from it."""
 
     __slots__ = ("_connection", "_exchange", "_link", "metadata", "server")
 
     def __init__(
-        self, link: DriverLink, server: Server, metadata: Metadata, exchange: Exchange, connection: Connection
+        self,
+        link: DriverLink,
+        server: ServerEndpoint,
+        metadata: Metadata,
+        exchange: CallState,
+        connection: DriverConnection,
     ) -> None:
         self.server = server
         self.metadata = metadata
@@ -85,7 +90,7 @@ class Stream:
         """Return whether the response, as far as it has arrived, has a header of this name."""
         return any(found == name for found, _ in self._exchange.fields)
 
-    def start_on(self, connection: Connection) -> None:
+    def start_on(self, connection: DriverConnection) -> None:
         """Hand the unsent call to a connection."""
         self._connection = connection
         self._exchange.waiter = connection.waiter()
@@ -147,17 +152,17 @@ class DriverLink(ABC):
 
     def __init__(self) -> None:
         self.is_closed = False
-        self._shared: dict[Server, list[Connection]] = {}
+        self._shared: dict[ServerEndpoint, list[DriverConnection]] = {}
         self._pool_lock = threading.RLock()
         self._closing = self.flag()
         #: For each running job, the flag that is set when it finishes -> the flag that asks it to stop.
-        self._jobs: dict[Flag, Flag | None] = {}
-        self._job_callers: dict[Flag, object] = {}
-        self._cleanups: set[Flag] = set()
+        self._jobs: dict[OneTimeEvent, OneTimeEvent | None] = {}
+        self._job_callers: dict[OneTimeEvent, object] = {}
+        self._cleanups: set[OneTimeEvent] = set()
         LINKS.add(self)
 
     @abstractmethod
-    def flag(self) -> Flag:
+    def flag(self) -> OneTimeEvent:
         """Return a new flag that is not set."""
 
     @abstractmethod
@@ -173,18 +178,18 @@ class DriverLink(ABC):
         """Run a blocking function without blocking the event loop."""
 
     @abstractmethod
-    async def run_until(self, work: Work, flag: Flag) -> None:
+    async def run_until(self, work: Work, flag: OneTimeEvent) -> None:
         """Run `work`, which raises nothing, to its end. An event loop cancels it once `flag` is set."""
 
     @abstractmethod
-    def _connect(self, server: Server) -> Connection:
+    def _connect(self, server: ServerEndpoint) -> DriverConnection:
         """Start connecting to a server, and return the connection without waiting."""
 
     @abstractmethod
     def _spawn(self, work: Work) -> None:
         """Run `work`, which raises no Exception, in a new thread or task."""
 
-    async def wait_shielded(self, flag: Flag, timeout_seconds: float) -> None:
+    async def wait_shielded(self, flag: OneTimeEvent, timeout_seconds: float) -> None:
         """Wait for a flag even if the caller has been cancelled."""
         await flag.wait(timeout_seconds)
 
@@ -198,7 +203,7 @@ class DriverLink(ABC):
 
     async def unary(
         self,
-        server: Server,
+        server: ServerEndpoint,
         path: str,
         message: bytes,
         metadata: Metadata,
@@ -212,7 +217,7 @@ class DriverLink(ABC):
         """
         now = monotonic()
         head = server.heads.head(path, metadata, timeout)
-        exchange = Exchange(head, frame(message), timeout, connect_seconds, repeatable)
+        exchange = CallState(head, frame(message), timeout, connect_seconds, repeatable)
         connection = self._borrow(server)
         exchange.waiter = waiter = connection.waiter()
         try:
@@ -220,7 +225,7 @@ class DriverLink(ABC):
             if not exchange.is_ended:  # most calls complete in this first wait
                 await waiter.wait(min(timeout, exchange.check_at - now))
             if not exchange.is_ended:
-                await Stream(self, server, metadata, exchange, connection).complete(now + timeout)
+                await CallStream(self, server, metadata, exchange, connection).complete(now + timeout)
         except BaseException:
             connection.cancel(exchange)
             raise
@@ -230,21 +235,23 @@ class DriverLink(ABC):
             raise CallError(Code.DEADLINE_EXCEEDED, "context deadline exceeded", may_have_left=error.may_have_left)
         return exchange.response()
 
-    def stream(self, server: Server, path: str, metadata: Metadata, timeout: float, connect_seconds: float) -> Stream:
+    def stream(
+        self, server: ServerEndpoint, path: str, metadata: Metadata, timeout: float, connect_seconds: float
+    ) -> CallStream:
         """Start a streaming call without waiting. `timeout` only determines how soon a silent server is probed."""
-        exchange = Exchange(server.heads.head(path, metadata, None), b"", timeout, connect_seconds, True)
+        exchange = CallState(server.heads.head(path, metadata, None), b"", timeout, connect_seconds, True)
         connection = self.shared_connection(server)
-        stream = Stream(self, server, metadata, exchange, connection)
+        stream = CallStream(self, server, metadata, exchange, connection)
         stream.start_on(connection)
         return stream
 
-    def shared_connection(self, server: Server) -> Connection:
+    def shared_connection(self, server: ServerEndpoint) -> DriverConnection:
         """Return a multiplexed connection to a server, opening one if all others are full or unresponsive."""
         if not self.is_current():
             raise status.foreign()
         return self._pick(server) or self._add_connection(server)
 
-    def _pick(self, server: Server) -> Connection | None:
+    def _pick(self, server: ServerEndpoint) -> DriverConnection | None:
         busy = None
         for connection in self._shared.get(server, ()):
             session = connection.session
@@ -255,7 +262,7 @@ class DriverLink(ABC):
                     busy = connection
         return busy
 
-    def _add_connection(self, server: Server) -> Connection:
+    def _add_connection(self, server: ServerEndpoint) -> DriverConnection:
         with self._pool_lock:
             if self.is_closed:
                 raise status.closed()
@@ -266,18 +273,18 @@ class DriverLink(ABC):
                 self._shared[server] = [*others, connection]
             return connection
 
-    def _borrow(self, server: Server) -> Connection:
+    def _borrow(self, server: ServerEndpoint) -> DriverConnection:
         """Return the connection for a unary call."""
         return self.shared_connection(server)
 
-    def _give_back(self, connection: Connection) -> None:  # noqa: B027 - a shared connection needs nothing
+    def _give_back(self, connection: DriverConnection) -> None:  # noqa: B027 - a shared connection needs nothing
         """Take back a connection from `_borrow` after its call has ended."""
 
     async def pause(self, seconds: float) -> None:
         """Sleep, but return early if the client is closed."""
         await self._closing.wait(seconds)
 
-    def start(self, work: Work, stop: Flag | None = None) -> Flag:
+    def start(self, work: Work, stop: OneTimeEvent | None = None) -> OneTimeEvent:
         """Run `work` in the background, log any exception, and return a flag that is set when it finishes.
 
         If `stop` is given, `close` sets it and waits briefly for the job. Otherwise the job outlives the link.
@@ -351,11 +358,11 @@ class DriverLink(ABC):
         caller = self.caller()  # a callback may close the client from within a job
         await self._wait_all([done for done in jobs if self._job_callers.get(done) != caller])
 
-    async def wait_for_jobs(self, stop: Flag) -> None:
+    async def wait_for_jobs(self, stop: OneTimeEvent) -> None:
         """Wait briefly until the jobs that were started with the flag `stop` have finished."""
         await self._wait_all([done for done, own in self._jobs.copy().items() if own is stop])
 
-    async def _wait_all(self, flags: list[Flag]) -> None:
+    async def _wait_all(self, flags: list[OneTimeEvent]) -> None:
         deadline = monotonic() + CLEANUP_SECONDS
         for flag in flags:
             await self.wait_shielded(flag, max(0.0, deadline - monotonic()))

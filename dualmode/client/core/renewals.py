@@ -9,7 +9,7 @@ from typing import Final
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from dualmode.client.core.cluster import REQUIRE_LEADER, Cluster
-from dualmode.client.core.link import Stream
+from dualmode.client.core.link import CallStream
 from dualmode.client.core.logger import LOGGER
 from dualmode.client.status import NO_RESPONSE, CallError
 from dualmode.errors import Code
@@ -34,7 +34,7 @@ class Renewals:
         self._lease_id = lease_id
         self._response_seconds = response_seconds
         self._request = pb.LeaseKeepAliveRequest(ID=lease_id).SerializeToString()
-        self._stream: Stream | None = None
+        self._stream: CallStream | None = None
         self._failures = 0
 
     async def renew(self, deadline: float) -> float | None:
@@ -76,7 +76,7 @@ class Renewals:
 async def renewal(cluster: Cluster, lease_id: int, timeout: float | None = None) -> pb.LeaseKeepAliveResponse:
     """Renew a lease once. Raises CallError, with the code NOT_FOUND if the lease does not exist."""
 
-    async def exchange(stream: Stream, remaining_seconds: float) -> bytes:
+    async def exchange(stream: CallStream, remaining_seconds: float) -> bytes:
         stream.send(pb.LeaseKeepAliveRequest(ID=lease_id).SerializeToString())
         message = await stream.receive(remaining_seconds)
         if message is None:

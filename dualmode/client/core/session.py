@@ -1,6 +1,6 @@
 """The sans-I/O state of one client connection: TLS, HTTP/2, gRPC calls and failure detection.
 
-A driver feeds received bytes to `Session.receive` and sends what `take_output` returns.
+A driver feeds received bytes to `ConnectionSession.receive` and sends what `take_output` returns.
 
 A request is held back until the server has shown that it is alive, first by its HTTP/2 preface and, after an idle
 period, by acknowledging a probe. A frozen server or a connection that a firewall has dropped therefore fails a call
@@ -37,7 +37,7 @@ from dualmode.http.options import Http2Options
 from dualmode.rpc.grpc.framing import PREFIX_BYTES, Unframer, frame
 
 if TYPE_CHECKING:
-    from dualmode.client.core.endpoints import Server
+    from dualmode.client.core.endpoints import ServerEndpoint
 
 #: The maximum size of a response message, as in etcd's client.
 CLIENT_MESSAGE_BYTES: Final = 2**31 - 1
@@ -94,7 +94,7 @@ class _NoWaiter:
         """Return immediately."""
 
 
-class Exchange:
+class CallState:
     """The state of one gRPC call: its unsent request, the messages received and the final status."""
 
     __slots__ = (
@@ -132,7 +132,7 @@ class Exchange:
         self.is_repeatable = is_repeatable
         #: When the call began to wait for the server.
         self.since = 0.0
-        #: When the caller must next call `Session.check`.
+        #: When the caller must next call `ConnectionSession.check`.
         self.check_at = 0.0
         #: 0 until the request is handed to the HTTP/2 engine.
         self.stream_id = 0
@@ -175,10 +175,10 @@ class Exchange:
             self.unframer = None
 
 
-class Session:
+class ConnectionSession:
     """The calls on one connection to a server."""
 
-    def __init__(self, server: Server, now: float) -> None:
+    def __init__(self, server: ServerEndpoint, now: float) -> None:
         self.server = server
         #: Whether the connection is finished and the driver must close its socket.
         self.is_over = False
@@ -189,12 +189,12 @@ class Session:
         #: Whether the driver has established the socket.
         self.is_connected = False
         #: Cancelled calls whose streams are yet to be reset. Any thread or finalizer may append to it.
-        self.cancelled: deque[Exchange] = deque()
+        self.cancelled: deque[CallState] = deque()
         self._http = ClientConnection(_OPTIONS)
         self._http.start(now)
-        self._calls: dict[int, Exchange] = {}
+        self._calls: dict[int, CallState] = {}
         #: Calls that have not been sent yet, in order.
-        self._held: dict[Exchange, None] = {}
+        self._held: dict[CallState, None] = {}
         self._newest_stream = self._newest_sent_stream = 0
         self._resets_left = _RESET_BURST
         self._is_greeted = self._is_verified = self._is_leaving = self._must_probe = False
@@ -205,7 +205,7 @@ class Session:
         #: The ID that the server reported, which may be 0, or None until the guard has admitted the connection.
         self._cluster_id: int | None = None
         self._inquiry = Inquiry()
-        self._inquiry_call: Exchange | None = None
+        self._inquiry_call: CallState | None = None
         self._tls = None
         if server.tls is not None:
             try:
@@ -245,7 +245,7 @@ class Session:
         """Whether requests need not wait for the server's cluster ID."""
         return self._cluster_id is not None or not self._guard.is_active
 
-    def start(self, exchange: Exchange, now: float) -> None:
+    def start(self, exchange: CallState, now: float) -> None:
         """Send a call, or hold it back until the server has responded and a stream is free."""
         exchange.since = now
         if self._cluster_id:
@@ -264,7 +264,7 @@ class Session:
             if self._is_verified and not self._is_cleared:
                 self._identify(now)
 
-    def send(self, exchange: Exchange, data: bytes, is_last: bool, now: float) -> None:
+    def send(self, exchange: CallState, data: bytes, is_last: bool, now: float) -> None:
         """Send framed messages on a stream, and expect a response. `is_last` closes the sending side."""
         exchange.is_half_closed = is_last
         if not exchange.stream_id:
@@ -274,13 +274,13 @@ class Session:
             exchange.since, exchange.check_at = now, now + exchange.silence_seconds
             exchange.waiter.wake()
 
-    def acknowledge(self, exchange: Exchange) -> None:
+    def acknowledge(self, exchange: CallState) -> None:
         """Return flow-control credit for everything that the call has received."""
         if exchange.unacknowledged_bytes:
             self._http.acknowledge(exchange.stream_id, exchange.unacknowledged_bytes)
             exchange.unacknowledged_bytes = 0
 
-    def check(self, exchange: Exchange, now: float) -> bool:
+    def check(self, exchange: CallState, now: float) -> bool:
         """Run the timers of a waiting call. Return True if the caller must start it on another connection."""
         if exchange.is_ended:
             return False
@@ -297,7 +297,7 @@ class Session:
         self._give_up(exchange, self.not_sent(status.SILENCE))
         return False
 
-    def expire(self, exchange: Exchange, now: float) -> None:
+    def expire(self, exchange: CallState, now: float) -> None:
         """Fail a call whose deadline has passed."""
         error = CallError(Code.DEADLINE_EXCEEDED, "context deadline exceeded", may_have_left=exchange.stream_id > 0)
         if not self.is_connected:
@@ -379,7 +379,7 @@ class Session:
         message = f"connection error: {self.server.url}: {reason}"
         return status.lost(Reason(message, cause_of(reason)), may_have_left=False)
 
-    def _open(self, exchange: Exchange, now: float) -> None:
+    def _open(self, exchange: CallState, now: float) -> None:
         stream_id = self._http.open_stream(exchange.head, exchange.body, exchange.is_half_closed)
         exchange.stream_id = self._newest_stream = stream_id
         exchange.body = b""
@@ -429,7 +429,7 @@ class Session:
                 return
         if self._http.can_open_stream():
             head = self.server.heads.head(inquiry.path, (), None)
-            call = self._inquiry_call = Exchange(head, frame(inquiry.request), 0.0, 0.0, True)
+            call = self._inquiry_call = CallState(head, frame(inquiry.request), 0.0, 0.0, True)
             call.waiter, call.is_half_closed = _NoWaiter(), inquiry.is_unary
             self._open(call, now)
 
@@ -438,7 +438,7 @@ class Session:
         if self._cluster_id and self._cluster_id != self._guard.rule.cluster_id:
             self.lose("the client has moved to another cluster")
 
-    def _held_until(self, exchange: Exchange) -> float:
+    def _held_until(self, exchange: CallState) -> float:
         if not self._is_cleared:
             return exchange.since + exchange.connect_seconds
         if self._is_verified:
@@ -453,7 +453,7 @@ class Session:
             else:
                 exchange.end(self.not_sent(reason))
 
-    def _check_silence(self, exchange: Exchange, now: float) -> None:
+    def _check_silence(self, exchange: CallState, now: float) -> None:
         """Tell a slow call from a dead connection by probing the server."""
         silence_seconds = exchange.silence_seconds
         due_at = max(self._received_at, exchange.since) + silence_seconds
@@ -474,20 +474,20 @@ class Session:
             self._probed_at, self._must_probe = now, self._is_greeted
         return self._probed_at
 
-    def _give_up(self, exchange: Exchange, error: CallError) -> None:
+    def _give_up(self, exchange: CallState, error: CallError) -> None:
         self.is_suspect = True
         self._cancel(exchange, error)
         if not self.call_count:
             self.lose(error.message)
 
-    def _cancel(self, exchange: Exchange, error: CallError) -> None:
+    def _cancel(self, exchange: CallState, error: CallError) -> None:
         self._held.pop(exchange, None)
         if self._calls.get(exchange.stream_id) is exchange:
             self._resets_left -= 1
             self._remove(exchange.stream_id)
         exchange.end(error)
 
-    def _remove(self, stream_id: int) -> Exchange | None:
+    def _remove(self, stream_id: int) -> CallState | None:
         """Forget a stream, and reset it if either side is still open."""
         self.is_saturated = False
         self._http.reset_stream(stream_id, ErrorCode.CANCEL)
@@ -533,7 +533,7 @@ class Session:
         if trailers is not None:
             exchange.end(status.from_trailers(event.status, event.fields, trailers))
 
-    def _on_data(self, exchange: Exchange, data: bytes, flow_bytes: int) -> None:
+    def _on_data(self, exchange: CallState, data: bytes, flow_bytes: int) -> None:
         exchange.unacknowledged_bytes += flow_bytes
         if exchange.http_status == 200:  # any other body is the error page of an HTTP proxy
             try:

@@ -9,7 +9,7 @@ from collections import deque
 from typing import Final, Generic, TypeVar
 
 from dualmode.client.core.cluster import Cluster
-from dualmode.client.core.link import Flag
+from dualmode.client.core.link import OneTimeEvent
 from dualmode.client.status import CallError
 
 Item = TypeVar("Item")
@@ -29,7 +29,7 @@ class SharedReading(ABC, Generic[Item]):
         self.waiting: deque[Item] = deque()
         #: Process id -> the thread or task that waits for the server. A forked child has none of its parent's threads.
         self._readers: dict[int, object] = {}
-        self._others: deque[Flag] = deque()
+        self._others: deque[OneTimeEvent] = deque()
 
     async def next(self, timeout: float | None = None) -> Item | None:
         """Return the next item, or None once the source is closed. Raises TimeoutError and CallError."""

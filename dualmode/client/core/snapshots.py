@@ -12,7 +12,7 @@ from typing import IO, Final, NamedTuple
 from dualmode.api import etcdserverpb as pb
 from dualmode.api.snapshot_epochs import SnapshotEpochs, epochs_in
 from dualmode.client.core.cluster import Cluster
-from dualmode.client.core.link import Stream
+from dualmode.client.core.link import CallStream
 from dualmode.client.status import CallError
 from dualmode.errors import Code
 from dualmode.runtime.platform import sync_file
@@ -50,7 +50,7 @@ async def save_snapshot(cluster: Cluster, file: str | PathLike[str], silence_sec
     return saved
 
 
-async def _receive(stream: Stream, target: IO[bytes], silence_seconds: float) -> Saved | None:
+async def _receive(stream: CallStream, target: IO[bytes], silence_seconds: float) -> Saved | None:
     """Write the snapshot, including its trailing hash. Return None if that does not match."""
     target.seek(0)
     target.truncate()

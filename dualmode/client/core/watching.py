@@ -14,7 +14,7 @@ from typing import Any, Final
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from dualmode.client.core.cluster import REQUIRE_LEADER, Cluster, retry_backoff
-from dualmode.client.core.link import Stream
+from dualmode.client.core.link import CallStream
 from dualmode.client.core.logger import LOGGER
 from dualmode.client.core.namespaces import strip_prefix, with_prefix
 from dualmode.client.core.shared_reading import SharedReading, raised_while_waiting
@@ -57,7 +57,7 @@ class Feed(SharedReading[Event]):
 class Responses:
     """The WatchResponse messages of one watch that carry events or report progress."""
 
-    _stream: Stream | None = None
+    _stream: CallStream | None = None
 
     def __init__(
         self, cluster: Cluster, key: bytes, range_end: bytes, from_revision: int, seen_revision: int = 0, **fields: Any
@@ -188,7 +188,7 @@ class Responses:
         if self._is_closed:
             stream.cancel()
 
-    async def _receive(self, stream: Stream, timeout: float) -> Any:
+    async def _receive(self, stream: CallStream, timeout: float) -> Any:
         if self._confirm_by:
             timeout = min(timeout, self._confirm_by - monotonic())
         try:
@@ -249,7 +249,7 @@ class Responses:
             raise self._rollback
         self._is_member_behind = False
 
-    def _recover(self, error: CallError, stream: Stream | None) -> None:
+    def _recover(self, error: CallError, stream: CallStream | None) -> None:
         """Schedule another attempt, or raise `error` if no other member would respond differently."""
         cluster = self._cluster
         self._drop_stream()

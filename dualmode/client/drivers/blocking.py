@@ -19,11 +19,20 @@ from typing import Any, Final, cast
 
 from dualmode import limits
 from dualmode.client import status
-from dualmode.client.core.endpoints import Server
+from dualmode.client.core.endpoints import ServerEndpoint
 from dualmode.client.core.interruptions import reraise_from_signal_handler
-from dualmode.client.core.link import LINKS, TICK_SECONDS, Connection, DriverLink, Flag, Result, Work, finish
+from dualmode.client.core.link import (
+    LINKS,
+    TICK_SECONDS,
+    DriverConnection,
+    DriverLink,
+    OneTimeEvent,
+    Result,
+    Work,
+    finish,
+)
 from dualmode.client.core.logger import LOGGER
-from dualmode.client.core.session import Exchange, Session
+from dualmode.client.core.session import CallState, ConnectionSession
 from dualmode.client.drivers.sockets import SessionSocket, unix_family
 from dualmode.urls import Url
 
@@ -59,7 +68,7 @@ def _start_thread(target: Callable[[], object], name: str) -> None:
 
 
 class _Flag:
-    """A `Flag` for threads.
+    """A `OneTimeEvent` for threads.
 
     Ctrl-C can leave the lock of a `threading.Event` held, which blocks `set` forever. Here no lock is shared.
     """
@@ -108,7 +117,7 @@ class _ThreadWaiter:
 class _PolledSocket(SessionSocket):
     """A session's socket that a thread can wait on."""
 
-    def __init__(self, sock: socket.socket, session: Session) -> None:
+    def __init__(self, sock: socket.socket, session: ConnectionSession) -> None:
         super().__init__(sock, session)
         # `select` fails for descriptors above 1023, except on Windows and under eventlet, which have no `poll`.
         self._poller = select.poll() if hasattr(select, "poll") else None
@@ -136,8 +145,8 @@ class _PolledSocket(SessionSocket):
 class _ExclusiveConnection:
     """A connection that serves one unary call at a time. It is its own `Waiter`: waiting reads the socket."""
 
-    def __init__(self, server: Server) -> None:
-        self.session = Session(server, monotonic())
+    def __init__(self, server: ServerEndpoint) -> None:
+        self.session = ConnectionSession(server, monotonic())
         self._socket: _PolledSocket | None = None
 
     def waiter(self) -> _ExclusiveConnection:
@@ -178,7 +187,7 @@ class _ExclusiveConnection:
                 return False
         return session.has_free_stream
 
-    def cancel(self, exchange: Exchange) -> None:
+    def cancel(self, exchange: CallState) -> None:
         self.close()
 
     def close(self) -> None:
@@ -190,8 +199,8 @@ class _ExclusiveConnection:
 class _SharedConnection:
     """A connection that carries the streams of many threads. Its own thread connects and reads it."""
 
-    def __init__(self, server: Server) -> None:
-        self.session = Session(server, monotonic())
+    def __init__(self, server: ServerEndpoint) -> None:
+        self.session = ConnectionSession(server, monotonic())
         self._socket: _PolledSocket | None = None
         self._lock = threading.Lock()
         self._is_closed = False
@@ -218,7 +227,7 @@ class _SharedConnection:
                     self._shut_down()
         return result
 
-    def cancel(self, exchange: Exchange) -> None:
+    def cancel(self, exchange: CallState) -> None:
         self.session.cancelled.append(exchange)
         exchange.end(status.cancelled())
         self._apply_unless_locked(lambda: None)
@@ -284,7 +293,7 @@ class BlockingLink(DriverLink):
 
     def __init__(self) -> None:
         super().__init__()
-        self._idle: defaultdict[Server, list[_ExclusiveConnection]] = defaultdict(list)
+        self._idle: defaultdict[ServerEndpoint, list[_ExclusiveConnection]] = defaultdict(list)
 
     def flag(self) -> _Flag:
         return _Flag()
@@ -298,7 +307,7 @@ class BlockingLink(DriverLink):
     async def in_thread(self, work: Callable[[], object]) -> None:
         work()
 
-    async def run_until(self, work: Work, flag: Flag) -> None:
+    async def run_until(self, work: Work, flag: OneTimeEvent) -> None:
         await work()
 
     async def run_shielded(self, work: Work) -> None:
@@ -324,13 +333,13 @@ class BlockingLink(DriverLink):
             for connection in connections:
                 cast(_SharedConnection, connection).after_fork()
 
-    def _connect(self, server: Server) -> Connection:
+    def _connect(self, server: ServerEndpoint) -> DriverConnection:
         return _SharedConnection(server)
 
     def _spawn(self, work: Work) -> None:
         _start_thread(lambda: finish(work()), "dualmode client")
 
-    def _borrow(self, server: Server) -> Connection:
+    def _borrow(self, server: ServerEndpoint) -> DriverConnection:
         if self.is_closed:
             raise status.closed()
         idle = self._idle[server]
@@ -355,7 +364,7 @@ class BlockingLink(DriverLink):
             connection.close()
             self._close_idle(session.server)  # whatever broke this one has probably broken the others
 
-    def _close_idle(self, server: Server) -> None:
+    def _close_idle(self, server: ServerEndpoint) -> None:
         idle = self._idle[server]
         while idle:
             with suppress(IndexError):  # another thread took the last one

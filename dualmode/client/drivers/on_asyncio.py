@@ -10,9 +10,9 @@ from time import monotonic
 from typing import Any, Final, cast
 
 from dualmode.client import status
-from dualmode.client.core.endpoints import Server
-from dualmode.client.core.link import TICK_SECONDS, DriverLink, Flag, Result, Work
-from dualmode.client.core.session import Exchange, Session
+from dualmode.client.core.endpoints import ServerEndpoint
+from dualmode.client.core.link import TICK_SECONDS, DriverLink, OneTimeEvent, Result, Work
+from dualmode.client.core.session import CallState, ConnectionSession
 from dualmode.client.drivers.sockets import CloseDetector, unix_family
 
 _SHUTDOWN_SECONDS: Final = 0.5
@@ -42,7 +42,7 @@ class _Waiter:
 
 
 class _Flag:
-    """A `Flag` for asyncio tasks."""
+    """A `OneTimeEvent` for asyncio tasks."""
 
     def __init__(self) -> None:
         self._event = asyncio.Event()
@@ -59,8 +59,8 @@ class _Flag:
 class _Connection(asyncio.Protocol):
     """A connection that all tasks of one event loop share."""
 
-    def __init__(self, server: Server, loop: asyncio.AbstractEventLoop) -> None:
-        self.session = Session(server, monotonic())
+    def __init__(self, server: ServerEndpoint, loop: asyncio.AbstractEventLoop) -> None:
+        self.session = ConnectionSession(server, monotonic())
         self._loop = loop
         self._transport: asyncio.Transport | None = None
         self._close_detector: CloseDetector | None = None
@@ -78,7 +78,7 @@ class _Connection(asyncio.Protocol):
             self._loop.call_soon(self._flush)
         return method(*arguments)
 
-    def cancel(self, exchange: Exchange) -> None:
+    def cancel(self, exchange: CallState) -> None:
         self.session.cancelled.append(exchange)
         with suppress(RuntimeError):  # the loop is closed
             self._loop.call_soon_threadsafe(self.apply, exchange.end, status.cancelled())
@@ -185,7 +185,7 @@ class AsyncioLink(DriverLink):
     async def in_thread(self, work: Callable[[], object]) -> None:
         await asyncio.to_thread(work)
 
-    async def run_until(self, work: Work, flag: Flag) -> None:
+    async def run_until(self, work: Work, flag: OneTimeEvent) -> None:
         tasks = [self._loop.create_task(one, name="dualmode client") for one in (work(), flag.wait())]
 
         async def cancel() -> None:
@@ -212,7 +212,7 @@ class AsyncioLink(DriverLink):
         super().after_fork()
         self._is_forked = True
 
-    def _connect(self, server: Server) -> _Connection:
+    def _connect(self, server: ServerEndpoint) -> _Connection:
         return _Connection(server, self._loop)
 
     def _spawn(self, work: Work) -> None:

@@ -17,10 +17,10 @@ from typing import Any
 import trio
 
 from dualmode.client import status
-from dualmode.client.core.endpoints import Server
-from dualmode.client.core.link import TICK_SECONDS, DriverLink, Flag, Result, Work
+from dualmode.client.core.endpoints import ServerEndpoint
+from dualmode.client.core.link import TICK_SECONDS, DriverLink, OneTimeEvent, Result, Work
 from dualmode.client.core.logger import LOGGER
-from dualmode.client.core.session import Exchange, Session
+from dualmode.client.core.session import CallState, ConnectionSession
 from dualmode.client.drivers.sockets import CloseDetector, SessionSocket, unix_family
 from dualmode.urls import Url
 
@@ -43,7 +43,7 @@ class _Waiter:
 
 
 class _Flag:
-    """A `Flag` for trio tasks."""
+    """A `OneTimeEvent` for trio tasks."""
 
     def __init__(self) -> None:
         self._event = trio.Event()
@@ -59,7 +59,7 @@ class _Flag:
 class _Socket(SessionSocket):
     """A session's socket that sends no new call once the server has closed it."""
 
-    def __init__(self, sock: socket.socket, session: Session) -> None:
+    def __init__(self, sock: socket.socket, session: ConnectionSession) -> None:
         super().__init__(sock, session)
         self._close_detector = CloseDetector(sock.fileno())
 
@@ -71,8 +71,8 @@ class _Socket(SessionSocket):
 class _Connection:
     """A connection that all tasks of one trio run share."""
 
-    def __init__(self, server: Server) -> None:
-        self.session = Session(server, monotonic())
+    def __init__(self, server: ServerEndpoint) -> None:
+        self.session = ConnectionSession(server, monotonic())
         self._socket: SessionSocket | None = None
         self._scope = trio.CancelScope()
         self._writer = trio.lowlevel.ParkingLot()
@@ -95,7 +95,7 @@ class _Connection:
                     self._writer.unpark_all()
         return result
 
-    def cancel(self, exchange: Exchange) -> None:
+    def cancel(self, exchange: CallState) -> None:
         self.session.cancelled.append(exchange)
         with suppress(trio.RunFinishedError):
             self._token.run_sync_soon(self.apply, exchange.end, status.cancelled())
@@ -186,7 +186,7 @@ class TrioLink(DriverLink):
     async def in_thread(self, work: Callable[[], object]) -> None:
         await trio.to_thread.run_sync(work)
 
-    async def run_until(self, work: Work, flag: Flag) -> None:
+    async def run_until(self, work: Work, flag: OneTimeEvent) -> None:
         async def cancel_when_set() -> None:
             await flag.wait()
             nursery.cancel_scope.cancel()
@@ -200,12 +200,12 @@ class TrioLink(DriverLink):
         super().after_fork()
         self._token = None
 
-    def _connect(self, server: Server) -> _Connection:
+    def _connect(self, server: ServerEndpoint) -> _Connection:
         return _Connection(server)
 
     def _spawn(self, work: Work) -> None:
         trio.lowlevel.spawn_system_task(work, name="dualmode client", context=contextvars.copy_context())
 
-    async def wait_shielded(self, flag: Flag, timeout_seconds: float) -> None:
+    async def wait_shielded(self, flag: OneTimeEvent, timeout_seconds: float) -> None:
         with trio.CancelScope(shield=True):
             await flag.wait(timeout_seconds)

@@ -10,7 +10,7 @@ from typing import Final
 
 from dualmode.client import status
 from dualmode.client.core.interruptions import reraise_from_signal_handler
-from dualmode.client.core.session import Session
+from dualmode.client.core.session import ConnectionSession
 
 _READ_BYTES: Final = 256 * 1024
 
@@ -18,7 +18,7 @@ _READ_BYTES: Final = 256 * 1024
 class SessionSocket:
     """A connected non-blocking socket that carries a session's bytes. Socket errors end the session."""
 
-    def __init__(self, sock: socket.socket, session: Session) -> None:
+    def __init__(self, sock: socket.socket, session: ConnectionSession) -> None:
         sock.setblocking(False)
         self.socket = sock
         #: Output that the socket has not accepted yet.

@@ -56,7 +56,7 @@ class AsyncPages:
             self._first, self._revision = page[-1].key + b"\0", self._revision or page.revision
 
 
-class Source(Protocol[Item]):
+class ItemSource(Protocol[Item]):
     """The origin of a reader's items: `watching.Feed` or `observing.Leaders`."""
 
     waiting: deque[Item]
@@ -74,7 +74,7 @@ class Source(Protocol[Item]):
 class AsyncReader(Generic[Item]):
     """The common base of watches and observers."""
 
-    def __init__(self, feed: Source[Item]) -> None:
+    def __init__(self, feed: ItemSource[Item]) -> None:
         self._feed = feed
         self._waiting = feed.waiting
 

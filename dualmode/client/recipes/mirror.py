@@ -12,7 +12,7 @@ from typing import Any, Final, Self
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.client.core.cluster import Cluster, retry_backoff
-from dualmode.client.core.link import Flag, finish
+from dualmode.client.core.link import OneTimeEvent, finish
 from dualmode.client.core.logger import LOGGER
 from dualmode.client.core.watching import Responses, event_of
 from dualmode.client.recipes.leases import GetCluster, call_back
@@ -51,9 +51,9 @@ class AsyncMirror(Mapping[Any, KeyValue]):
         self._cluster: Cluster | None = None
         self._pid = os.getpid()
         self._responses: Responses | None = None
-        self._stop: Flag | None = None
+        self._stop: OneTimeEvent | None = None
         #: Set, and then replaced, whenever the mirror advances or stops.
-        self._advanced: Flag | None = None
+        self._advanced: OneTimeEvent | None = None
         self._error: CallError | None = None
 
     def __repr__(self) -> str:
@@ -215,7 +215,7 @@ class AsyncMirror(Mapping[Any, KeyValue]):
 
         cluster.link.start(run, stop)
 
-    async def _follow(self, cluster: Cluster, responses: Responses, stop: Flag) -> None:
+    async def _follow(self, cluster: Cluster, responses: Responses, stop: OneTimeEvent) -> None:
         try:
             if self._has_caught_up is not None:
                 await _patiently(self._find_backlog, cluster, stop)
@@ -288,7 +288,7 @@ class AsyncMirror(Mapping[Any, KeyValue]):
             advanced.set()
 
 
-async def _patiently(read: Callable[[Cluster], Awaitable[None]], cluster: Cluster, stop: Flag) -> None:
+async def _patiently(read: Callable[[Cluster], Awaitable[None]], cluster: Cluster, stop: OneTimeEvent) -> None:
     """Call `read` until it succeeds, fails permanently or `stop` is set."""
     backoff = retry_backoff()
     while True:

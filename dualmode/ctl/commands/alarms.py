@@ -9,7 +9,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.client.etcd import EtcdClient
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.errors import check_count
-from dualmode.ctl.output.reply import Fields, Id, Reply, header_fields
+from dualmode.ctl.output.reply import CommandResult, Fields, Id, header_fields
 from dualmode.ctl.session import Session, command
 
 #: The names of `AlarmType` values.
@@ -19,7 +19,7 @@ ALARMS: Final = {0: "NONE", 1: "NOSPACE", 2: "CORRUPT"}
 _GET, _DISARM = 0, 2
 
 
-def format_alarms(response: pb.AlarmResponse) -> Reply:
+def format_alarms(response: pb.AlarmResponse) -> CommandResult:
     """Format a list of alarms."""
 
     def simple() -> bytes:
@@ -33,7 +33,7 @@ def format_alarms(response: pb.AlarmResponse) -> Reply:
             lines += [("MemberID", Id(alarm.memberID)), ("AlarmType", ALARMS.get(alarm.alarm, "")), ("", "")]
         return lines
 
-    return Reply(simple, response, fields)
+    return CommandResult(simple, response, fields)
 
 
 async def _call(etcd: EtcdClient, action: int, member_id: int = 0, alarm: int = 0) -> pb.AlarmResponse:

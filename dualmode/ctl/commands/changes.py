@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from dualmode.api import mvccpb
 from dualmode.backups.points import format_time
-from dualmode.backups.searching import Change, find_changes
+from dualmode.backups.searching import FoundChange, find_changes
 from dualmode.ctl.backup_source import CANDIDATE, IDENTITY, in_range, open_past
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import boolean, number, text
@@ -151,7 +151,7 @@ def _search_backups(
         print_status(f"{summary}.")
 
 
-def _describe_change(found: Revision, change: Change, names_history: bool) -> str:
+def _describe_change(found: Revision, change: FoundChange, names_history: bool) -> str:
     text = found.describe()
     if change.before + 1 < change.revision:
         text = f"revisions {change.before + 1} to {text.removeprefix('revision ')}"

@@ -15,7 +15,7 @@ from dualmode.ctl.command_line.flags import Flag, boolean, number
 from dualmode.ctl.commands.alarms import ALARMS, raised_alarms
 from dualmode.ctl.errors import CommandError, Exit, as_command_error
 from dualmode.ctl.output import endpoints as output
-from dualmode.ctl.output.endpoints import Health
+from dualmode.ctl.output.endpoints import EndpointHealth
 from dualmode.ctl.session import Session, command
 from dualmode.errors import Code
 
@@ -112,7 +112,7 @@ async def health(session: Session, words: tuple[str, ...], cluster: bool) -> Non
         raise CommandError("unhealthy cluster")
 
 
-async def _health(session: Session, endpoint: str) -> Health:
+async def _health(session: Session, endpoint: str) -> EndpointHealth:
     started = time.monotonic()
     error = ""
     try:
@@ -126,7 +126,7 @@ async def _health(session: Session, endpoint: str) -> Health:
                 error = "Active Alarm(s): " + "".join(f"{ALARMS.get(alarm.alarm, 'UNKNOWN')} " for alarm in alarms)
     except CallError as failure:
         error = failure.message
-    return Health(endpoint, not error, time.monotonic() - started, error)
+    return EndpointHealth(endpoint, not error, time.monotonic() - started, error)
 
 
 ENDPOINT: Final = Command(

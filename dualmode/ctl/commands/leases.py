@@ -17,7 +17,7 @@ from dualmode.ctl.commands.keys import lease_id
 from dualmode.ctl.errors import CommandError, Exit, bad_arguments, check_count
 from dualmode.ctl.output.go_json import as_struct, in_base64
 from dualmode.ctl.output.go_strings import quoted
-from dualmode.ctl.output.reply import Fields, LeaseId, Reply, header_fields, line
+from dualmode.ctl.output.reply import CommandResult, Fields, LeaseId, header_fields, line
 from dualmode.ctl.session import BLOCKING_LINK, Session, command
 from dualmode.errors import Code
 
@@ -26,9 +26,9 @@ _RENEWALS: Final = 3
 _RETRY_SECONDS: Final = 0.2
 
 
-def format_granted(response: pb.LeaseGrantResponse) -> Reply:
+def format_granted(response: pb.LeaseGrantResponse) -> CommandResult:
     """Format the response to `lease grant`."""
-    return Reply(
+    return CommandResult(
         line(f"lease {response.ID:016x} granted with TTL({response.TTL}s)"),
         response.header,
         lambda: [*header_fields(response.header), ("ID", LeaseId(response.ID)), ("TTL", response.TTL)],
@@ -36,14 +36,14 @@ def format_granted(response: pb.LeaseGrantResponse) -> Reply:
     )
 
 
-def format_revoked(response: pb.LeaseRevokeResponse, lease_id: int) -> Reply:
+def format_revoked(response: pb.LeaseRevokeResponse, lease_id: int) -> CommandResult:
     """Format the response to `lease revoke`."""
-    return Reply(line(f"lease {lease_id:016x} revoked"), response, lambda: header_fields(response.header))
+    return CommandResult(line(f"lease {lease_id:016x} revoked"), response, lambda: header_fields(response.header))
 
 
-def format_kept_alive(response: pb.LeaseKeepAliveResponse) -> Reply:
+def format_kept_alive(response: pb.LeaseKeepAliveResponse) -> CommandResult:
     """Format the response to a lease renewal."""
-    return Reply(
+    return CommandResult(
         line(f"lease {response.ID:016x} keepalived with TTL({response.TTL})"),
         response.header,
         lambda: [*header_fields(response.header), ("ID", LeaseId(response.ID)), ("TTL", response.TTL)],
@@ -51,7 +51,7 @@ def format_kept_alive(response: pb.LeaseKeepAliveResponse) -> Reply:
     )
 
 
-def format_time_to_live(response: pb.LeaseTimeToLiveResponse, with_keys: bool) -> Reply:
+def format_time_to_live(response: pb.LeaseTimeToLiveResponse, with_keys: bool) -> CommandResult:
     """Format the response to `lease timetolive`."""
 
     def simple() -> bytes:
@@ -77,13 +77,13 @@ def format_time_to_live(response: pb.LeaseTimeToLiveResponse, with_keys: bool) -
             "keys": keys,
         }
 
-    return Reply(simple, response.header, fields, struct=struct)
+    return CommandResult(simple, response.header, fields, struct=struct)
 
 
-def format_leases(response: pb.LeaseLeasesResponse) -> Reply:
+def format_leases(response: pb.LeaseLeasesResponse) -> CommandResult:
     """Format the response to `lease list`."""
     ids = [lease.ID for lease in response.leases]
-    return Reply(
+    return CommandResult(
         lambda: "".join([f"found {len(ids)} leases\n", *(f"{lease:016x}\n" for lease in ids)]).encode(),
         response.header,
         lambda: [*header_fields(response.header), *(("ID", LeaseId(lease)) for lease in ids)],

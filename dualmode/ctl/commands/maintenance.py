@@ -13,7 +13,7 @@ from dualmode.ctl.command_line.flags import boolean, path
 from dualmode.ctl.command_line.numbers import parse_int
 from dualmode.ctl.commands.endpoints import cluster_flag, endpoints_of
 from dualmode.ctl.errors import CommandError, Exit, as_command_error, bad_arguments, check_count
-from dualmode.ctl.output.reply import Reply, line
+from dualmode.ctl.output.reply import CommandResult, line
 from dualmode.ctl.session import Session, command
 
 
@@ -82,7 +82,7 @@ async def _downgrade(session: Session, action: int, name: str, version: str = ""
     async with session.client() as etcd:
         request = pb.DowngradeRequest(action=action, version=version)
         response = await etcd.call("/etcdserverpb.Maintenance/Downgrade", request, pb.DowngradeResponse)
-    session.show(Reply(line(f"Downgrade {name} success, cluster version {response.version}"), response))
+    session.show(CommandResult(line(f"Downgrade {name} success, cluster version {response.version}"), response))
 
 
 def _version(words: tuple[str, ...]) -> str:

@@ -48,7 +48,7 @@ async def mirror(session: ConcurrentSession, words: tuple[str, ...], **flags: An
         trio.open_nursery() as nursery,
     ):
         source.timeout = target.timeout = UNLIMITED_TIMEOUT_SECONDS
-        copied = Copied()
+        copied = MirroredCount()
         nursery.start_soon(_report_count, session, copied)
         async for operations in _changes(source, source_prefix, target_prefix, flags["rev"]):
             for batch in batches(operations, flags["max_txn_ops"], _MAX_BYTES):
@@ -58,14 +58,14 @@ async def mirror(session: ConcurrentSession, words: tuple[str, ...], **flags: An
                 copied.keys += len(batch)
 
 
-class Copied:
+class MirroredCount:
     """The number of changes written to the destination."""
 
     def __init__(self) -> None:
         self.keys = 0
 
 
-async def _report_count(session: ConcurrentSession, copied: Copied) -> None:
+async def _report_count(session: ConcurrentSession, copied: MirroredCount) -> None:
     while True:
         await trio.sleep(_REPORT_INTERVAL_SECONDS)
         session.write(b"%d\n" % copied.keys)

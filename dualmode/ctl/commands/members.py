@@ -13,7 +13,7 @@ from dualmode.ctl.command_line.numbers import parse_uint
 from dualmode.ctl.errors import CommandError, bad_arguments, check_count
 from dualmode.ctl.output.go_json import as_struct
 from dualmode.ctl.output.go_strings import quoted
-from dualmode.ctl.output.reply import Fields, Id, Reply, format_bool, header_fields, line
+from dualmode.ctl.output.reply import CommandResult, Fields, Id, format_bool, header_fields, line
 from dualmode.ctl.session import Session, command
 from dualmode.urls import parse_url
 
@@ -22,7 +22,7 @@ _HEADINGS: Final = ("ID", "STATUS", "NAME", "PEER ADDRS", "CLIENT ADDRS", "IS LE
 _CLUSTER: Final = "/etcdserverpb.Cluster/"
 
 
-def format_members(response: pb.MemberListResponse) -> Reply:
+def format_members(response: pb.MemberListResponse) -> CommandResult:
     """Format the member list."""
     rows = [_member_row(member) for member in response.members]
 
@@ -35,7 +35,7 @@ def format_members(response: pb.MemberListResponse) -> Reply:
             lines += [("IsLearner", format_bool(member.isLearner)), ("", "")]
         return lines
 
-    return Reply(
+    return CommandResult(
         lambda: "".join(", ".join(row) + "\n" for row in rows).encode(),
         response,
         fields,
@@ -50,7 +50,7 @@ def _member_row(member: pb.Member) -> list[str]:
     return [f"{member.ID:x}", status, member.name, *urls, format_bool(member.isLearner)]
 
 
-def format_added(response: pb.MemberAddResponse, name: str) -> Reply:
+def format_added(response: pb.MemberAddResponse, name: str) -> CommandResult:
     """Format the response to `member add`, with the variables to start the new member with."""
     new = response.member
 
@@ -66,15 +66,15 @@ def format_added(response: pb.MemberAddResponse, name: str) -> Reply:
             f'ETCD_INITIAL_ADVERTISE_PEER_URLS="{",".join(new.peerURLs)}"\nETCD_INITIAL_CLUSTER_STATE="existing"\n'
         ).encode()
 
-    return Reply(simple, response, hex_struct=lambda: _in_hex(response))
+    return CommandResult(simple, response, hex_struct=lambda: _in_hex(response))
 
 
 def format_changed(
     response: pb.MemberRemoveResponse | pb.MemberUpdateResponse | pb.MemberPromoteResponse, member_id: int, outcome: str
-) -> Reply:
+) -> CommandResult:
     """Format the response to a member's removal, update or promotion."""
     preposition = "from" if outcome == "removed" else "in"
-    return Reply(
+    return CommandResult(
         line(f"Member {member_id:16x} {outcome} {preposition} cluster {response.header.cluster_id:16x}"),
         response,
         hex_struct=lambda: _in_hex(response),

@@ -11,7 +11,7 @@ from dualmode.backups import encryption
 from dualmode.backups.folding import UNKNOWN_TTL_SECONDS
 from dualmode.backups.histories import DOUBTS
 from dualmode.backups.names import ENCRYPTED_SUFFIX
-from dualmode.backups.past import Past, State
+from dualmode.backups.past import Past, PastState
 from dualmode.backups.points import Point
 from dualmode.backups.preparing import prepare
 from dualmode.ctl.backup_source import CANDIDATE, IDENTITY, TO, find_state, location_in, open_past
@@ -66,7 +66,7 @@ def _prepare(
         print(f"It is now the newest backup in {past.location}. Nothing was deleted, so you can choose again.")
 
 
-def _describe(past: Past, state: State) -> list[str]:
+def _describe(past: Past, state: PastState) -> list[str]:
     record = state.entry.record
     lines = [f"Chose {state}."]
     if record.health in DOUBTS:

@@ -18,7 +18,7 @@ from dualmode.ctl.data_dirs import DataDirs
 from dualmode.ctl.errors import CommandError, Exit, bad_arguments, check_count
 from dualmode.ctl.offline_commands import offline
 from dualmode.ctl.output.go_strings import format_size
-from dualmode.ctl.output.reply import Reply, line
+from dualmode.ctl.output.reply import CommandResult, line
 from dualmode.ctl.progress import ProgressPrinter, print_status
 from dualmode.errors import StorageError
 from dualmode.storage.bbolt.check import check
@@ -34,11 +34,11 @@ _JSON: Final = ("hash", "revision", "totalKey", "totalSize", "version")
 _MAX_BUMP: Final = 1 << 62
 
 
-def format_summary(found: Summary, with_new_columns: bool) -> Reply:
+def format_summary(found: Summary, with_new_columns: bool) -> CommandResult:
     """Format a snapshot's summary. `with_new_columns` includes its storage version."""
     values = (found.hash, found.revision, found.total_keys, found.total_bytes, found.version)[: 4 + with_new_columns]
     row = [f"{found.hash:x}", *map(str, values[1:3]), format_size(found.total_bytes), *values[4:]]
-    return Reply(
+    return CommandResult(
         line(", ".join(map(str, row))),
         None,
         lambda: list(zip(_FIELDS, values, strict=False)),
@@ -47,10 +47,10 @@ def format_summary(found: Summary, with_new_columns: bool) -> Reply:
     )
 
 
-def format_history_hash(found: HistoryHash) -> Reply:
+def format_history_hash(found: HistoryHash) -> CommandResult:
     """Format the hash of a snapshot's key history."""
     row = [str(number) for number in found]
-    return Reply(
+    return CommandResult(
         line(", ".join(row)),
         None,
         lambda: list(zip(("Hash", "Hash revision", "Compact revision"), found, strict=True)),

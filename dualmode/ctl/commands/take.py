@@ -13,7 +13,7 @@ from typing import Final
 from dualmode.backups import encryption
 from dualmode.backups.metrics import CHANGES_FILE_NAME, write_metrics
 from dualmode.backups.retention import KeepRule, parse_rule
-from dualmode.backups.taking import BackupResult, Plan, command_line, take
+from dualmode.backups.taking import BackupPlan, BackupResult, command_line, take
 from dualmode.config.durations import SECOND, format_duration
 from dualmode.ctl.backup_endpoints import save_from_healthiest, wait_for_cluster
 from dualmode.ctl.backup_source import location_in
@@ -62,7 +62,7 @@ def _take(
     session = Session(call.options)
     if directory is not None:
         directory.mkdir(parents=True, exist_ok=True, mode=0o700)
-    plan = Plan(
+    plan = BackupPlan(
         location, to_command, keep, encryption.read_recipients(encrypt_for) if encrypt_for else (), keep_changes
     )
     if every:  # After a boot, the members may start later than this job. That is no failure.

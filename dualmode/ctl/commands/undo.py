@@ -15,7 +15,7 @@ from dualmode.ctl.backup_source import (
     CANDIDATE,
     IDENTITY,
     TO,
-    Source,
+    BackupSource,
     backup_records,
     find_state,
     has_changes,
@@ -32,13 +32,13 @@ from dualmode.ctl.output.report import Record, check_form, counted, key_text, re
 from dualmode.ctl.progress import ProgressPrinter, print_status
 from dualmode.ctl.session import BLOCKING_LINK, Session, command
 from dualmode.ctl.termination import clean_up_on_signal
-from dualmode.ctl.undoing import Outcome, State, Write, check_later_changes, check_leases, execute, plan
+from dualmode.ctl.undoing import State, Write, WriteOutcome, check_later_changes, check_leases, execute, plan
 
 #: The outcomes that leave a key as it is, and what the user can do about each.
 _REMEDIES: Final = {
-    Outcome.CONFLICT: "a later --until-rev undoes those changes too",
-    Outcome.LEASE_EXPIRED: "--without-expired-leases restores such keys as permanent ones",
-    Outcome.TOO_LARGE: "raise the members' --max-request-bytes or --max-txn-ops",
+    WriteOutcome.CONFLICT: "a later --until-rev undoes those changes too",
+    WriteOutcome.LEASE_EXPIRED: "--without-expired-leases restores such keys as permanent ones",
+    WriteOutcome.TOO_LARGE: "raise the members' --max-request-bytes or --max-txn-ops",
 }
 
 
@@ -156,7 +156,7 @@ def _state_at_point(target: _Target, key: bytes, range_end: bytes) -> tuple[Stat
     return state, f"--to {found.revision}" + f" --candidate {name}" * (len(past.histories.by_name) > 1)
 
 
-def _state_in_backup(source: Source, identity: Path | None, key: bytes, range_end: bytes) -> State:
+def _state_in_backup(source: BackupSource, identity: Path | None, key: bytes, range_end: bytes) -> State:
     state: State = {}
     with clean_up_on_signal(), closing(backup_records(source, identity, key, range_end)) as records:
         for kv, is_deletion in records:
@@ -180,7 +180,7 @@ def _report(session: Session, writes: Sequence[Write], is_applied: bool, same_pl
 
 
 def _describe(write: Write) -> str:
-    if write.outcome in (Outcome.PLANNED, Outcome.DONE):
+    if write.outcome in (WriteOutcome.PLANNED, WriteOutcome.DONE):
         return f"{write.action} {key_text(write.key)}"
     return f"skip   {key_text(write.key)} ({write.outcome})"
 
@@ -188,7 +188,7 @@ def _describe(write: Write) -> str:
 def _summary(writes: Sequence[Write], is_applied: bool, same_plan: str) -> list[str]:
     if not writes:
         return ["There is nothing to undo."]
-    counts = Counter(write.action for write in writes if write.outcome in (Outcome.PLANNED, Outcome.DONE))
+    counts = Counter(write.action for write in writes if write.outcome in (WriteOutcome.PLANNED, WriteOutcome.DONE))
     created, changed, deleted = counted(counts["create"], "key"), f"{counts['change']:,}", f"{counts['delete']:,}"
     if is_applied:
         return [f"Created {created}, changed {changed} and deleted {deleted}."]

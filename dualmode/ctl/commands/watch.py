@@ -27,7 +27,7 @@ from dualmode.ctl.output.go_strings import quoted
 from dualmode.errors import Code
 
 
-class Watch:
+class RequestedWatch:
     """One watch: its key range and options, and the command to run for each event."""
 
     def __init__(self, words: Sequence[str], before_dash: int | None, **flags: Any) -> None:
@@ -70,7 +70,7 @@ class Watch:
 @concurrent_command
 async def watch(session: ConcurrentSession, words: tuple[str, ...], interactive: bool, **flags: Any) -> None:
     """Print events until interrupted."""
-    request = None if interactive else Watch(words, session.before_dash, **flags)
+    request = None if interactive else RequestedWatch(words, session.before_dash, **flags)
     async with session.connected() as cluster:
         # As in etcdctl, --command-timeout does not apply to a watch, which waits for a member.
         cluster.timeout = max(cluster.timeout, limits.CONNECT_TIMEOUT_SECONDS)
@@ -81,7 +81,7 @@ async def watch(session: ConcurrentSession, words: tuple[str, ...], interactive:
             raise CommandError("watch is canceled by the server", Exit.INTERRUPTED)
 
 
-async def _follow(session: ConcurrentSession, request: Watch, cluster: Cluster) -> None:
+async def _follow(session: ConcurrentSession, request: RequestedWatch, cluster: Cluster) -> None:
     """Print the watch's events until the server cancels it, then report why."""
     try:
         responses = await _start(session, request, cluster)
@@ -100,7 +100,7 @@ async def _follow(session: ConcurrentSession, request: Watch, cluster: Cluster) 
             session.show(output.format_watch(error.response, session.options.hex))
 
 
-async def _start(session: ConcurrentSession, request: Watch, cluster: Cluster) -> Responses:
+async def _start(session: ConcurrentSession, request: RequestedWatch, cluster: Cluster) -> Responses:
     """Start the watch, retrying until a member is available."""
     has_warned = False
     while True:
@@ -135,7 +135,7 @@ def _run(words: Sequence[str], response: pb.WatchResponse, event: mvccpb.Event) 
 async def _run_interactive(session: ConcurrentSession, cluster: Cluster) -> None:
     """Run `watch ...` and `progress` lines from standard input. Raises CommandError at the end of the input."""
     lines = standard_input.unbuffered_lines()
-    watches: list[Watch] = []
+    watches: list[RequestedWatch] = []
     async with trio.open_nursery() as nursery:
         while text := await trio.to_thread.run_sync(next, lines, "", abandon_on_cancel=True):
             try:
@@ -153,12 +153,12 @@ async def _run_interactive(session: ConcurrentSession, cluster: Cluster) -> None
         raise CommandError("`watch -i` reached the end of its input", Exit.INVALID_INPUT)
 
 
-def _parse_watch(words: Sequence[str]) -> Watch:
+def _parse_watch(words: Sequence[str]) -> RequestedWatch:
     invocation = Invocation("watch", WATCH, words)
     parsed = invocation.flags.parse(words)
     flags = invocation.values(parsed)
     del flags["interactive"]
-    return Watch(parsed.words, parsed.before_dash, **flags)
+    return RequestedWatch(parsed.words, parsed.before_dash, **flags)
 
 
 WATCH: Final = Command(

@@ -8,7 +8,7 @@ from typing import Final
 from dualmode.api import etcdserverpb as pb
 from dualmode.api.key_range import prefix_end
 from dualmode.ctl.output.go_strings import quoted
-from dualmode.ctl.output.reply import Fields, Reply, header_fields, line
+from dualmode.ctl.output.reply import CommandResult, Fields, header_fields, line
 
 #: The names of `authpb.Permission.Type` values.
 PERMISSIONS: Final = {0: "READ", 1: "WRITE", 2: "READWRITE"}
@@ -26,14 +26,14 @@ def header_only(
     | pb.AuthRoleGrantPermissionResponse
     | pb.AuthRoleRevokePermissionResponse,
     text: str,
-) -> Reply:
+) -> CommandResult:
     """Format a response that has only a header, printing `text` in the simple format."""
-    return Reply(line(text), response, lambda: header_fields(response.header))
+    return CommandResult(line(text), response, lambda: header_fields(response.header))
 
 
 def names(
     response: pb.AuthUserListResponse | pb.AuthRoleListResponse, found: Sequence[str], heading: str = ""
-) -> Reply:
+) -> CommandResult:
     """Format a list of user or role names, one per line."""
     fields = None
     if heading:
@@ -44,15 +44,15 @@ def names(
                 (heading, " ".join(quoted(name.encode()) for name in found) or None),
             ]
 
-    return Reply(lambda: "".join(f"{name}\n" for name in found).encode(), response, fields)
+    return CommandResult(lambda: "".join(f"{name}\n" for name in found).encode(), response, fields)
 
 
-def user(response: pb.AuthUserGetResponse, name: str) -> Reply:
+def user(response: pb.AuthUserGetResponse, name: str) -> CommandResult:
     """Format a user and its roles."""
-    return Reply(line(f"User: {name}\nRoles:" + "".join(f" {role}" for role in response.roles)), response)
+    return CommandResult(line(f"User: {name}\nRoles:" + "".join(f" {role}" for role in response.roles)), response)
 
 
-def role(response: pb.AuthRoleGetResponse, name: str) -> Reply:
+def role(response: pb.AuthRoleGetResponse, name: str) -> CommandResult:
     """Format a role and its permissions."""
 
     def simple() -> bytes:
@@ -73,7 +73,7 @@ def role(response: pb.AuthRoleGetResponse, name: str) -> Reply:
             lines.append(("RangeEnd", quoted(permission.range_end)))
         return lines
 
-    return Reply(simple, response, fields)
+    return CommandResult(simple, response, fields)
 
 
 def interval(key: bytes, range_end: bytes) -> bytes:
@@ -84,7 +84,7 @@ def interval(key: bytes, range_end: bytes) -> bytes:
     return words + (b" (prefix %s)" % key if prefix_end(key) == range_end else b"")
 
 
-def auth_status(response: pb.AuthStatusResponse) -> Reply:
+def auth_status(response: pb.AuthStatusResponse) -> CommandResult:
     """Format the authentication status and revision."""
     enabled = "true" if response.enabled else "false"
-    return Reply(line(f"Authentication Status: {enabled}\nAuthRevision: {response.authRevision}"), response)
+    return CommandResult(line(f"Authentication Status: {enabled}\nAuthRevision: {response.authRevision}"), response)

@@ -14,7 +14,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.config.durations import SECOND, format_duration
 from dualmode.ctl.output.go_json import as_struct
 from dualmode.ctl.output.go_strings import format_size, quoted
-from dualmode.ctl.output.reply import Fields, Reply, format_bool, header_fields
+from dualmode.ctl.output.reply import CommandResult, Fields, format_bool, header_fields
 
 #: Each column's heading, and whether etcdctl 3.5 has that column.
 _STATUS_COLUMNS: Final = {
@@ -38,7 +38,7 @@ _STATUS_COLUMNS: Final = {
 _UINT64: Final = 2**64
 
 
-class Health(NamedTuple):
+class EndpointHealth(NamedTuple):
     """The result and duration of one endpoint's health check."""
 
     endpoint: str
@@ -51,7 +51,7 @@ class Health(NamedTuple):
         return format_duration(round(self.took_seconds * SECOND))
 
 
-def statuses(responses: Sequence[tuple[str, pb.StatusResponse]], with_new_columns: bool) -> Reply:
+def statuses(responses: Sequence[tuple[str, pb.StatusResponse]], with_new_columns: bool) -> CommandResult:
     """Format each endpoint's status. `with_new_columns` includes the columns added after etcdctl 3.5."""
     selected = [with_new_columns or is_in_3_5 for is_in_3_5 in _STATUS_COLUMNS.values()]
 
@@ -63,7 +63,7 @@ def statuses(responses: Sequence[tuple[str, pb.StatusResponse]], with_new_column
     def fields() -> Fields:
         return [field for entry in responses for field in _status_fields(*entry, with_new_columns)]
 
-    return Reply(
+    return CommandResult(
         lambda: "".join(", ".join(row) + "\n" for row in rows).encode(),
         None,
         fields,
@@ -120,7 +120,7 @@ def _status_fields(endpoint: str, status: pb.StatusResponse, with_new_columns: b
     return [*lines, ("", "")]
 
 
-def hashes(responses: Sequence[tuple[str, pb.HashKVResponse]], with_new_columns: bool) -> Reply:
+def hashes(responses: Sequence[tuple[str, pb.HashKVResponse]], with_new_columns: bool) -> CommandResult:
     """Format each endpoint's hash. `with_new_columns` includes the revision, which etcdctl 3.5 omits."""
     headings = ("ENDPOINT", "HASH", "HASH REVISION")[: 2 + with_new_columns]
     rows = [
@@ -137,7 +137,7 @@ def hashes(responses: Sequence[tuple[str, pb.HashKVResponse]], with_new_columns:
             lines.append(("", ""))
         return lines
 
-    return Reply(
+    return CommandResult(
         lambda: "".join(", ".join(row) + "\n" for row in rows).encode(),
         None,
         fields,
@@ -146,7 +146,7 @@ def hashes(responses: Sequence[tuple[str, pb.HashKVResponse]], with_new_columns:
     )
 
 
-def usage(responses: Sequence[tuple[str, dualmodepb.PrefixUsageResponse]]) -> Reply:
+def usage(responses: Sequence[tuple[str, dualmodepb.PrefixUsageResponse]]) -> CommandResult:
     """Format each endpoint's prefix usage. A limit that is not set has an empty cell."""
     headings = ("ENDPOINT", "PREFIX", "KEYS", "MAX KEYS", "BYTES", "MAX BYTES", "IS COUNTED")
     rows = [
@@ -162,7 +162,7 @@ def usage(responses: Sequence[tuple[str, dualmodepb.PrefixUsageResponse]]) -> Re
         for endpoint, response in responses
         for entry in response.prefixes
     ]
-    return Reply(
+    return CommandResult(
         lambda: "".join(", ".join(row) + "\n" for row in rows).encode(),
         None,
         None,
@@ -171,7 +171,7 @@ def usage(responses: Sequence[tuple[str, dualmodepb.PrefixUsageResponse]]) -> Re
     )
 
 
-def health(responses: Sequence[Health]) -> Reply:
+def health(responses: Sequence[EndpointHealth]) -> CommandResult:
     """Format health check results. The simple format lists only healthy endpoints, because scripts count its lines."""
 
     def simple() -> bytes:
@@ -194,4 +194,4 @@ def health(responses: Sequence[Health]) -> Reply:
         return [{name: value for name, value in row.items() if name != "error" or value} for row in rows]
 
     rows = [[result.endpoint, format_bool(result.is_healthy), result.took, result.error] for result in responses]
-    return Reply(simple, None, fields, lambda: (("ENDPOINT", "HEALTH", "TOOK", "ERROR"), rows), struct)
+    return CommandResult(simple, None, fields, lambda: (("ENDPOINT", "HEALTH", "TOOK", "ERROR"), rows), struct)

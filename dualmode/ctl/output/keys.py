@@ -6,7 +6,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.api import mvccpb
 from dualmode.ctl.output.go_json import as_struct
 from dualmode.ctl.output.go_strings import as_hex, quoted
-from dualmode.ctl.output.reply import Fields, LeaseId, Reply, format_bool, header_fields
+from dualmode.ctl.output.reply import CommandResult, Fields, LeaseId, format_bool, header_fields
 
 
 def pair(kv: mvccpb.KeyValue, in_hex: bool, value_only: bool = False) -> bytes:
@@ -28,7 +28,7 @@ def pair_fields(kv: mvccpb.KeyValue, prefix: str = "") -> list[tuple[str, object
     ]
 
 
-def format_range(response: pb.RangeResponse, in_hex: bool, value_only: bool = False) -> Reply:
+def format_range(response: pb.RangeResponse, in_hex: bool, value_only: bool = False) -> CommandResult:
     """Format the response to `get`."""
 
     def fields() -> Fields:
@@ -37,10 +37,10 @@ def format_range(response: pb.RangeResponse, in_hex: bool, value_only: bool = Fa
             lines += pair_fields(kv)
         return [*lines, ("More", format_bool(response.more)), ("Count", response.count)]
 
-    return Reply(lambda: b"".join(pair(kv, in_hex, value_only) for kv in response.kvs), response, fields)
+    return CommandResult(lambda: b"".join(pair(kv, in_hex, value_only) for kv in response.kvs), response, fields)
 
 
-def format_put(response: pb.PutResponse, in_hex: bool) -> Reply:
+def format_put(response: pb.PutResponse, in_hex: bool) -> CommandResult:
     """Format the response to `put`."""
 
     def simple() -> bytes:
@@ -50,10 +50,10 @@ def format_put(response: pb.PutResponse, in_hex: bool) -> Reply:
         lines = header_fields(response.header)
         return lines + pair_fields(response.prev_kv, "Prev") if response.HasField("prev_kv") else lines
 
-    return Reply(simple, response, fields)
+    return CommandResult(simple, response, fields)
 
 
-def format_delete(response: pb.DeleteRangeResponse, in_hex: bool) -> Reply:
+def format_delete(response: pb.DeleteRangeResponse, in_hex: bool) -> CommandResult:
     """Format the response to `del`."""
 
     def fields() -> Fields:
@@ -62,15 +62,15 @@ def format_delete(response: pb.DeleteRangeResponse, in_hex: bool) -> Reply:
             lines += pair_fields(kv, "Prev")
         return lines
 
-    return Reply(
+    return CommandResult(
         lambda: b"%d\n" % response.deleted + b"".join(pair(kv, in_hex) for kv in response.prev_kvs), response, fields
     )
 
 
-def format_txn(response: pb.TxnResponse, in_hex: bool) -> Reply:
+def format_txn(response: pb.TxnResponse, in_hex: bool) -> CommandResult:
     """Format a transaction's outcome and the responses of its operations."""
 
-    def inner() -> list[Reply]:
+    def inner() -> list[CommandResult]:
         return [_operation_reply(item, in_hex) for item in response.responses]
 
     def simple() -> bytes:
@@ -85,10 +85,10 @@ def format_txn(response: pb.TxnResponse, in_hex: bool) -> Reply:
             lines += item.fields()
         return lines
 
-    return Reply(simple, response, fields)
+    return CommandResult(simple, response, fields)
 
 
-def _operation_reply(item: pb.ResponseOp, in_hex: bool) -> Reply:
+def _operation_reply(item: pb.ResponseOp, in_hex: bool) -> CommandResult:
     if item.HasField("response_range"):
         return format_range(item.response_range, in_hex)
     if item.HasField("response_put"):
@@ -98,7 +98,7 @@ def _operation_reply(item: pb.ResponseOp, in_hex: bool) -> Reply:
     return format_txn(item.response_txn, in_hex)
 
 
-def format_watch(response: pb.WatchResponse, in_hex: bool) -> Reply:
+def format_watch(response: pb.WatchResponse, in_hex: bool) -> CommandResult:
     """Format the events of a watch response."""
 
     def simple() -> bytes:
@@ -128,7 +128,7 @@ def format_watch(response: pb.WatchResponse, in_hex: bool) -> Reply:
             "Created": response.created,
         }
 
-    return Reply(simple, response, fields, struct=struct)
+    return CommandResult(simple, response, fields, struct=struct)
 
 
 def event_type(event: mvccpb.Event) -> str:

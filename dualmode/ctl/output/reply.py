@@ -32,7 +32,7 @@ class LeaseId(Id):
 Fields = Sequence[tuple[str, object]]
 
 
-class Reply(NamedTuple):
+class CommandResult(NamedTuple):
     """A command's result, with a function that renders each format on demand. None marks an unsupported format."""
 
     #: The simple format, including newlines. It is bytes because keys and values need not be text.

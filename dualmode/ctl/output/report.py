@@ -8,7 +8,7 @@ from typing import Final
 from dualmode.ctl.errors import CommandError, Exit
 from dualmode.ctl.output.go_json import in_base64
 from dualmode.ctl.output.go_strings import format_size, quoted
-from dualmode.ctl.output.reply import Fields, Reply, line, table
+from dualmode.ctl.output.reply import CommandResult, Fields, line, table
 
 #: One row. Keys are bytes, and the name of a size ends with `_bytes`.
 Record = Mapping[str, bytes | int | str]
@@ -56,7 +56,7 @@ def render_report(form: str, simple: str, lists: Mapping[str, Sequence[Record]],
     def struct() -> object:
         return facts | {name: list(map(_in_json, records)) for name, records in lists.items()}
 
-    return Reply(line(simple), fields=fields, struct=struct).render(form)
+    return CommandResult(line(simple), fields=fields, struct=struct).render(form)
 
 
 def _headings(records: Sequence[Record]) -> list[str]:

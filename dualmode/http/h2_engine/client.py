@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from dualmode.http.h2_engine.connection import Connection
+from dualmode.http.h2_engine.connection import H2EngineConnection
 from dualmode.http.h2_engine.stream import Stream
 from dualmode.http.interface import (
     STREAMED,
@@ -17,7 +17,7 @@ from dualmode.http.options import Http2Options
 from dualmode.http.validation import MalformedError, response_head
 
 
-class ClientConnection(Connection):
+class ClientConnection(H2EngineConnection):
     """An `HttpClientConnection` built on h2."""
 
     _is_client = True

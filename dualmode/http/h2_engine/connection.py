@@ -57,7 +57,7 @@ class TooLargeError(MalformedError):
     """A header list that exceeds the announced limit."""
 
 
-class Connection:
+class H2EngineConnection:
     """The state and behaviour that the client and server roles share."""
 
     _is_client = False

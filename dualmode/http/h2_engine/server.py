@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from dualmode.http.h2_engine.connection import PROBE_PING, Connection
+from dualmode.http.h2_engine.connection import PROBE_PING, H2EngineConnection
 from dualmode.http.h2_engine.stream import Stream
 from dualmode.http.intake import Intake
 from dualmode.http.interface import (
@@ -31,7 +31,7 @@ from dualmode.http.validation import MalformedError, request_head
 from dualmode.runtime.memory_budget import Account
 
 
-class ServerConnection(Connection):
+class ServerConnection(H2EngineConnection):
     """An `HttpServerConnection` built on h2."""
 
     def __init__(self, classify: Classifier, options: Http2Options | None = None) -> None:

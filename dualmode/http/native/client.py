@@ -16,7 +16,7 @@ from dualmode.http.interface import (
     StreamEnded,
     StreamReset,
 )
-from dualmode.http.native.connection import Connection
+from dualmode.http.native.connection import NativeConnection
 from dualmode.http.native.errors import Http2StreamError, protocol_error
 from dualmode.http.native.frames import DATA, END_HEADERS, END_STREAM, HEADERS, MAX_STREAM_ID, pack_header
 from dualmode.http.native.header_blocks import HeaderDecoder
@@ -48,7 +48,7 @@ def _meaning(pairs: Pairs) -> Remembered:
     return _TRAILERS, trailer_fields(pairs), UNKNOWN_LENGTH
 
 
-class ClientConnection(Connection):
+class ClientConnection(NativeConnection):
     """An `HttpClientConnection` for HTTP/2. Responses are streamed, and the driver acknowledges what it consumes."""
 
     _is_client = True

@@ -131,7 +131,7 @@ class _OpenBlock:
         self.since = now
 
 
-class Connection:
+class NativeConnection:
     """The state and behaviour that the client and server roles share."""
 
     _is_client = False

@@ -30,7 +30,7 @@ from dualmode.http.interface import (
     StreamReset,
 )
 from dualmode.http.keepalive import TOO_MANY_PINGS, PingEnforcement
-from dualmode.http.native.connection import PROBE_PING, Connection
+from dualmode.http.native.connection import PROBE_PING, NativeConnection
 from dualmode.http.native.errors import Http2ConnectionError, Http2StreamError
 from dualmode.http.native.frames import DATA, END_STREAM, HEADERS, PING, build, frame_start
 from dualmode.http.native.header_blocks import HTTP2_REMEMBERED_BLOCK_BYTES, HeaderDecoder, block_of, date_field
@@ -59,7 +59,7 @@ _NO_FIELDS: Final = ()
 Remembered = tuple[RequestHead, int, int]
 
 
-class ServerConnection(Connection):
+class ServerConnection(NativeConnection):
     """An `HttpServerConnection` for HTTP/2. `classify` is not called again for a head that is cached."""
 
     def __init__(self, classify: Classifier, options: Http2Options | None = None) -> None:

@@ -24,7 +24,7 @@ from dualmode.rpc.loop_monitor import LOOP_MONITOR
 from dualmode.runtime.conditions import QUIET_SECONDS, Condition
 from dualmode.status.diagnosis import SLOW_SYNC_SECONDS
 from dualmode.status.lasting import LEARNER_SECONDS, STALLED_SYNC_SECONDS, WINDOW_SECONDS
-from dualmode.status.observation import Observation, Peer
+from dualmode.status.observation import Observation, ObservedPeer
 
 #: A client, such as kube-apiserver, is taken to compact regularly for this long after each compaction.
 _COMPACTION_SECONDS: Final = 86_400.0
@@ -116,8 +116,10 @@ class RunningMember:
             conditions=(*seen.conditions, *(one for check in self._calls for one in check(now))),
         )
 
-    def _peer(self, member: Member, row: Mapping[str, Any], now: float) -> Peer:
-        peer = Peer(member.name or f"{member.id:x}", not member.is_learner, bool(member.name), row.get("fault", ""))
+    def _peer(self, member: Member, row: Mapping[str, Any], now: float) -> ObservedPeer:
+        peer = ObservedPeer(
+            member.name or f"{member.id:x}", not member.is_learner, bool(member.name), row.get("fault", "")
+        )
         if "conditions" in row:
             peer = replace(peer, conditions=MemberState.from_json(row).conditions)
         remote = self.peering.transport.peers.get(member.id)

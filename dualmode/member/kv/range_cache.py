@@ -23,7 +23,7 @@ from typing import NoReturn, Protocol
 
 from dualmode.member.kv.pinned_views import PinnedViews
 from dualmode.member.kv.range_limit import NO_LIMIT, RangeLimit
-from dualmode.member.kv.segment import DEFAULT_BOUNDS, SEGMENT_KEY_OVERHEAD_BYTES, Segment, SegmentBounds
+from dualmode.member.kv.segment import DEFAULT_BOUNDS, SEGMENT_KEY_OVERHEAD_BYTES, CachedSegment, SegmentBounds
 from dualmode.member.kv.undo_log import UndoLog
 from dualmode.member.state.kv.keys_only import without_values
 from dualmode.member.state.kv.ranges import CachedPage, ReadTooLargeError, elements, field
@@ -74,7 +74,7 @@ class RangeCache:
         self._element_of: Callable[[bytes], bytes] = _without_value if keys_only else field
         self.budget_bytes = budget_bytes
         #: Sorted and disjoint. `_lows` holds their lower bounds.
-        self._segments: list[Segment] = []
+        self._segments: list[CachedSegment] = []
         self._lows: list[bytes] = []
         self.size_bytes = 0
         self._reads = 0
@@ -157,7 +157,7 @@ class RangeCache:
         `tag` names the KeyValue field to sort by, and ties are in key order. Raises `ReadTooLargeError` like `read`.
         """
         self._begin()
-        best: list[tuple[int, Segment, int]] = []
+        best: list[tuple[int, CachedSegment, int]] = []
         total = 0
         position: bytes | None = low
         index = self._first(low)
@@ -197,7 +197,7 @@ class RangeCache:
         self._left_bytes = self._bounds.response_read_bytes
         self._left_keys = self._bounds.response_read_keys
 
-    def _charge_scan(self, segment: Segment) -> None:
+    def _charge_scan(self, segment: CachedSegment) -> None:
         if self._left_keys <= 0:
             self._abandon()
         self._left_keys -= segment.count
@@ -213,12 +213,12 @@ class RangeCache:
         index = bisect_right(self._lows, low)
         return index - 1 if index and _is_before(low, self._segments[index - 1].high) else index
 
-    def _at(self, segment: Segment, revision: int) -> Segment:
+    def _at(self, segment: CachedSegment, revision: int) -> CachedSegment:
         """Return the segment as it was at `revision`, which is the segment itself if it has not changed since."""
         changes = self._undoing(segment, segment.low, segment.high, revision)
         return segment.changed(changes, self._element_of) if changes else segment
 
-    def _is_same(self, segment: Segment, revision: int) -> bool:
+    def _is_same(self, segment: CachedSegment, revision: int) -> bool:
         """Return whether the segment is unchanged since `revision`. The result of a history lookup is cached."""
         if segment.differs_until < revision < segment.same_since:
             if self._store.has_changed_since(segment.low, segment.high, revision, self._left_keys):
@@ -227,7 +227,7 @@ class RangeCache:
                 segment.same_since = revision
         return revision >= segment.same_since
 
-    def _undoing(self, segment: Segment, low: bytes, high: bytes | None, revision: int) -> dict[bytes, bytes]:
+    def _undoing(self, segment: CachedSegment, low: bytes, high: bytes | None, revision: int) -> dict[bytes, bytes]:
         """Return the changes that restore [low, high) of a segment to `revision`.
 
         If there are any, the segment's pending changes are merged first.
@@ -248,7 +248,7 @@ class RangeCache:
         return changes
 
     def _part_of(
-        self, segment: Segment, low: bytes, high: bytes | None, maximum: int
+        self, segment: CachedSegment, low: bytes, high: bytes | None, maximum: int
     ) -> tuple[bytes, int, bytes | None]:
         """Return up to `maximum` framed records of a segment within [low, high), their number, and the next start key.
 
@@ -263,7 +263,7 @@ class RangeCache:
         return segment.elements, segment.count, None
 
     def _old_part_of(
-        self, segment: Segment, low: bytes, high: bytes | None, maximum: int, revision: int
+        self, segment: CachedSegment, low: bytes, high: bytes | None, maximum: int, revision: int
     ) -> tuple[bytes, int, bytes | None]:
         """Return what `_part_of` would have returned at `revision`."""
         if revision >= segment.same_since:
@@ -360,7 +360,7 @@ class RangeCache:
         self._lows[index:index] = [segment.low for segment in made]
         self.size_bytes += sum(segment.size_bytes for segment in made)
 
-    def _made_of(self, kvs: list[bytes], low: bytes, high: bytes | None) -> list[Segment]:
+    def _made_of(self, kvs: list[bytes], low: bytes, high: bytes | None) -> list[CachedSegment]:
         """Return segments that hold `kvs` and together cover [low, high)."""
         step = 2 * max(1, min(self._bounds.keys, self._bounds.size_bytes // len(kvs[0]))) if kvs else 1
         parts = elements(kvs)
@@ -369,7 +369,7 @@ class RangeCache:
             chunk = parts[first : first + step]
             end = keyvalue.key_of(parts[first + step + 1]) if first + step < len(parts) else high
             joined = without_values(chunk) if self._keys_only else b"".join(chunk)
-            made.append(Segment(low, end, joined, len(chunk) // 2, self._store.revision))
+            made.append(CachedSegment(low, end, joined, len(chunk) // 2, self._store.revision))
             low = end or b""
         return made
 
@@ -409,7 +409,7 @@ class RangeCache:
             removed.add(segment.low)
         self._keep([segment for segment in self._segments if segment.low not in removed])
 
-    def _keep(self, segments: list[Segment]) -> None:
+    def _keep(self, segments: list[CachedSegment]) -> None:
         self._segments = segments
         self._lows = [segment.low for segment in segments]
         self.size_bytes = sum(segment.size_bytes for segment in segments)

@@ -54,7 +54,7 @@ class SegmentBounds:
 DEFAULT_BOUNDS: Final = SegmentBounds()
 
 
-class Segment:
+class CachedSegment:
     """All records in [low, high), which may be none. Owned by `RangeCache`."""
 
     __slots__ = (
@@ -172,14 +172,14 @@ class Segment:
         self._rebuild_from(self, self.changes, element_of)
         self.changes = {}
 
-    def changed(self, changes: dict[bytes, bytes], element_of: Callable[[bytes], bytes]) -> Segment:
+    def changed(self, changes: dict[bytes, bytes], element_of: Callable[[bytes], bytes]) -> CachedSegment:
         """Return a copy with `changes` applied. This segment must have no pending changes."""
-        other = Segment(self.low, self.high, b"", 0)
+        other = CachedSegment(self.low, self.high, b"", 0)
         other._rebuild_from(self, changes, element_of)
         return other
 
     def _rebuild_from(
-        self, previous: Segment, changes: dict[bytes, bytes], element_of: Callable[[bytes], bytes]
+        self, previous: CachedSegment, changes: dict[bytes, bytes], element_of: Callable[[bytes], bytes]
     ) -> None:
         """Replace this segment's contents with those of `previous`, with `changes` applied."""
         previous._parse()
@@ -216,7 +216,7 @@ class Segment:
         self.count = len(self._keys)
         self._update_size()
 
-    def absorb(self, following: Segment) -> None:
+    def absorb(self, following: CachedSegment) -> None:
         """Append the segment that starts where this one ends. Neither may have pending changes."""
         self.same_since = max(self.same_since, following.same_since)
         self.differs_until = max(self.differs_until, following.differs_until)

@@ -31,7 +31,7 @@ _COUNT_INTERVAL_SECONDS: Final = 300.0
 _log = log.get("compactor")
 
 
-class Plan(Protocol):
+class CompactionPlan(Protocol):
     """A policy for automatic compaction."""
 
     name: str  # The mode's name in log messages.
@@ -109,7 +109,7 @@ class RevisionPlan:
         return {"revision-compaction-retention": self._retention}
 
 
-def make_plan(mode: str, retention_seconds: float, retention_revisions: int, started: float) -> Plan | None:
+def make_plan(mode: str, retention_seconds: float, retention_revisions: int, started: float) -> CompactionPlan | None:
     """Return the plan for the given options, or None if automatic compaction is disabled."""
     if mode == "revision":
         return RevisionPlan(retention_revisions) if retention_revisions else None
@@ -121,7 +121,7 @@ class AutoCompactor:
 
     def __init__(
         self,
-        plan: Plan,
+        plan: CompactionPlan,
         propose: Propose,
         *,
         revision: Callable[[], int],

@@ -39,7 +39,7 @@ _META: Final = b"meta"
 _NOT_HASHED: Final = frozenset((b"consistent_index", b"term", b"storageVersion"))
 
 
-class Run(Protocol):
+class HashComputation(Protocol):
     """A hash computation in progress."""
 
     def step(self, budget_rows: int) -> bool:
@@ -52,7 +52,7 @@ class BucketsRun:
     def __init__(self, view: View) -> None:
         self._view = view
         stored = view.get(rows.STATE)
-        self.revision = 1 if stored is None else rows.State.decode(stored).revision
+        self.revision = 1 if stored is None else rows.StoreState.decode(stored).revision
         self._buckets = list(rows.ETCD_BUCKETS)
         self._next_row = b""
         self.crc: int = 0
@@ -188,7 +188,7 @@ class Hasher:
             self.hash_seconds.observe(await self._complete(run))
             return run.crc, run.revision
 
-    async def _complete(self, run: Run) -> float:
+    async def _complete(self, run: HashComputation) -> float:
         """Take all steps of `run`, and return how many seconds that took."""
         size, began = StepSize(self._max_rows), time.perf_counter()
         while True:

@@ -18,7 +18,7 @@ import trio
 
 from dualmode.config.settings import PrefixLimit
 from dualmode.errors import RpcError, copy_of
-from dualmode.member.quotas.usage import Usage, Usages, size_of
+from dualmode.member.quotas.usage import QuotaUsage, Usages, size_of
 from dualmode.member.state import requests
 from dualmode.member.state.kv.transaction import DELETE_RANGE, PUT, TXN, Operation, Transaction
 from dualmode.member.state.requests import Request
@@ -29,7 +29,7 @@ from dualmode.storage.mvcc.store import Store
 from dualmode.throttling.guard import RefusalLog
 
 #: Added keys and bytes, by prefix.
-Growth = dict[Usage, tuple[int, int]]
+Growth = dict[QuotaUsage, tuple[int, int]]
 
 #: The pause between the 1 ms steps of a recount, which leaves most of the time to other requests.
 COUNT_PAUSE_SECONDS: Final = 0.002
@@ -43,7 +43,7 @@ class GrowthEstimate:
     """
 
     def __init__(
-        self, usages_of: Callable[[bytes], list[Usage]], get: Callable[[bytes], bytes | None], claimed: set[bytes]
+        self, usages_of: Callable[[bytes], list[QuotaUsage]], get: Callable[[bytes], bytes | None], claimed: set[bytes]
     ) -> None:
         self._usages_of = usages_of
         self._get = get
@@ -110,7 +110,7 @@ class GrowthEstimate:
         return self._get(key)
 
 
-def _add(growth: Growth, usage: Usage, keys: int, size_bytes: int) -> None:
+def _add(growth: Growth, usage: QuotaUsage, keys: int, size_bytes: int) -> None:
     before = growth.get(usage, (0, 0))
     growth[usage] = before[0] + keys, before[1] + size_bytes
 
@@ -139,7 +139,7 @@ class PrefixQuotas:
         store.listeners.append(self)
 
     @property
-    def usages(self) -> list[Usage]:
+    def usages(self) -> list[QuotaUsage]:
         """The current usage of each prefix."""
         return self._usages.all
 

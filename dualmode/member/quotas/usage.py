@@ -21,7 +21,7 @@ STEP_BYTES: Final = 256 * 1024
 STEP_KEYS: Final = 512
 
 
-class Usage:
+class QuotaUsage:
     """The usage of one prefix."""
 
     def __init__(self, limit: PrefixLimit) -> None:
@@ -100,12 +100,12 @@ class Usages:
     """The usages of all prefixes that have a quota."""
 
     def __init__(self, limits: Iterable[PrefixLimit]) -> None:
-        self.all = [Usage(limit) for limit in limits]
+        self.all = [QuotaUsage(limit) for limit in limits]
         self._by_prefix = {usage.limit.prefix: usage for usage in self.all}
         #: A key is looked up once per distinct prefix length, regardless of the number of prefixes.
         self._lengths = sorted({len(prefix) for prefix in self._by_prefix})
 
-    def of(self, key: bytes) -> list[Usage]:
+    def of(self, key: bytes) -> list[QuotaUsage]:
         """Return the usages of the prefixes that contain `key`."""
         found = (self._by_prefix.get(key[:length]) for length in self._lengths if length <= len(key))
         return [usage for usage in found if usage is not None]

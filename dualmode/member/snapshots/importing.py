@@ -39,7 +39,7 @@ from dualmode.peer.member import Member
 from dualmode.raft import ConfChange, ConfChangeType, Entry, EntryType
 from dualmode.storage.backend import Backend
 from dualmode.storage.bbolt.files import MappedFile, open_mapped
-from dualmode.storage.bbolt.load import EtcdMeta, Loaded, load
+from dualmode.storage.bbolt.load import EtcdMeta, LoadedDatabase, load
 from dualmode.storage.bbolt.record_tables import RunTables
 from dualmode.storage.mvcc.store import Store
 from dualmode.storage.wal import read_snapshots
@@ -53,7 +53,7 @@ _MEMBER_BUCKETS = (b"cluster", b"members", b"members_removed")
 class Imported:
     """The result of an import. `waiting_entries` is the number of entries that the first start will apply."""
 
-    loaded: Loaded
+    loaded: LoadedDatabase
     members: int  # The size of the cluster according to the database.
     member_id: int
     cluster_id: int
@@ -226,7 +226,7 @@ def check_entries(opened: OpenMember, consistent_index: int) -> int:
     return len(entries)
 
 
-def _make_store(mapped: MappedFile, directory: Path, records: list[RunTables], base: LogSnapshot) -> Loaded:
+def _make_store(mapped: MappedFile, directory: Path, records: list[RunTables], base: LogSnapshot) -> LoadedDatabase:
     backend = Backend.open(directory)
     try:
         loaded = load(mapped.bbolt, backend, records)

@@ -37,7 +37,7 @@ from dualmode.raft.log_end import LogEnd
 from dualmode.runtime.directories import LOST_AND_FOUND, make_private_directory
 from dualmode.storage.bbolt.check import check
 from dualmode.storage.bbolt.files import MappedFile, open_mapped
-from dualmode.storage.bbolt.load import Loaded, load
+from dualmode.storage.bbolt.load import LoadedDatabase, load
 from dualmode.storage.bbolt.record_tables import RunTables, write_runs
 from dualmode.storage.mvcc.store import Store
 from dualmode.version import ETCD_VERSION
@@ -66,7 +66,9 @@ class RestorePlan:
     choose_term: Callable[[int], int] | None = None
 
 
-def restore_snapshot(source: Path, plan: RestorePlan, progress: ProgressCallback = lambda stage, count: None) -> Loaded:
+def restore_snapshot(
+    source: Path, plan: RestorePlan, progress: ProgressCallback = lambda stage, count: None
+) -> LoadedDatabase:
     """Restore the snapshot `source` according to `plan`.
 
     Raises StartError for an invalid plan, and StorageError if the file is damaged or the disk is full. A failure leaves
@@ -175,7 +177,7 @@ def write_records(mapped: MappedFile, member_dir: Path, stage: str, progress: Pr
     return runs
 
 
-def _fill(opened: OpenMember, mapped: MappedFile, records: list[RunTables], plan: RestorePlan) -> Loaded:
+def _fill(opened: OpenMember, mapped: MappedFile, records: list[RunTables], plan: RestorePlan) -> LoadedDatabase:
     loaded = load(mapped.bbolt, opened.backend, records, plan.bump_revision)
     log = opened.raft_storage
     entries = log.entries(log.first_index(), log.last_index() + 1)

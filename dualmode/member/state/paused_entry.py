@@ -72,7 +72,7 @@ class PausedEntry:
     def __init__(
         self,
         store: Store,
-        leases: writes.Leases,
+        leases: writes.ExistingLeases,
         request: Request,
         reader: RangeReader | None,
         budget: ApplyBudget,

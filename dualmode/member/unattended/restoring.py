@@ -17,7 +17,7 @@ from dualmode.backups.errors import AmbiguousBackupsError, NoBackupsError
 from dualmode.backups.fetching import fetched
 from dualmode.backups.locations import open_location, single_file
 from dualmode.backups.names import ENCRYPTED_SUFFIX
-from dualmode.backups.past import Past, State
+from dualmode.backups.past import Past, PastState
 from dualmode.backups.points import format_time
 from dualmode.backups.reporting import stranded_warnings
 from dualmode.backups.revisions import CLOCK_ERROR_SECONDS, known_revisions, new_revision
@@ -128,7 +128,7 @@ class Restorer:
         await trio.to_thread.run_sync(restore)
         return True
 
-    def _find_newest(self) -> tuple[Past, State]:
+    def _find_newest(self) -> tuple[Past, PastState]:
         past = Past(self._location, self._identity, self._staging, self._report)
         try:
             return past, past.find(None, self._candidate)

@@ -11,7 +11,7 @@ from collections import deque
 from typing import Final
 
 from dualmode.member.watch.encoding import FRAGMENT
-from dualmode.member.watch.large_revision import Body, LargeRevision
+from dualmode.member.watch.large_revision import EventsBody, LargeRevision
 from dualmode.member.watch.watcher import Watcher, WatchStream
 from dualmode.rpc.grpc.framing import SharedMessage, frame
 
@@ -19,12 +19,12 @@ from dualmode.rpc.grpc.framing import SharedMessage, frame
 _QUEUED_REVISIONS: Final = 16
 
 
-class Message:
+class PartialResponse:
     """A response in progress: `head`, and then the chunks of `body` from `position` to `end`."""
 
     __slots__ = ("body", "end", "head", "is_started", "left_bytes", "position", "watcher")
 
-    def __init__(self, watcher: Watcher, body: Body, start: int, head: bytes, fragment_bytes: int) -> None:
+    def __init__(self, watcher: Watcher, body: EventsBody, start: int, head: bytes, fragment_bytes: int) -> None:
         """Plan the response that begins with the chunk `start`. `head` is the header and the watcher's ID field."""
         self.watcher = watcher
         self.body = body
@@ -50,9 +50,9 @@ class Transfer:
         self.large = large
         self.header = header
         self.watchers = deque(watchers)
-        self.message: Message | None = None
+        self.message: PartialResponse | None = None
 
-    def next_message(self, fragment_bytes: int) -> Message | None:
+    def next_message(self, fragment_bytes: int) -> PartialResponse | None:
         """Return the unfinished response, or None if all are sent. The revision must be measured."""
         message = self.message
         if message is not None and message.position < message.end:
@@ -66,7 +66,7 @@ class Transfer:
                 return None
             watcher, start = self.watchers.popleft(), 0
             body = self.large.body_of(watcher)
-        self.message = Message(watcher, body, start, self.header + watcher.id_field, fragment_bytes)
+        self.message = PartialResponse(watcher, body, start, self.header + watcher.id_field, fragment_bytes)
         return self.message
 
 

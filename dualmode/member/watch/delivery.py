@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from dualmode.member.watch.encoding import Commit, Event, EventBatch, batches, fragments
-from dualmode.member.watch.index import EqualWatchers, Group, WatchIndex
+from dualmode.member.watch.encoding import Commit, EventBatch, OutgoingEvent, batches, fragments
+from dualmode.member.watch.index import EqualWatchers, WatcherGroup, WatchIndex
 from dualmode.member.watch.watcher import Watcher, WatchStream
 from dualmode.rpc.grpc.framing import PREFIX_BYTES, SharedMessage, frame, frames_around
 from dualmode.runtime.memory_budget import (
@@ -68,13 +68,13 @@ class Delivery:
         header of its last response, which clients treat as their progress.
         """
         addressed: list[WatchStream] = []
-        touched: list[Group] = []
+        touched: list[WatcherGroup] = []
         matching = index.matching
         for commit in commits:
             for change in commit.changes:
                 groups = matching(change.key)
                 if groups:
-                    event = Event(commit.revision, change)
+                    event = OutgoingEvent(commit.revision, change)
                     for group in groups:
                         if not group.events:
                             touched.append(group)
@@ -88,7 +88,12 @@ class Delivery:
             stream.send_outgoing()
 
     def _deliver_to_group(
-        self, group: Group, events: list[Event], covered_revision: int, addressed: list[WatchStream], at_once: bool
+        self,
+        group: WatcherGroup,
+        events: list[OutgoingEvent],
+        covered_revision: int,
+        addressed: list[WatchStream],
+        at_once: bool,
     ) -> None:
         """Send events to a group's watchers, or queue them on their streams and add those to `addressed`."""
         first_revision = events[0].revision
@@ -178,7 +183,7 @@ class Delivery:
             watcher.is_quiet = False
             self.events += len(batch.events)
 
-    def _prepare(self, events: list[Event], wants: int, covered_revision: int) -> list[_Response]:
+    def _prepare(self, events: list[OutgoingEvent], wants: int, covered_revision: int) -> list[_Response]:
         found = batches(events, wants, self._response_bytes)
         if not found:
             return []

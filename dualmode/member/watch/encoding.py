@@ -78,7 +78,7 @@ def previous_record(change: Change, revision: int, look_back: LookBack) -> bytes
     return look_back(change.key, revision)
 
 
-class Event:
+class OutgoingEvent:
     """A change that is being delivered, encoded when the first watcher needs it."""
 
     __slots__ = ("_change", "_plain", "_with_previous", "revision", "without")
@@ -127,7 +127,9 @@ class EventBatch:
         self.body = events[0] if len(events) == 1 else b"".join(events)
 
 
-def batches(events: Iterable[Event], wants: int, response_bytes: int = WATCH_RESPONSE_BYTES) -> list[EventBatch]:
+def batches(
+    events: Iterable[OutgoingEvent], wants: int, response_bytes: int = WATCH_RESPONSE_BYTES
+) -> list[EventBatch]:
     """Group events, given in revision order, into batches of up to `response_bytes`.
 
     The events of one revision always stay together. The result is empty if the filters exclude every event.

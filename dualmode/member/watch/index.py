@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from dualmode.member.watch.encoding import WITH_PREVIOUS, Event
+from dualmode.member.watch.encoding import WITH_PREVIOUS, OutgoingEvent
 from dualmode.member.watch.interval_tree import IntervalTree, Node
 from dualmode.member.watch.watcher import Watcher, WatcherCollection, WatchStream
 from dualmode.rpc.grpc.framing import by_length
 
-_NONE: Sequence[Group] = ()
+_NONE: Sequence[WatcherGroup] = ()
 
 
 class EqualWatchers:
@@ -59,7 +59,7 @@ class EqualWatchers:
         return ids
 
 
-class Group(Node):
+class WatcherGroup(Node):
     """All watchers of one interval in one index. The group of a range is a node of the interval tree."""
 
     __slots__ = ("equal_watchers", "events", "with_previous")
@@ -68,7 +68,7 @@ class Group(Node):
         super().__init__(low, high)
         self.equal_watchers: dict[tuple[WatchStream, int, bool], EqualWatchers] = {}
         #: The events collected for the group during one delivery.
-        self.events: list[Event] = []
+        self.events: list[OutgoingEvent] = []
         #: The number of watchers that want previous records.
         self.with_previous = 0
 
@@ -102,9 +102,9 @@ class WatchIndex(WatcherCollection):
     __slots__ = ("_keys", "_ranges", "_tree", "size")
 
     def __init__(self) -> None:
-        self._keys: dict[bytes, Group] = {}
-        self._ranges: dict[tuple[bytes, bytes | None], Group] = {}
-        self._tree: IntervalTree[Group] = IntervalTree()
+        self._keys: dict[bytes, WatcherGroup] = {}
+        self._ranges: dict[tuple[bytes, bytes | None], WatcherGroup] = {}
+        self._tree: IntervalTree[WatcherGroup] = IntervalTree()
         #: The number of watchers.
         self.size = 0
 
@@ -115,11 +115,11 @@ class WatchIndex(WatcherCollection):
         if high == low + b"\0":
             group = self._keys.get(low)
             if group is None:
-                group = self._keys[low] = Group(low, high)
+                group = self._keys[low] = WatcherGroup(low, high)
         else:
             group = self._ranges.get((low, high))
             if group is None:
-                group = self._ranges[low, high] = Group(low, high)
+                group = self._ranges[low, high] = WatcherGroup(low, high)
                 self._tree.add(group)
         group.add(watcher)
         watcher.index = self
@@ -142,7 +142,7 @@ class WatchIndex(WatcherCollection):
             del self._ranges[low, high]
             self._tree.remove(group)
 
-    def matching(self, key: bytes) -> Sequence[Group]:
+    def matching(self, key: bytes) -> Sequence[WatcherGroup]:
         """Return the groups whose interval contains `key`."""
         group = self._keys.get(key)
         if self._tree.root is None:

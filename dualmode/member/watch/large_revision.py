@@ -2,8 +2,8 @@
 
 A watcher must receive all events of a revision as one response, because a client resumes from the next revision, and a
 gRPC message starts with its length. So the revision is first *measured*, in steps and once for all its watchers. That
-divides the events of each kind of watcher (a `Body`) into chunks of known size. The chunks are then read again as they
-are sent, unless they are still in the `ChunkCache`.
+divides the events of each kind of watcher (an `EventsBody`) into chunks of known size. The chunks are then read again
+as they are sent, unless they are still in the `ChunkCache`.
 
 For example, a revision deletes the keys a, b, c and d, a step takes three changes, and one watcher has [b, e). Its body
 has two chunks: the sub-revisions [1, 3) and [3, 4).
@@ -15,7 +15,7 @@ from collections import OrderedDict, deque
 from collections.abc import Iterable, Sequence
 from typing import Final, Protocol
 
-from dualmode.member.watch.encoding import WITH_PREVIOUS, Change, Event, previous_record
+from dualmode.member.watch.encoding import WITH_PREVIOUS, Change, OutgoingEvent, previous_record
 from dualmode.member.watch.interval_tree import IntervalTree, Node
 from dualmode.member.watch.watcher import WatchBounds, Watcher
 
@@ -59,7 +59,7 @@ class Chunk:
         self.size_bytes = size_bytes
 
 
-class Body:
+class EventsBody:
     """The events for the watchers of [low, high) that have the option bits `wants`."""
 
     __slots__ = ("chunks", "high", "low", "size_bytes", "wants")
@@ -122,11 +122,11 @@ class LargeRevision:
         self._bounds = bounds
         self._chunk_bytes = chunk_bytes
         kinds = dict.fromkeys((watcher.low, watcher.high, watcher.wants) for watcher in watchers)
-        self._bodies = {kind: Body(*kind) for kind in kinds}
+        self._bodies = {kind: EventsBody(*kind) for kind in kinds}
         #: The bodies that `measure` has yet to enter in the index of keys and ranges.
         self._unindexed = list(self._bodies.values())
-        self._keys: dict[bytes, list[Body]] = {}
-        self._ranges: dict[tuple[bytes, bytes | None], list[Body]] = {}
+        self._keys: dict[bytes, list[EventsBody]] = {}
+        self._ranges: dict[tuple[bytes, bytes | None], list[EventsBody]] = {}
         self._tree: IntervalTree[Node] = IntervalTree()
         #: The changes that were read but not measured, and the sub-revision after them.
         self._unmeasured: deque[tuple[int, Change]] = deque()
@@ -134,7 +134,7 @@ class LargeRevision:
         #: How much more measuring may put into the cache. More would evict the chunks that are sent first.
         self._cacheable_bytes = cache.limit_bytes
 
-    def body_of(self, watcher: Watcher) -> Body:
+    def body_of(self, watcher: Watcher) -> EventsBody:
         """Return the body for one of the watchers. It is complete once the revision is measured."""
         return self._bodies[watcher.low, watcher.high, watcher.wants]
 
@@ -171,7 +171,7 @@ class LargeRevision:
         for body, events in self._encode_step().items():
             self._add_chunks(body, events)
 
-    def _index(self, body: Body) -> None:
+    def _index(self, body: EventsBody) -> None:
         if body.high == body.low + b"\0":
             self._keys.setdefault(body.low, []).append(body)
             return
@@ -180,7 +180,7 @@ class LargeRevision:
             self._tree.add(Node(body.low, body.high))
         bodies.append(body)
 
-    def _matching(self, key: bytes) -> list[Body]:
+    def _matching(self, key: bytes) -> list[EventsBody]:
         ranges: list[Node] = []
         self._tree.search(key, ranges)
         found = list(self._keys.get(key, ()))
@@ -188,13 +188,13 @@ class LargeRevision:
             found += self._ranges[node.low, node.high]
         return found
 
-    def _encode_step(self) -> dict[Body, list[tuple[int, bytes]]]:
+    def _encode_step(self) -> dict[EventsBody, list[tuple[int, bytes]]]:
         """Return the sub-revisions and events of the next changes, until their previous records fill a chunk."""
-        encoded: dict[Body, list[tuple[int, bytes]]] = {}
+        encoded: dict[EventsBody, list[tuple[int, bytes]]] = {}
         left_bytes = self._chunk_bytes
         while self._unmeasured and left_bytes > 0:
             sub, change = self._unmeasured.popleft()
-            event, has_previous = Event(self.revision, change), False
+            event, has_previous = OutgoingEvent(self.revision, change), False
             for body in self._matching(change.key):
                 if body.wants & event.without:
                     continue
@@ -204,7 +204,7 @@ class LargeRevision:
                 encoded.setdefault(body, []).append((sub, event.encoded(body.wants)))
         return encoded
 
-    def _add_chunks(self, body: Body, events: list[tuple[int, bytes]]) -> None:
+    def _add_chunks(self, body: EventsBody, events: list[tuple[int, bytes]]) -> None:
         first = size_bytes = 0
         for place, (_, event) in enumerate(events):
             if size_bytes and size_bytes + len(event) > self._chunk_bytes:
@@ -213,7 +213,7 @@ class LargeRevision:
             size_bytes += len(event)
         self._add_chunk(body, events[first:], size_bytes)
 
-    def _add_chunk(self, body: Body, events: list[tuple[int, bytes]], size_bytes: int) -> None:
+    def _add_chunk(self, body: EventsBody, events: list[tuple[int, bytes]], size_bytes: int) -> None:
         chunk = Chunk(events[0][0], events[-1][0] + 1, len(events), size_bytes)
         body.chunks.append(chunk)
         body.size_bytes += size_bytes
@@ -223,11 +223,11 @@ class LargeRevision:
 
     # --- Reading -----------------------------------------------------------------------------------------------
 
-    def read(self, body: Body, chunk: Chunk) -> bytes:
+    def read(self, body: EventsBody, chunk: Chunk) -> bytes:
         """Read, cache and return the encoded events of a chunk that is not cached. That is one step of work."""
         events: list[bytes] = []
         for sub, change in self._view.changes(chunk.start, chunk.end - chunk.start, 0):
-            event = Event(self.revision, change)
+            event = OutgoingEvent(self.revision, change)
             is_watched = body.low <= change.key and (body.high is None or change.key < body.high)
             if sub < chunk.end and is_watched and not body.wants & event.without:
                 if body.wants & WITH_PREVIOUS:

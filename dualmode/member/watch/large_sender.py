@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable
 from typing import Final
 
 from dualmode.errors import Code, RpcError
-from dualmode.member.watch.backlog import Backlog, Message, Transfer
+from dualmode.member.watch.backlog import Backlog, PartialResponse, Transfer
 from dualmode.member.watch.delivery import Delivery
 from dualmode.member.watch.large_revision import Chunk, ChunkCache, LargeRevision, RevisionReader
 from dualmode.member.watch.watcher import WatchBounds, Watcher, WatchStream
@@ -174,7 +174,7 @@ class LargeSender:
     def _is_unread(self, stream: WatchStream) -> bool:
         return stream.stream.unsent_bytes > self._bounds.unsent_bytes
 
-    def _send_chunk(self, stream: WatchStream, large: LargeRevision, message: Message) -> bool:
+    def _send_chunk(self, stream: WatchStream, large: LargeRevision, message: PartialResponse) -> bool:
         """Send the next chunk of a message, and return whether it had to be read."""
         chunk = message.body.chunks[message.position]
         cached = self.cache.get(chunk)
@@ -188,7 +188,7 @@ class LargeSender:
         stream.release_memory()
         return cached is None
 
-    def _continue_line(self, backlog: Backlog, transfer: Transfer, message: Message) -> None:
+    def _continue_line(self, backlog: Backlog, transfer: Transfer, message: PartialResponse) -> None:
         """Gather a message for a JSON stream, with at most one read, and send it if it is complete.
 
         The backlog keeps its turn until then, so only one such message is in memory without being charged.
@@ -215,7 +215,7 @@ class LargeSender:
         backlog.stream.stream.send_shared(line.shared, watcher.id_field)
         backlog.stream.release_memory()
 
-    def _note_sent(self, message: Message, chunk: Chunk) -> None:
+    def _note_sent(self, message: PartialResponse, chunk: Chunk) -> None:
         message.position += 1
         message.left_bytes -= chunk.size_bytes
         self._delivery.events += chunk.count

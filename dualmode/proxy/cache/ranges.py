@@ -38,7 +38,7 @@ class CacheEntry:
         return len(self.response) + len(self.key[1])
 
 
-class RangeCache:
+class ResponseCache:
     """The cached responses. `on_drop` is called for each entry that is removed, so that its watch can be cancelled."""
 
     def __init__(self, size_limit_bytes: int, on_drop: Callable[[CacheEntry], None]) -> None:

@@ -15,14 +15,14 @@ from dualmode.api import etcdserverpb
 from dualmode.errors import RpcError
 from dualmode.http.interface import Fields, RequestHead
 from dualmode.http.routing import Link, LinkAround, Route, Sink
-from dualmode.proxy.cache.ranges import CacheEntry, RangeCache, is_cacheable, watch_of
+from dualmode.proxy.cache.ranges import CacheEntry, ResponseCache, is_cacheable, watch_of
 from dualmode.proxy.forwarding.buffered_body import parsed_body, pass_on
 from dualmode.proxy.limits import SHARED_REQUEST_BYTES
 from dualmode.proxy.sharing.identities import Identity, identity_of
 from dualmode.proxy.sharing.responses import NO_WATCH
 from dualmode.proxy.sharing.shared_stream import SharedStream
 from dualmode.proxy.sharing.watch_service import SharedWatchService
-from dualmode.proxy.sharing.watches import ClientStream
+from dualmode.proxy.sharing.watches import DownstreamWatches
 from dualmode.rpc.grpc.framing import SharedMessage, refusal_of_size, unframed
 from dualmode.rpc.grpc.status import HEAD, OK_TRAILERS, error_only
 
@@ -52,7 +52,7 @@ class CachedRangeRoute:
         self.body_limit = max_request_bytes + limits.GRPC_OVERHEAD_BYTES
         self._watches = watches
         self._listeners: dict[Identity, _Listener] = {}
-        self.cache = RangeCache(size_limit_bytes, self._on_drop)
+        self.cache = ResponseCache(size_limit_bytes, self._on_drop)
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
         request = _cacheable(body)
@@ -121,7 +121,7 @@ class _Listener:
         self._route = route
         self.identity = identity
         self._shared = shared
-        self._stream: ClientStream = shared.watches.open(self)
+        self._stream: DownstreamWatches = shared.watches.open(self)
         self._stream.ends_with_member = True
 
     @property

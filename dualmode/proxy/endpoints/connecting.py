@@ -24,7 +24,7 @@ from dualmode.edge.flusher import Flusher
 from dualmode.errors import PeerError
 from dualmode.http.httpx_clients import new_transport
 from dualmode.http.interface import HttpClientConnection
-from dualmode.proxy.endpoints.http_connection import HttpConnection
+from dualmode.proxy.endpoints.http_connection import EndpointTransport
 from dualmode.proxy.endpoints.pool import limit_cancellations
 from dualmode.proxy.endpoints.probing import OtherClusterError, is_draining, probe_endpoint
 from dualmode.proxy.endpoints.tls import EndpointTls
@@ -41,7 +41,7 @@ _LONGEST_DIAL_SECONDS: Final = 130.0
 
 
 @dataclass(frozen=True, slots=True)
-class Opened:
+class ProbedConnection:
     """A permitted connection and the result of probing it."""
 
     connection: UpstreamConnection
@@ -84,7 +84,7 @@ class EndpointConnector:
         #: Called when the ID of the served cluster becomes known or changes.
         self._on_cluster = on_cluster
 
-    async def open(self, target: Url, start_task: Callable[..., Any]) -> Opened:
+    async def open(self, target: Url, start_task: Callable[..., Any]) -> ProbedConnection:
         """Connect to `target` and probe it. Raises PeerError if it is unreachable or the rule refuses it.
 
         `target` may be a load balancer that chooses another backend for each dial. So the dialling continues until it
@@ -119,14 +119,16 @@ class EndpointConnector:
             raise
         return best
 
-    async def _reach_cluster(self, target: Url, start_task: Callable[..., Any], dials: int) -> tuple[Opened, int]:
+    async def _reach_cluster(
+        self, target: Url, start_task: Callable[..., Any], dials: int
+    ) -> tuple[ProbedConnection, int]:
         """Dial past other clusters up to `dials` times, and return the connection and the number of unused dials."""
         for dials_left in range(dials - 1, 0, -1):
             with suppress(OtherClusterError):
                 return await self._open_once(target, start_task), dials_left
         return await self._open_once(target, start_task), 0
 
-    async def _open_once(self, target: Url, start_task: Callable[..., Any]) -> Opened:
+    async def _open_once(self, target: Url, start_task: Callable[..., Any]) -> ProbedConnection:
         timeout_seconds = self._dial_timeout_seconds
         connection = await connect(target, self.tls, self._make_http, self._flusher, start_task, timeout_seconds)
         connection.rounds = self.rounds
@@ -140,7 +142,7 @@ class EndpointConnector:
         start_task(limit_cancellations, connection)
         if self._write_timeout_seconds:
             start_task(end_stalls, connection, self._write_timeout_seconds)
-        return Opened(connection, info)
+        return ProbedConnection(connection, info)
 
     async def probe_connection(self, connection: UpstreamConnection) -> EndpointInfo:
         """Probe an open connection. Raises PeerError if the rule refuses the endpoint."""
@@ -192,7 +194,7 @@ async def open_bytes(target: Url, open_tcp: OpenTcp = trio.open_tcp_stream) -> t
 
 def new_http_connection(
     target: Url, context: ssl.SSLContext, rule: EndpointRule | None, dials: trio.CapacityLimiter
-) -> HttpConnection:
-    """Return an HTTP/1.1 connection, which dials at its first request. `HttpConnection` explains the arguments."""
+) -> EndpointTransport:
+    """Return an HTTP/1.1 connection, which dials at its first request. `EndpointTransport` explains the arguments."""
     transport = new_transport(context, idle_connections=1, unix_path=target.path or None)
-    return HttpConnection(transport, target, rule, dials)
+    return EndpointTransport(transport, target, rule, dials)

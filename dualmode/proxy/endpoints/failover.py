@@ -22,7 +22,7 @@ from dualmode.client.allowed_addresses import EndpointInfo
 from dualmode.client.connection import UpstreamConnection
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import PeerError
-from dualmode.proxy.endpoints.connecting import Opened
+from dualmode.proxy.endpoints.connecting import ProbedConnection
 from dualmode.proxy.endpoints.load_balancing import LoadBalancer
 from dualmode.proxy.endpoints.pool import ConnectionPool
 from dualmode.proxy.endpoints.probing import OtherClusterError
@@ -38,7 +38,7 @@ _log = log.get("proxy")
 #: Called with a connection, or with None if no endpoint is reachable (`Upstreams.problem` gives the reason).
 WhenReady = Callable[[UpstreamConnection | None], None]
 #: Opens a connection and starts its tasks with the given function. Raises PeerError.
-Open = Callable[[Url, Callable[..., None]], Awaitable[Opened]]
+Open = Callable[[Url, Callable[..., None]], Awaitable[ProbedConnection]]
 
 
 class EndpointOrder:
@@ -297,7 +297,7 @@ class Upstreams:
             used = self._current.target if self._current is not None and self._current.is_open else None
             self.balancer.keep(self.order(), used, self._nursery, self._connect)
 
-    async def _connect(self, target: Url) -> Opened:
+    async def _connect(self, target: Url) -> ProbedConnection:
         assert self._nursery is not None, "run() has started"
         generation = self.cluster_generation
         try:
@@ -339,7 +339,7 @@ class Upstreams:
         That endpoint moves to the front.
         """
         problems = []
-        unfit: Opened | None = None
+        unfit: ProbedConnection | None = None
         for target in self._order.to_try(trio.current_time()):
             if target not in self._order:
                 continue  # removed during this round
@@ -364,7 +364,7 @@ class Upstreams:
             self.problem = problem
         return None
 
-    def _found(self, opened: Opened) -> UpstreamConnection:
+    def _found(self, opened: ProbedConnection) -> UpstreamConnection:
         self._order.put_first(opened.connection.target)
         target, problem = str(opened.connection.target), opened.info.problem
         if problem:

@@ -29,7 +29,7 @@ class _UnprobedError(Exception):
     """The probed socket has closed, and the request was about to go to a new one."""
 
 
-class HttpConnection:
+class EndpointTransport:
     """A transport with at most one socket, which it reopens as needed. Without `rule`, it is not probed."""
 
     def __init__(

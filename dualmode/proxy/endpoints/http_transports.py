@@ -17,7 +17,7 @@ import trio
 from dualmode.client.allowed_addresses import EndpointRule
 from dualmode.edge.connection_pool import PEER_CLOSE_SECONDS, ReloadingPool
 from dualmode.proxy.endpoints.connecting import new_http_connection
-from dualmode.proxy.endpoints.http_connection import HttpConnection
+from dualmode.proxy.endpoints.http_connection import EndpointTransport
 from dualmode.proxy.endpoints.tls import EndpointTls
 from dualmode.proxy.limits import PROXY_HEALTH_SECONDS
 from dualmode.urls import Url
@@ -58,7 +58,7 @@ class HttpTransports:
         self._connections: dict[Url, ReloadingPool[_IdleConnections]] = {}
 
     @asynccontextmanager
-    async def to(self, target: Url) -> AsyncIterator[HttpConnection]:
+    async def to(self, target: Url) -> AsyncIterator[EndpointTransport]:
         """Lend a connection to `target` for one request. Raises PeerError."""
         context = self._tls.context(trio.current_time()) if target.is_tls else self._no_context
         kept = self._connections.get(target)
@@ -105,15 +105,15 @@ class _IdleConnections:
         self._context = context
         self._dials = trio.CapacityLimiter(_CONCURRENT_HTTP_DIALS)
         #: The connections with the time of their last use, least recent first.
-        self._idle: list[tuple[HttpConnection, float]] = []
+        self._idle: list[tuple[EndpointTransport, float]] = []
 
-    def take(self) -> HttpConnection:
+    def take(self) -> EndpointTransport:
         """Remove and return the most recently used connection, or return a new one."""
         if self._idle:
             return self._idle.pop()[0]
         return new_http_connection(self._target, self._context, self._rule, self._dials)
 
-    def keep(self, connection: HttpConnection) -> bool:
+    def keep(self, connection: EndpointTransport) -> bool:
         """Keep `connection` for another request unless enough are idle, and return whether it was kept."""
         if len(self._idle) >= PROXY_IDLE_HTTP_CONNECTIONS:
             return False

@@ -22,7 +22,7 @@ import trio
 from dualmode.api.methods import READING
 from dualmode.client.connection import UpstreamConnection
 from dualmode.errors import PeerError
-from dualmode.proxy.endpoints.connecting import Opened
+from dualmode.proxy.endpoints.connecting import ProbedConnection
 from dualmode.proxy.limits import RETRY_SECONDS
 from dualmode.rpc.gateway.json_paths import is_reading_post
 from dualmode.runtime import log
@@ -34,7 +34,7 @@ PROXY_LONGEST_RETRY_SECONDS: Final = 15.0
 
 _log = log.get("proxy")
 
-Connect = Callable[[Url], Awaitable[Opened]]
+Connect = Callable[[Url], Awaitable[ProbedConnection]]
 
 
 class Candidate(Protocol):
@@ -44,7 +44,7 @@ class Candidate(Protocol):
     def open_streams(self) -> int: ...
 
 
-class Choice:
+class PolicyState:
     """The state that a policy keeps between calls."""
 
     def __init__(self) -> None:
@@ -53,19 +53,19 @@ class Choice:
 
 #: Returns the index of the candidate to use. There is at least one candidate, and the first is the current endpoint.
 #: The last argument is the leader's index, or None if the leader is not a candidate.
-Policy = Callable[[Choice, bytes, Sequence[Candidate], int | None], int]
+Policy = Callable[[PolicyState, bytes, Sequence[Candidate], int | None], int]
 
 
-def _stay(choice: Choice, path: bytes, candidates: Sequence[Candidate], leader: int | None) -> int:
+def _stay(choice: PolicyState, path: bytes, candidates: Sequence[Candidate], leader: int | None) -> int:
     return 0
 
 
-def _round_robin(choice: Choice, path: bytes, candidates: Sequence[Candidate], leader: int | None) -> int:
+def _round_robin(choice: PolicyState, path: bytes, candidates: Sequence[Candidate], leader: int | None) -> int:
     choice.turn += 1
     return choice.turn % len(candidates)
 
 
-def _least_in_flight(choice: Choice, path: bytes, candidates: Sequence[Candidate], leader: int | None) -> int:
+def _least_in_flight(choice: PolicyState, path: bytes, candidates: Sequence[Candidate], leader: int | None) -> int:
     """Select the candidate with the fewest open streams, rotating among ties."""
     choice.turn += 1
     count = len(candidates)
@@ -73,7 +73,7 @@ def _least_in_flight(choice: Choice, path: bytes, candidates: Sequence[Candidate
     return min(turns, key=lambda index: candidates[index].open_streams)
 
 
-def _leader_first(choice: Choice, path: bytes, candidates: Sequence[Candidate], leader: int | None) -> int:
+def _leader_first(choice: PolicyState, path: bytes, candidates: Sequence[Candidate], leader: int | None) -> int:
     return leader if leader is not None and may_write(path) else 0
 
 
@@ -97,7 +97,7 @@ class LoadBalancer:
     def __init__(self, policy: Policy, failure_wait_seconds: float = 0.0) -> None:
         self._policy = policy
         self._failure_wait_seconds = failure_wait_seconds
-        self._choice = Choice()
+        self._choice = PolicyState()
         self._keepers: dict[Url, trio.CancelScope] = {}
         self._connections: dict[Url, UpstreamConnection] = {}
         self._unfit: set[Url] = set()

@@ -13,7 +13,7 @@ import trio
 
 from dualmode.api import etcdserverpb
 from dualmode.client.allowed_addresses import MARK, counts, own_urls
-from dualmode.client.calls import UnaryCall
+from dualmode.client.calls import UnaryClientCall
 from dualmode.client.connection import UpstreamConnection
 from dualmode.client.status import CallError
 from dualmode.errors import Code
@@ -52,7 +52,7 @@ class MemberList:
 
     async def fetch(self, connection: UpstreamConnection, itself: Asker) -> list[Member]:
         """Return the members, or an empty list if the call fails or the endpoint is not itself a listed member."""
-        call = UnaryCall(connection)
+        call = UnaryClientCall(connection)
         token, self.borrowed_token = self.borrowed_token, ""
         try:
             with trio.fail_after(CALL_TIMEOUT_SECONDS):

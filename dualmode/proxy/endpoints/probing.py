@@ -19,7 +19,7 @@ import trio
 from dualmode import errors
 from dualmode.api import etcdserverpb
 from dualmode.client.allowed_addresses import A_LEARNER, MARK, NO_LEADER, EndpointInfo
-from dualmode.client.calls import ClientStream, UnaryCall
+from dualmode.client.calls import ClientStream, UnaryClientCall
 from dualmode.client.connection import UpstreamConnection
 from dualmode.client.status import CallError
 from dualmode.errors import Code, PeerError
@@ -51,7 +51,7 @@ def marks(fields: Pairs) -> set[bytes]:
 
 async def probe_endpoint(connection: UpstreamConnection, mark: bytes) -> EndpointInfo:
     """Probe the endpoint of `connection`. Failures are reported in the result, never raised."""
-    call = UnaryCall(connection)
+    call = UnaryClientCall(connection)
     try:
         with trio.fail_after(CALL_TIMEOUT_SECONDS):
             call.start(request_head(connection.target, _STATUS).plus((MARK, mark)), b"")
@@ -86,7 +86,7 @@ async def is_draining(connection: UpstreamConnection) -> bool:
     if not connection.can_open_stream:
         return False
     with trio.move_on_after(CALL_TIMEOUT_SECONDS), suppress(CallError):
-        call = UnaryCall(connection)
+        call = UnaryClientCall(connection)
         call.start(request_head(connection.target, _HEALTH_CHECK), b"")
         return await call.result() == _NOT_SERVING
     return False

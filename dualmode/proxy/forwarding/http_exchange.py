@@ -33,7 +33,7 @@ SWITCHED: Final = 101
 _BROKEN: Final = (httpx.TransportError, httpx.StreamError, httpcore.NetworkError, httpcore.TimeoutException)
 
 
-class Exchange:
+class ForwardedExchange:
     """One forwarded HTTP request. It is the `Sink` of the request body and writes the response."""
 
     def __init__(self, link: Link, stream_id: int, head: RequestHead) -> None:

@@ -25,12 +25,12 @@ from dualmode.http.interface import STREAMED, RequestHead
 from dualmode.http.routing import BodylessRoute, Link, Sink
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.endpoints.health_checks import health
-from dualmode.proxy.endpoints.http_connection import HttpConnection
+from dualmode.proxy.endpoints.http_connection import EndpointTransport
 from dualmode.proxy.endpoints.http_transports import HttpTransports
 from dualmode.proxy.endpoints.internal_calls import ready_connection
 from dualmode.proxy.endpoints.probing import OtherClusterError, probe_endpoint
 from dualmode.proxy.forwarding import headers
-from dualmode.proxy.forwarding.http_exchange import SWITCHED, Exchange
+from dualmode.proxy.forwarding.http_exchange import SWITCHED, ForwardedExchange
 from dualmode.proxy.forwarding.retry_rule import may_send_again
 from dualmode.rpc.departed_clients import DepartedClients, waits_for_lock
 from dualmode.rpc.gateway.json_paths import with_aliases
@@ -87,11 +87,11 @@ class HttpForwardRoute(BodylessRoute):
         self._limiters: WeakValueDictionary[tuple[int, str], trio.CapacityLimiter] = WeakValueDictionary()
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
-        exchange = Exchange(link, stream_id, head)
+        exchange = ForwardedExchange(link, stream_id, head)
         link.spawn(self._forward, exchange)
         return exchange
 
-    async def _forward(self, exchange: Exchange) -> None:
+    async def _forward(self, exchange: ForwardedExchange) -> None:
         kind, limit = _kind_and_limit(exchange.head.path)
         is_lock = kind == "lock"
         limiter = self._limiters.setdefault((id(exchange.link.peer), kind), trio.CapacityLimiter(limit))
@@ -111,7 +111,7 @@ class HttpForwardRoute(BodylessRoute):
         if deadline.cancelled_caught:
             exchange.refuse(504, DEADLINE_EXCEEDED.message, Code.DEADLINE_EXCEEDED)
 
-    async def _pass_on(self, exchange: Exchange) -> None:
+    async def _pass_on(self, exchange: ForwardedExchange) -> None:
         """Forward the request, with retries.
 
         Raises REQUEST_CANCELED if the client of a write leaves before it is sent.
@@ -152,7 +152,7 @@ class HttpForwardRoute(BodylessRoute):
         """Return whether an endpoint that failed an HTTP request serves gRPC, as etcd does with separate HTTP URLs."""
         return connection.can_open_stream and not (await probe_endpoint(connection, _PROBE_MARK)).is_silent
 
-    async def _attempt(self, exchange: Exchange, connection: UpstreamConnection) -> None:
+    async def _attempt(self, exchange: ForwardedExchange, connection: UpstreamConnection) -> None:
         """Make one attempt. Raises the transport's error if it fails or the endpoint is lost before it responds."""
         problem: Exception | None = None
 
@@ -195,7 +195,7 @@ class HttpForwardRoute(BodylessRoute):
         if problem is not None:
             raise problem
 
-    async def _send(self, exchange: Exchange, target: Url, transport: HttpConnection) -> httpx.Response:
+    async def _send(self, exchange: ForwardedExchange, target: Url, transport: EndpointTransport) -> httpx.Response:
         exchange.endpoint = target
         head = exchange.head
         fields = headers.http_request(head, exchange.link.peer)

@@ -14,7 +14,7 @@ from dualmode.rpc.calls import Metadata
 from dualmode.throttling.clients import Clients
 
 
-class LimitKeys:
+class ProxyLimitKeys:
     """A `throttling.guard.NameOf` for proxies. `user_of` returns the user of a call's token, if it is known."""
 
     def __init__(self, clients: Clients, user_of: Callable[[Metadata], str | None], logins: Logins | None) -> None:

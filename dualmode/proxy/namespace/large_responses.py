@@ -40,7 +40,7 @@ _HEAD_BYTES: Final = 20
 _Field = tuple[int, int, int, int]
 
 
-class LargeResponse:
+class PrefixedResponse:
     """A serialized response to be stripped of the prefix. Exhaust `measure` before calling `chunks`."""
 
     def __init__(self, space: KeySpace, shape: Shape, data: bytes | bytearray) -> None:

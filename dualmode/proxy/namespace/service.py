@@ -26,7 +26,7 @@ from dualmode.proxy.member_pages import WITHOUT_KEYS as PAGES_WITHOUT_KEYS
 from dualmode.proxy.member_pages import add_member_pages
 from dualmode.proxy.namespace import large_responses, rewriting
 from dualmode.proxy.namespace.key_space import KeySpace
-from dualmode.proxy.namespace.large_responses import LargeResponse, Shape
+from dualmode.proxy.namespace.large_responses import PrefixedResponse, Shape
 from dualmode.proxy.namespace.rewriting import REFUSED, REWRITTEN, WITHOUT_KEYS, Rewrite
 from dualmode.proxy.sharing.observe_service import Pass
 from dualmode.rpc.calls import Kind, Method, ServerStream, StreamHandler, UnaryCall, UnaryHandler
@@ -93,7 +93,7 @@ class NamespaceService:
         inward = _rewriter(self._space, rule.request, partial(self._decode_request, request))
         outward = _rewriter(self._space, rule.response, lambda data: _decode_response(response, data))
         shape = _LARGE.get(full_name)
-        large = None if shape is None else partial(LargeResponse, self._space, shape)
+        large = None if shape is None else partial(PrefixedResponse, self._space, shape)
         departed_clients = self._departed_clients if waits_for_lock(path) else None
         return _Forwarded(self._forward, path, inward, outward, large, departed_clients)
 
@@ -113,7 +113,7 @@ class _Forwarded:
     inward: Pass
     outward: Pass
     #: Replaces `outward` for large responses; None if the method has none.
-    large: Callable[[bytes | bytearray], LargeResponse] | None = None
+    large: Callable[[bytes | bytearray], PrefixedResponse] | None = None
     #: Set for methods that wait for a lock or for leadership.
     departed_clients: DepartedClients | None = None
 

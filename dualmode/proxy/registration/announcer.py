@@ -65,7 +65,7 @@ def random_lease_id() -> int:
     return random.getrandbits(63) or 1
 
 
-class Announcer:
+class ProxyAnnouncer:
     """Registers this proxy and keeps the registration's lease alive."""
 
     def __init__(

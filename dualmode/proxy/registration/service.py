@@ -15,7 +15,7 @@ from dualmode.client.status import CallError
 from dualmode.config.settings import ProxySettings
 from dualmode.proxy.limits import CALL_TIMEOUT_SECONDS, REGISTRATIONS
 from dualmode.proxy.registration.announcements import Announcements, announcement, member_list
-from dualmode.proxy.registration.announcer import Announcer, retry_backoff
+from dualmode.proxy.registration.announcer import ProxyAnnouncer, retry_backoff
 from dualmode.rpc.calls import Kind, Method, UnaryCall
 from dualmode.rpc.decode import decode
 from dualmode.runtime import log
@@ -75,13 +75,13 @@ class RegistrationService:
     def __init__(self, settings: ProxySettings, calls: Calls, *, announces: bool = True) -> None:
         self._addresses = settings.advertise_client_urls
         self._hostname = socket.gethostname()
-        self._announcer: Announcer | None = None
+        self._announcer: ProxyAnnouncer | None = None
         self._watcher: AnnouncementWatcher | None = None
         if settings.resolver_prefix:
             # As in etcd, the registration is inside the namespace that the proxy's clients see.
             prefix = settings.namespace + settings.resolver_prefix.encode()
             keys = [announcement(prefix, address, self._hostname) for address in self._addresses]
-            self._announcer = Announcer(calls, keys, settings.resolver_ttl_seconds) if announces else None
+            self._announcer = ProxyAnnouncer(calls, keys, settings.resolver_ttl_seconds) if announces else None
             self._watcher = AnnouncementWatcher(calls, prefix)
 
     def methods(self) -> list[Method]:

@@ -33,7 +33,7 @@ from dualmode.runtime.waking import Signal
 _PATH: Final = b"/etcdserverpb.Lease/LeaseKeepAlive"
 
 
-class Client(Protocol):
+class KeepAliveClient(Protocol):
     """The part of `rpc.calls.ServerStream` that is needed here."""
 
     def send_now(self, message: bytes) -> None: ...
@@ -44,9 +44,9 @@ class _Renewal:
 
     __slots__ = ("client", "lease_id", "response")
 
-    def __init__(self, client: Client, lease_id: int) -> None:
+    def __init__(self, client: KeepAliveClient, lease_id: int) -> None:
         #: None once the client has left.
-        self.client: Client | None = client
+        self.client: KeepAliveClient | None = client
         self.lease_id = lease_id
         self.response: bytes | None = None
 
@@ -59,15 +59,15 @@ class KeepAlives:
         #: The unanswered requests by lease ID, oldest first.
         self._waiting: dict[int, list[_Renewal]] = {}
         #: Each client's requests, oldest first. Responses are sent in this order, as a member sends them.
-        self._renewals: dict[Client, deque[_Renewal]] = {}
+        self._renewals: dict[KeepAliveClient, deque[_Renewal]] = {}
 
-    def renew(self, client: Client, lease_id: int) -> None:
+    def renew(self, client: KeepAliveClient, lease_id: int) -> None:
         """Renew a lease for `client`."""
         renewal = _Renewal(client, lease_id)
         self._renewals.setdefault(client, deque()).append(renewal)
         self._forward(renewal)
 
-    def owed_to(self, client: Client) -> int:
+    def owed_to(self, client: KeepAliveClient) -> int:
         """Return the number of responses that `client` is still owed."""
         return len(self._renewals.get(client, ()))
 
@@ -97,14 +97,14 @@ class KeepAlives:
                 if renewal.response is None:
                     self._forward(renewal)
 
-    def leave(self, client: Client) -> list[int]:
+    def leave(self, client: KeepAliveClient) -> list[int]:
         """Remove `client`, and return the leases for which it is still owed a response, in order."""
         queue = self._renewals.pop(client, ())
         for renewal in queue:
             renewal.client = None
         return [renewal.lease_id for renewal in queue]
 
-    def _notify(self, client: Client) -> None:
+    def _notify(self, client: KeepAliveClient) -> None:
         queue = self._renewals[client]
         while queue and (response := queue[0].response) is not None:
             queue.popleft()
@@ -191,7 +191,7 @@ class _Attachment:
 
 
 class _SharedStream:
-    """An upstream keep-alive stream of one identity, and its clients. It is a `resumable_call.Owner`."""
+    """An upstream keep-alive stream of one identity, and its clients. It is a `resumable_call.CallOwner`."""
 
     def __init__(
         self, service: KeepAliveService, identity: Identity, connection: UpstreamConnection, renew: Renew | None

@@ -79,7 +79,7 @@ class ObserveService:
 
 
 class _Observer:
-    """One observing client. It is a `resumable_call.Owner`."""
+    """One observing client. It is a `resumable_call.CallOwner`."""
 
     call: ResumableCall
 

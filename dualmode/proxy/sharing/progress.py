@@ -16,8 +16,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from dualmode.api import etcdserverpb
-from dualmode.proxy.sharing.responses import NO_WATCH, Response
-from dualmode.proxy.sharing.watches import ClientStream, ClientWatch
+from dualmode.proxy.sharing.responses import NO_WATCH, ParsedResponse
+from dualmode.proxy.sharing.watches import ClientWatch, DownstreamWatches
 
 
 class ProgressRequests:
@@ -33,7 +33,7 @@ class ProgressRequests:
         #: The revision of the latest response. All events up to it have been received.
         self.revision = 0
 
-    def request(self, stream: ClientStream) -> None:
+    def request(self, stream: DownstreamWatches) -> None:
         """Forward a client's progress request, or defer it while the client has paused watches."""
         if stream.paused:
             stream.is_progress_deferred = True
@@ -42,7 +42,7 @@ class ProgressRequests:
         self._send_request()
         stream.progress_requests.append(self.requests_sent)
 
-    def repeat_requests(self, stream: ClientStream) -> None:
+    def repeat_requests(self, stream: DownstreamWatches) -> None:
         """Resend a client's pending request after its watches were recreated.
 
         A response to the earlier request could arrive before the events that those watches still have to deliver.
@@ -51,7 +51,7 @@ class ProgressRequests:
             stream.progress_requests.clear()
             self.request(stream)
 
-    def retry_progress(self, streams: Iterable[ClientStream]) -> list[ClientStream]:
+    def retry_progress(self, streams: Iterable[DownstreamWatches]) -> list[DownstreamWatches]:
         """Repeat a request that the member may have dropped. Call this every second.
 
         Returns the clients that have been waiting since the previous call.
@@ -74,7 +74,7 @@ class ProgressRequests:
         request = etcdserverpb.WatchRequest(progress_request=etcdserverpb.WatchProgressRequest())
         self._send(request.SerializeToString())
 
-    def on_progress_response(self, response: Response, streams: Iterable[ClientStream]) -> None:
+    def on_progress_response(self, response: ParsedResponse, streams: Iterable[DownstreamWatches]) -> None:
         """Send a progress response to each client whose request it answers."""
         self._requests_settled = min(self._requests_settled + 1, self.requests_sent)
         self._responses_received += 1

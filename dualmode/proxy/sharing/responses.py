@@ -18,7 +18,7 @@ CANCELED: Final = b"\x20\x01"
 NO_WATCH: Final = -1
 
 
-class Response:
+class ParsedResponse:
     """A parsed WatchResponse. `oldest` and `newest` are the revisions of its events, or 0 if it has none."""
 
     __slots__ = ("_head", "_message", "_shared", "compacted", "fragments", "newest", "oldest", "revision", "shared_on")
@@ -37,21 +37,21 @@ class Response:
         #: The last client stream that can queue the response again without a copy.
         self.shared_on: object = None
         #: The earlier fragments of the response, if this is its last one.
-        self.fragments: Sequence[Response] = ()
+        self.fragments: Sequence[ParsedResponse] = ()
 
-    def complete(self, fragments: Sequence[Response]) -> None:
+    def complete(self, fragments: Sequence[ParsedResponse]) -> None:
         """Make this last fragment stand for the whole response, which began with `fragments`."""
         self.fragments = fragments
         self.oldest = fragments[0].oldest
 
-    def split(self, revision: int) -> tuple[Response, Response]:
+    def split(self, revision: int) -> tuple[ParsedResponse, ParsedResponse]:
         """Divide a fragment into a last fragment with the events before `revision`, and one with the others."""
         before, after = etcdserverpb.WatchResponse(), etcdserverpb.WatchResponse(fragment=True)
         for part in (before, after):
             part.header.CopyFrom(self._message.header)
         for event in self._message.events:
             (before if event.kv.mod_revision < revision else after).events.append(event)
-        return Response(before), Response(after)
+        return ParsedResponse(before), ParsedResponse(after)
 
     @property
     def shared(self) -> SharedMessage:

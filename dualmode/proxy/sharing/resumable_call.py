@@ -44,7 +44,7 @@ _BUG: Final = fixed_error(Code.UNAVAILABLE, "dualmode: the stream failed because
 _log = log.get("proxy")
 
 
-class Owner(Protocol):
+class CallOwner(Protocol):
     """The receiver of a resumable call's messages and state changes."""
 
     def on_message(self, message: bytes) -> None:
@@ -75,7 +75,7 @@ class ResumableCall:
         path: bytes,
         metadata: Pairs,
         connection: UpstreamConnection,
-        owner: Owner,
+        owner: CallOwner,
         *,
         renew: Renew | None = None,
         has_one_request: bool = False,

@@ -21,7 +21,7 @@ from dualmode.proxy.sharing.oversized import FilteredStream
 from dualmode.proxy.sharing.resumable_call import ResumableCall
 from dualmode.proxy.sharing.shared_watches import SharedWatches
 from dualmode.proxy.sharing.token_users import probe_token
-from dualmode.proxy.sharing.watches import ClientStream
+from dualmode.proxy.sharing.watches import DownstreamWatches
 from dualmode.runtime.waking import Signal
 
 _PATH: Final = b"/etcdserverpb.Watch/Watch"
@@ -32,7 +32,7 @@ _MOVE_SECONDS: Final = 30.0
 
 
 class SharedStream:
-    """One user's watches and the resumable upstream stream that carries them. It is a `resumable_call.Owner`."""
+    """One user's watches and the resumable upstream stream that carries them. It is a `resumable_call.CallOwner`."""
 
     def __init__(
         self,
@@ -84,7 +84,7 @@ class SharedStream:
         if self._caught_up.is_awaited and self.watches.unanswered <= QUEUED_REQUESTS:
             self._caught_up.set()
 
-    async def until_movable(self, client: ClientStream | None = None, identity: Identity | None = None) -> bool:
+    async def until_movable(self, client: DownstreamWatches | None = None, identity: Identity | None = None) -> bool:
         """Wait until the watches of `client`, or of all clients, can be recreated on another stream.
 
         The last revision known for a quiet watch may have been compacted, although the watch has missed nothing. It
@@ -109,7 +109,7 @@ class SharedStream:
             return error.message == COMPACTED.message
         return False
 
-    def leave(self, client: ClientStream) -> None:
+    def leave(self, client: DownstreamWatches) -> None:
         """Remove a client, and end the stream if it was the last."""
         self.watches.close(client)
         if self.watches.is_empty:

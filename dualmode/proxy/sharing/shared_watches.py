@@ -44,7 +44,7 @@ from dualmode.proxy.sharing.responses import refused
 from dualmode.proxy.sharing.subscriptions import Subscriptions
 from dualmode.proxy.sharing.upstream_responses import UpstreamResponses
 from dualmode.proxy.sharing.upstream_table import kind_of
-from dualmode.proxy.sharing.watches import ClientStream, ClientWatch
+from dualmode.proxy.sharing.watches import ClientWatch, DownstreamWatches
 
 _DUPLICATE_ID: Final = "mvcc: duplicate watch ID provided on the WatchStream"
 _TOO_MANY: Final = "dualmode: too many watches on one stream"
@@ -100,7 +100,7 @@ class SharedWatches:
         """Whether exactly one client uses the stream."""
         return len(self._subscriptions.streams) == 1
 
-    def oldest(self, stream: ClientStream | None = None) -> tuple[bytes, int] | None:
+    def oldest(self, stream: DownstreamWatches | None = None) -> tuple[bytes, int] | None:
         """Return the key and the first needed revision of the running watch that a move would set back furthest.
 
         Only the watches of `stream` count, if it is given. Returns None if there is no such watch.
@@ -113,20 +113,20 @@ class SharedWatches:
         )
         return min(needs, key=lambda need: need[1], default=None)
 
-    def pause_future(self, stream: ClientStream) -> None:
+    def pause_future(self, stream: DownstreamWatches) -> None:
         """Pause a client's watches that start at a future revision until `drained`. They block progress responses."""
         for watch in stream.watches.values():
             upstream, start = watch.upstream, watch.request.start_revision
             if upstream is not None and upstream.is_created and start > max(watch.floor, upstream.made_at + 1):
                 self._subscriptions.pause(watch)
 
-    def take_over(self, other: SharedWatches, stream: ClientStream) -> None:
+    def take_over(self, other: SharedWatches, stream: DownstreamWatches) -> None:
         """Move a client from `other` to this stream, with its watches and pending responses."""
         other._subscriptions.release(stream)
         self._subscriptions.take_over_responses(other._subscriptions, stream)
         self._subscriptions.adopt(stream)
 
-    def create(self, stream: ClientStream, request: etcdserverpb.WatchCreateRequest) -> None:
+    def create(self, stream: DownstreamWatches, request: etcdserverpb.WatchCreateRequest) -> None:
         """Handle a WatchCreateRequest."""
         if request.watch_id and request.watch_id in stream.watches:
             self._subscriptions.respond(stream, request, lambda head: refused(head, _DUPLICATE_ID))
@@ -139,11 +139,11 @@ class SharedWatches:
         stream.watches[watch_id] = watch
         self._subscriptions.begin(watch, request.start_revision)
 
-    def refuse(self, stream: ClientStream, request: etcdserverpb.WatchCreateRequest, error: RpcError) -> None:
+    def refuse(self, stream: DownstreamWatches, request: etcdserverpb.WatchCreateRequest, error: RpcError) -> None:
         """Refuse a WatchCreateRequest with `error`, in the form that a member uses."""
         self._subscriptions.respond(stream, request, lambda head: refused(head, str(error)))
 
-    def cancel(self, stream: ClientStream, watch_id: int) -> None:
+    def cancel(self, stream: DownstreamWatches, watch_id: int) -> None:
         """Handle a WatchCancelRequest. An unknown ID gets no response."""
         watch = stream.watches.get(watch_id)
         if watch is None:
@@ -158,25 +158,25 @@ class SharedWatches:
             self._subscriptions.send_canceled(stream, watch_id, watch.request)
         self._subscriptions.drop(watch)
 
-    def forget(self, stream: ClientStream, watch_id: int) -> None:
+    def forget(self, stream: DownstreamWatches, watch_id: int) -> None:
         """Cancel a watch without sending its client a response."""
         watch = stream.watches.get(watch_id)
         if watch is not None:
             self._subscriptions.drop(watch)
 
-    def request_progress(self, stream: ClientStream) -> None:
+    def request_progress(self, stream: DownstreamWatches) -> None:
         """Handle a WatchProgressRequest. A stream without watches gets no response."""
         if stream.watches and len(stream.progress_requests) < QUEUED_REQUESTS:
             self._subscriptions.progress.request(stream)
 
-    def retry_progress(self) -> list[ClientStream]:
+    def retry_progress(self) -> list[DownstreamWatches]:
         """Repeat dropped progress requests, and return the clients waiting since the last call.
 
         Call this every second.
         """
         return self._subscriptions.progress.retry_progress(self._subscriptions.streams)
 
-    def drained(self, stream: ClientStream) -> None:
+    def drained(self, stream: DownstreamWatches) -> None:
         """Recreate the paused watches of a client that is reading again."""
         if stream.client.unsent_bytes > limits.WATCH_STREAM_UNSENT_BYTES:
             return

@@ -13,7 +13,7 @@ from dualmode.errors import RpcError
 from dualmode.proxy.sharing.progress import ProgressRequests
 from dualmode.proxy.sharing.responses import CANCELED, id_field
 from dualmode.proxy.sharing.upstream_table import UpstreamTable, resume_revision
-from dualmode.proxy.sharing.watches import Client, ClientStream, ClientWatch, UpstreamWatch
+from dualmode.proxy.sharing.watches import ClientWatch, DownstreamWatches, UpstreamWatch, WatchClient
 
 #: The kind of an upstream watch that no other watch can join.
 _NO_KIND: Final = b""
@@ -26,15 +26,15 @@ class Subscriptions:
         self._send = send
         self.upstream = UpstreamTable(send)
         self.progress = ProgressRequests(send)
-        self.streams: dict[ClientStream, None] = {}
+        self.streams: dict[DownstreamWatches, None] = {}
 
-    def open(self, client: Client) -> ClientStream:
+    def open(self, client: WatchClient) -> DownstreamWatches:
         """Add a client and return its stream state."""
-        stream = ClientStream(client)
+        stream = DownstreamWatches(client)
         self.streams[stream] = None
         return stream
 
-    def close(self, stream: ClientStream) -> None:
+    def close(self, stream: DownstreamWatches) -> None:
         """Remove a client and all its watches. Calling this twice is harmless."""
         if stream not in self.streams:
             return
@@ -43,18 +43,18 @@ class Subscriptions:
         stream.watches.clear()
         stream.paused.clear()
 
-    def end_stream(self, stream: ClientStream, error: RpcError) -> None:
+    def end_stream(self, stream: DownstreamWatches, error: RpcError) -> None:
         """Remove a client and end its stream with `error`."""
         self.close(stream)
         stream.client.end(error)
 
-    def release(self, stream: ClientStream) -> None:
+    def release(self, stream: DownstreamWatches) -> None:
         """Detach a client and its watches, so that another upstream stream can adopt them."""
         del self.streams[stream]
         for watch in stream.watches.values():
             self.leave(watch)
 
-    def adopt(self, stream: ClientStream) -> None:
+    def adopt(self, stream: DownstreamWatches) -> None:
         """Attach a released client, and recreate each of its watches after the last delivered revision."""
         self.streams[stream] = None
         for watch in stream.watches.values():
@@ -109,7 +109,7 @@ class Subscriptions:
         watch.stream.paused[watch] = None
 
     def respond(
-        self, stream: ClientStream, request: etcdserverpb.WatchCreateRequest, make: Callable[[bytes], bytes]
+        self, stream: DownstreamWatches, request: etcdserverpb.WatchCreateRequest, make: Callable[[bytes], bytes]
     ) -> None:
         """Send the client `make(header)`, where the header has the current revision.
 
@@ -123,14 +123,14 @@ class Subscriptions:
         self.request_header(stream, request, on_head)
 
     def request_header(
-        self, stream: ClientStream, request: etcdserverpb.WatchCreateRequest, on_head: Callable[[bytes], None]
+        self, stream: DownstreamWatches, request: etcdserverpb.WatchCreateRequest, on_head: Callable[[bytes], None]
     ) -> None:
         """Create and cancel a watch like `request`, and call `on_head` once with the header of the response."""
         upstream = self.upstream.create(_NO_KIND, request, 0)
         upstream.on_head, upstream.head_for = on_head, stream
         self.upstream.send_cancel(upstream)
 
-    def send_canceled(self, stream: ClientStream, watch_id: int, request: etcdserverpb.WatchCreateRequest) -> None:
+    def send_canceled(self, stream: DownstreamWatches, watch_id: int, request: etcdserverpb.WatchCreateRequest) -> None:
         """Confirm to a client a cancellation that the member did not perform."""
         self.respond(stream, request, lambda head: head + id_field(watch_id) + CANCELED)
 
@@ -172,7 +172,7 @@ class Subscriptions:
         for stream in self.streams:
             self.progress.repeat_requests(stream)
 
-    def take_over_responses(self, other: Subscriptions, stream: ClientStream) -> None:
+    def take_over_responses(self, other: Subscriptions, stream: DownstreamWatches) -> None:
         """Take over the responses that `other` still owes a client, so that they precede later responses."""
         for upstream in other.upstream.by_id.values():
             if upstream.head_for is stream and upstream.on_head is not None:

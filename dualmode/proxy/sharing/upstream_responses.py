@@ -13,9 +13,9 @@ from typing import Final
 from dualmode import limits
 from dualmode.api import etcdserverpb
 from dualmode.errors import Code, RpcError
-from dualmode.proxy.sharing.responses import CANCELED, NO_WATCH, Response, id_field
+from dualmode.proxy.sharing.responses import CANCELED, NO_WATCH, ParsedResponse, id_field
 from dualmode.proxy.sharing.subscriptions import Subscriptions
-from dualmode.proxy.sharing.watches import ClientStream, ClientWatch, UpstreamWatch, WatchBatch
+from dualmode.proxy.sharing.watches import ClientWatch, DownstreamWatches, UpstreamWatch, WatchBatch
 from dualmode.rpc.grpc.framing import frame
 from dualmode.runtime import log
 from dualmode.runtime.log_limiter import LogLimiter
@@ -29,15 +29,15 @@ _ID_FIELD_BYTES: Final = 16
 _log = log.get("proxy")
 
 
-class Delivery:
+class UpstreamDelivery:
     """Delivers the responses of one upstream stream. `pause` is called for a watch whose client is not reading."""
 
     def __init__(self, pause: Callable[[ClientWatch], None]) -> None:
         self._pause = pause
         #: The clients with output queued for the current response.
-        self._addressed: list[ClientStream] = []
+        self._addressed: list[DownstreamWatches] = []
 
-    def deliver_to_all(self, batch: WatchBatch, response: Response) -> bool:
+    def deliver_to_all(self, batch: WatchBatch, response: ParsedResponse) -> bool:
         """Queue `response` for all of one client's watches at once. This is the fast path.
 
         Returns False, without doing anything, if any of the watches needs individual handling.
@@ -59,7 +59,7 @@ class Delivery:
             watch.floor = newest
         return True
 
-    def hand(self, watch: ClientWatch, response: Response) -> None:
+    def hand(self, watch: ClientWatch, response: ParsedResponse) -> None:
         """Queue `response` for one watch, or pause the watch if its client is not reading."""
         stream = watch.stream
         if not stream.outgoing or stream.capacity < 0:
@@ -114,16 +114,16 @@ class UpstreamResponses:
         self._oversized_warnings = LogLimiter()
         self._subscriptions = subscriptions
         self._on_message = on_message
-        self._delivery = Delivery(subscriptions.pause)
+        self._delivery = UpstreamDelivery(subscriptions.pause)
         #: Called for a client that watches from a future revision; None on a private stream.
-        self.on_future: Callable[[ClientStream], None] | None = None
+        self.on_future: Callable[[DownstreamWatches], None] | None = None
 
     def on_response(self, data: bytes) -> None:
         """Handle a serialized WatchResponse. Raises `DecodeError` if it is malformed, and any error of `on_message`."""
         message = etcdserverpb.WatchResponse.FromString(data)
         if self._on_message is not None:
             self._on_message(message)
-        response = Response(message)
+        response = ParsedResponse(message)
         if message.created:
             self._on_created(message, response)
         elif message.watch_id == NO_WATCH and not message.canceled:
@@ -148,7 +148,7 @@ class UpstreamResponses:
                 self._on_events(upstream, response)
         self._delivery.send_all()
 
-    def _on_created(self, message: etcdserverpb.WatchResponse, response: Response) -> None:
+    def _on_created(self, message: etcdserverpb.WatchResponse, response: ParsedResponse) -> None:
         upstream = self._subscriptions.upstream.take_created(message.watch_id, message.canceled)
         if upstream is None:
             return
@@ -182,7 +182,7 @@ class UpstreamResponses:
                 self._place(upstream, watch, response)
         self._subscriptions.upstream.forget_recent(upstream.kind)
 
-    def _place(self, upstream: UpstreamWatch, watch: ClientWatch, response: Response) -> None:
+    def _place(self, upstream: UpstreamWatch, watch: ClientWatch, response: ParsedResponse) -> None:
         is_known = watch.is_silent  # a future revision then only means that this member lags
         start = watch.floor + 1 if is_known else watch.request.start_revision
         if not watch.is_silent:
@@ -223,7 +223,7 @@ class UpstreamResponses:
             if watch in watch.stream.paused:  # it must resume before this response
                 break
 
-    def _on_events(self, upstream: UpstreamWatch, response: Response) -> None:
+    def _on_events(self, upstream: UpstreamWatch, response: ParsedResponse) -> None:
         if not response.newest:
             upstream.position = max(upstream.position, response.revision)
             for watch in upstream.members:  # a progress notification
@@ -246,7 +246,7 @@ class UpstreamResponses:
         upstream.position = response.newest
         self._subscriptions.upstream.meet(upstream)
 
-    def _on_canceled(self, upstream: UpstreamWatch, response: Response) -> None:
+    def _on_canceled(self, upstream: UpstreamWatch, response: ParsedResponse) -> None:
         self._subscriptions.upstream.forget(upstream)
         if response.compacted:  # until cancelled, it stays at the member and blocks progress responses
             self._subscriptions.upstream.send_cancel(upstream)
@@ -273,7 +273,7 @@ class UpstreamResponses:
         upstream.fragments = [one for one in (after, *fragments[count:]) if one.newest]
         upstream.fragment_bytes = sum(len(one.shared.tail) for one in upstream.fragments)
 
-    def _on_oversized(self, upstream: UpstreamWatch, response: Response) -> None:
+    def _on_oversized(self, upstream: UpstreamWatch, response: ParsedResponse) -> None:
         """Cancel the watches that need a response that the proxy cannot hold. No event is after its revision."""
         upstream.fragments = []
         self._subscriptions.upstream.cancel(upstream)
@@ -292,7 +292,7 @@ class UpstreamResponses:
             else:
                 self._end(watch, response.head + id_field(watch.watch_id) + tail)
 
-    def _on_requested_cancel(self, upstream: UpstreamWatch, response: Response) -> None:
+    def _on_requested_cancel(self, upstream: UpstreamWatch, response: ParsedResponse) -> None:
         assert upstream.canceled_for is not None, "a client requested the cancellation"
         stream, watch_id = upstream.canceled_for
         if not stream.is_gone:

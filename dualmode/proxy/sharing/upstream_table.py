@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Callable
 
 from dualmode.api import etcdserverpb
-from dualmode.proxy.sharing.responses import Response
+from dualmode.proxy.sharing.responses import ParsedResponse
 from dualmode.proxy.sharing.watches import Kind, UpstreamWatch
 
 
@@ -156,7 +156,7 @@ class UpstreamTable:
         else:
             self.groups[upstream.kind] = upstream
 
-    def keep_recent(self, group: UpstreamWatch, response: Response) -> None:
+    def keep_recent(self, group: UpstreamWatch, response: ParsedResponse) -> None:
         """Buffer a group's response for the watches that are being created, and drop those that none of them needs."""
         recent = group.recent
         del recent[: bisect_right(recent, self.confirmed_revision, key=lambda buffered: buffered.newest)]

@@ -33,7 +33,7 @@ from dualmode.proxy.sharing.identities import (
 from dualmode.proxy.sharing.oversized import MEMORY_DIVISOR
 from dualmode.proxy.sharing.shared_stream import SharedStream
 from dualmode.proxy.sharing.token_users import TokenUsers
-from dualmode.proxy.sharing.watches import ClientStream
+from dualmode.proxy.sharing.watches import DownstreamWatches
 from dualmode.rpc.calls import Kind, Method, ServerStream
 from dualmode.rpc.decode import decode
 from dualmode.runtime.waking import Signal
@@ -82,7 +82,7 @@ class SharedWatchService:
         self._shared: dict[Identity, SharedStream] = {}
         #: The streams that no new client may join. Most have a single client.
         self._private: set[SharedStream] = set()
-        self._attachments: dict[ClientStream, _Attachment] = {}
+        self._attachments: dict[DownstreamWatches, _Attachment] = {}
         self._nursery: trio.Nursery | None = None
 
     def methods(self) -> list[Method]:
@@ -138,7 +138,7 @@ class SharedWatchService:
             del self._attachments[client]
             attachment.shared.leave(client)
 
-    async def _isolate_if_authenticated(self, client: ClientStream) -> None:
+    async def _isolate_if_authenticated(self, client: DownstreamWatches) -> None:
         """Isolate a client whose progress request is blocked by others, if its token is still valid.
 
         An expired token keeps its existing watches but could not recreate them.
@@ -153,7 +153,7 @@ class SharedWatchService:
                 self._isolate(client)
         attachment.is_leaving = False
 
-    def _on_future(self, client: ClientStream) -> None:
+    def _on_future(self, client: DownstreamWatches) -> None:
         """Isolate a client that watches from a future revision, which blocks the progress responses of all."""
         assert self._nursery is not None, "run() has started"
         attachment = self._attachments.get(client)
@@ -163,14 +163,14 @@ class SharedWatchService:
             attachment.shared.watches.pause_future(client)
             self._nursery.start_soon(self._isolate_and_resume, attachment, client)
 
-    async def _isolate_and_resume(self, attachment: _Attachment, client: ClientStream) -> None:
+    async def _isolate_and_resume(self, attachment: _Attachment, client: DownstreamWatches) -> None:
         with contained():
             await attachment.until_movable(client)
             self._isolate(client)
             if not client.is_gone:
                 attachment.shared.watches.drained(client)
 
-    def _isolate(self, client: ClientStream) -> None:
+    def _isolate(self, client: DownstreamWatches) -> None:
         """Give a client a private upstream stream.
 
         If the client is alone on its stream, that stream becomes private. Otherwise the client moves to a new one,
@@ -195,7 +195,7 @@ class SharedWatchService:
         self._nursery.start_soon(private.call.run)
         return private
 
-    async def _handle(self, attachment: _Attachment, client: ClientStream, message: bytes) -> None:
+    async def _handle(self, attachment: _Attachment, client: DownstreamWatches, message: bytes) -> None:
         request = decode(etcdserverpb.WatchRequest, message)
         kind = request.WhichOneof("request_union")
         if kind == "create_request":
@@ -216,7 +216,7 @@ class SharedWatchService:
             attachment.shared.watches.request_progress(client)
 
     async def _isolate_if_needed(
-        self, attachment: _Attachment, client: ClientStream, request: etcdserverpb.WatchCreateRequest
+        self, attachment: _Attachment, client: DownstreamWatches, request: etcdserverpb.WatchCreateRequest
     ) -> None:
         shared = attachment.shared
         if shared.watches.upstream_watches >= PROXY_SHARED_WATCHES:
@@ -228,7 +228,7 @@ class SharedWatchService:
                 await attachment.until_movable(client)
             self._isolate(client)
 
-    async def _refusal(self, attachment: _Attachment, client: ClientStream) -> RpcError | None:
+    async def _refusal(self, attachment: _Attachment, client: DownstreamWatches) -> RpcError | None:
         """Return why a client may not create a watch on a stream opened with another token, or None if it may.
 
         If the stream uses the client's own token, the member does the check.
@@ -244,7 +244,7 @@ class SharedWatchService:
                 await self._move_to_current_login(attachment, client)
         return refusal
 
-    async def _move_to_current_login(self, attachment: _Attachment, client: ClientStream) -> None:
+    async def _move_to_current_login(self, attachment: _Attachment, client: DownstreamWatches) -> None:
         """Move a client from a stream whose token has expired to one with a valid token.
 
         The other clients stay. Their watches outlive the token, as they would at a member, and recreating them could
@@ -335,7 +335,7 @@ class _Attachment:
         #: Whether a task is preparing to isolate the client because its progress request is blocked.
         self.is_leaving = False
 
-    async def until_movable(self, client: ClientStream) -> bool:
+    async def until_movable(self, client: DownstreamWatches) -> bool:
         """Wait until a move would cancel none of the client's watches. Return False if that takes too long."""
         return await self.shared.until_movable(client, self.identity)
 

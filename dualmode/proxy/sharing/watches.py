@@ -8,14 +8,14 @@ from typing import Protocol
 
 from dualmode.api import etcdserverpb
 from dualmode.errors import RpcError
-from dualmode.proxy.sharing.responses import Response, id_field
+from dualmode.proxy.sharing.responses import ParsedResponse, id_field
 from dualmode.rpc.grpc.framing import SharedMessage, by_length
 
 #: The key of equivalent watches: their range, filters, `prev_kv`, `fragment` and `progress_notify`.
 Kind = bytes
 
 
-class Client(Protocol):
+class WatchClient(Protocol):
     """The part of `rpc.calls.ServerStream` that is needed here."""
 
     def send_now(self, message: bytes) -> None: ...
@@ -49,7 +49,7 @@ class ClientWatch:
     )
 
     def __init__(
-        self, stream: ClientStream, watch_id: int, kind: Kind, request: etcdserverpb.WatchCreateRequest
+        self, stream: DownstreamWatches, watch_id: int, kind: Kind, request: etcdserverpb.WatchCreateRequest
     ) -> None:
         self.stream = stream
         self.watch_id = watch_id
@@ -72,7 +72,7 @@ class ClientWatch:
         self.is_silent = False
 
 
-class ClientStream:
+class DownstreamWatches:
     """One client's stream and its watches."""
 
     __slots__ = (
@@ -89,7 +89,7 @@ class ClientStream:
         "watches",
     )
 
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: WatchClient) -> None:
         self.client = client
         #: Whether the stream ends when the member is lost, because its client must know about any delay of events.
         self.ends_with_member = False
@@ -130,7 +130,7 @@ class WatchBatch:
 
     __slots__ = ("ids", "stream", "watches")
 
-    def __init__(self, stream: ClientStream, watches: list[ClientWatch]) -> None:
+    def __init__(self, stream: DownstreamWatches, watches: list[ClientWatch]) -> None:
         self.stream = stream
         self.watches = watches
         #: Their serialized `watch_id` fields, grouped by length.
@@ -181,9 +181,9 @@ class UpstreamWatch:
         #: For a watch created only to obtain the current header: the function that receives it.
         self.on_head: Callable[[bytes], None] | None = None
         #: The client that waits for that header.
-        self.head_for: ClientStream | None = None
+        self.head_for: DownstreamWatches | None = None
         #: The client and watch ID whose cancellation ends this watch. That client receives the member's response.
-        self.canceled_for: tuple[ClientStream, int] | None = None
+        self.canceled_for: tuple[DownstreamWatches, int] | None = None
         self.kind = kind
         self.members: dict[ClientWatch, None] = {}
         self._batches: list[WatchBatch] | None = None
@@ -191,10 +191,10 @@ class UpstreamWatch:
         #: The revision up to which all events are known to have arrived.
         self.position = 0
         #: The fragments of an incomplete response. They are held until its last one arrives.
-        self.fragments: list[Response] = []
+        self.fragments: list[ParsedResponse] = []
         self.fragment_bytes = 0
         #: A group's responses, buffered while another watch may be about to join.
-        self.recent: list[Response] = []
+        self.recent: list[ParsedResponse] = []
 
     def take(self, watch: ClientWatch) -> None:
         """Subscribe `watch`."""
@@ -214,7 +214,7 @@ class UpstreamWatch:
     def batches(self) -> list[WatchBatch]:
         """Return the subscribers grouped by client. Later changes do not affect the returned list."""
         if self._batches is None:
-            by_client: dict[ClientStream, list[ClientWatch]] = {}
+            by_client: dict[DownstreamWatches, list[ClientWatch]] = {}
             for watch in self.members:
                 by_client.setdefault(watch.stream, []).append(watch)
             self._batches = [WatchBatch(stream, watches) for stream, watches in by_client.items()]

@@ -12,7 +12,7 @@ from typing import Final
 
 import trio
 
-from dualmode.proxy.workers.messages import Kind, Message
+from dualmode.proxy.workers.messages import MessageKind, WorkerMessage
 from dualmode.runtime.waking import Signal
 
 #: A worker that has not left the previous cluster after this long is killed, because all others are waiting for it.
@@ -22,7 +22,7 @@ PREPARE_TIMEOUT_SECONDS: Final = 5.0
 class ClusterChoice:
     """The supervisor's side. `send` takes a worker's index and a message. Times are seconds on any one clock."""
 
-    def __init__(self, send: Callable[[int, Message], None]) -> None:
+    def __init__(self, send: Callable[[int, WorkerMessage], None]) -> None:
         self._send = send
         self._cluster_id = 0
         self._workers: set[int] = set()
@@ -35,22 +35,22 @@ class ClusterChoice:
         """Include a worker that has just started, and so has no connections."""
         self._workers.add(index)
         if self._cluster_id and not self._unprepared:
-            self._send(index, Message(Kind.SERVE, self._cluster_id))
+            self._send(index, WorkerMessage(MessageKind.SERVE, self._cluster_id))
 
     def remove(self, index: int) -> None:
         """Forget a worker that has exited."""
         self._workers.remove(index)
         self._prepared(index)
 
-    def handle(self, index: int, message: Message, now: float) -> None:
+    def handle(self, index: int, message: WorkerMessage, now: float) -> None:
         """Handle PROPOSE or PREPARED. An outdated proposal needs no response, because a SERVE will reach its sender."""
-        if message.kind is Kind.PREPARED:
+        if message.kind is MessageKind.PREPARED:
             self._prepared(index)
         elif message.previous_id == self._cluster_id and not self._unprepared:
             self._cluster_id = message.cluster_id
             if message.previous_id:
                 self._unprepared, self.deadline = set(self._workers), now + PREPARE_TIMEOUT_SECONDS
-            self._broadcast(Kind.PREPARE if self._unprepared else Kind.SERVE)
+            self._broadcast(MessageKind.PREPARE if self._unprepared else MessageKind.SERVE)
 
     def take_overdue(self, now: float) -> list[int]:
         """Return the workers that must be killed, each only once."""
@@ -64,17 +64,17 @@ class ClusterChoice:
             self._unprepared.remove(index)
             if not self._unprepared:
                 self.deadline = None
-                self._broadcast(Kind.SERVE)
+                self._broadcast(MessageKind.SERVE)
 
-    def _broadcast(self, kind: Kind) -> None:
+    def _broadcast(self, kind: MessageKind) -> None:
         for index in self._workers:
-            self._send(index, Message(kind, self._cluster_id))
+            self._send(index, WorkerMessage(kind, self._cluster_id))
 
 
 class ChosenCluster:
     """A worker's side. `send` sends a message to the supervisor."""
 
-    def __init__(self, send: Callable[[Message], None]) -> None:
+    def __init__(self, send: Callable[[WorkerMessage], None]) -> None:
         self._send = send
         self._cluster_id = 0
         self._awaits_serve = False
@@ -87,12 +87,12 @@ class ChosenCluster:
         if self._cluster_id:
             on_choice(self._cluster_id)
 
-    def handle(self, message: Message) -> None:
+    def handle(self, message: WorkerMessage) -> None:
         """Handle PREPARE or SERVE."""
-        self._cluster_id, self._awaits_serve = message.cluster_id, message.kind is Kind.PREPARE
+        self._cluster_id, self._awaits_serve = message.cluster_id, message.kind is MessageKind.PREPARE
         self._on_choice(message.cluster_id)
         if self._awaits_serve:
-            self._send(Message(Kind.PREPARED))
+            self._send(WorkerMessage(MessageKind.PREPARED))
         else:
             self._served.set()
 
@@ -103,7 +103,7 @@ class ChosenCluster:
         """
         if cluster_id not in (0, self._cluster_id) and not self._awaits_serve:
             self._awaits_serve = True
-            self._send(Message(Kind.PROPOSE, cluster_id, self._cluster_id))
+            self._send(WorkerMessage(MessageKind.PROPOSE, cluster_id, self._cluster_id))
         with trio.move_on_after(2 * PREPARE_TIMEOUT_SECONDS):
             while self._awaits_serve:
                 await self._served.wait()

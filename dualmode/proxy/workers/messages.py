@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 _PACKET: Final = struct.Struct("BQQ")
 
 
-class Kind(IntEnum):
+class MessageKind(IntEnum):
     """The meaning of a message."""
 
     READY = 1  #: from a worker: it serves clients
@@ -21,24 +21,24 @@ class Kind(IntEnum):
     SERVE = 5  #: from the supervisor: no worker uses a cluster other than `cluster_id`
 
 
-class Message(NamedTuple):
+class WorkerMessage(NamedTuple):
     """A message and the clusters that it is about."""
 
-    kind: Kind
+    kind: MessageKind
     cluster_id: int = 0
     previous_id: int = 0
 
 
-def send(channel: socket.socket, message: Message) -> None:
+def send(channel: socket.socket, message: WorkerMessage) -> None:
     """Send `message`, unless the channel has closed, which `receive` reports. Too few are outstanding to block."""
     with suppress(ConnectionError):
         channel.send(_PACKET.pack(*message))
 
 
-def receive(channel: socket.socket) -> Message | None:
+def receive(channel: socket.socket) -> WorkerMessage | None:
     """Return the next message of a readable channel, or None if the other process has closed it."""
     with suppress(ConnectionError):  # the other process exited with unread messages
         if packet := channel.recv(_PACKET.size):
             kind, cluster_id, previous_id = _PACKET.unpack(packet)
-            return Message(Kind(kind), cluster_id, previous_id)
+            return WorkerMessage(MessageKind(kind), cluster_id, previous_id)
     return None

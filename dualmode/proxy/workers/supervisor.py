@@ -21,7 +21,7 @@ from dualmode.config.settings import ServingSettings
 from dualmode.edge.address import listen_sockets
 from dualmode.edge.listener import bind_all
 from dualmode.proxy.workers.cluster_choice import ClusterChoice
-from dualmode.proxy.workers.messages import Kind, receive, send
+from dualmode.proxy.workers.messages import MessageKind, receive, send
 from dualmode.proxy.workers.shared_metrics import SharedMetrics
 from dualmode.proxy.workers.shared_users import SharedUsers
 from dualmode.proxy.workers.worker import Worker
@@ -57,7 +57,7 @@ class _Child:
     has_missed_hangup: bool = False
 
 
-class Supervisor:
+class WorkerSupervisor:
     """Keeps `count` workers running.
 
     `run_worker` is called in each child process and returns its exit code. `on_ready` is called once, when all workers
@@ -189,9 +189,9 @@ class Supervisor:
         message = receive(self._children[index].channel)
         if message is None:
             self._reap(index)
-        elif message.kind is Kind.READY:
+        elif message.kind is MessageKind.READY:
             self._note_ready(index)
-        elif message.kind is Kind.PREPARED or not self._is_stopping:
+        elif message.kind is MessageKind.PREPARED or not self._is_stopping:
             self._choice.handle(index, message, time.monotonic())
 
     def _note_ready(self, index: int) -> None:

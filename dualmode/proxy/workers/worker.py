@@ -11,7 +11,7 @@ import trio
 
 from dualmode.http.routing import Route
 from dualmode.proxy.workers.cluster_choice import ChosenCluster
-from dualmode.proxy.workers.messages import Kind, Message, receive, send
+from dualmode.proxy.workers.messages import MessageKind, WorkerMessage, receive, send
 from dualmode.proxy.workers.shared_metrics import SharedMetrics, combine
 from dualmode.proxy.workers.shared_users import SharedUsers
 from dualmode.status.metrics import CONTENT_TYPE, MetricsPage
@@ -75,7 +75,7 @@ class Worker:
 
     async def _publish_periodically(self) -> None:
         await self._publish()
-        send(self._channel, Message(Kind.READY))
+        send(self._channel, WorkerMessage(MessageKind.READY))
         while True:
             await trio.sleep(_PUBLISH_INTERVAL_SECONDS)
             await self._publish()

@@ -45,7 +45,7 @@ _WITH_LENGTH: Final = 2
 _FIXED_BYTES: Final = {1: 8, 5: 4}
 
 
-class Outcome(NamedTuple):
+class RequestOutcome(NamedTuple):
     """What is known about the effect of a request."""
 
     is_refused: bool
@@ -54,7 +54,7 @@ class Outcome(NamedTuple):
 
 
 def describe_grpc_body(
-    message_class: Any, body: bytes, encoding: bytes | None, limit_bytes: int, outcome: Outcome
+    message_class: Any, body: bytes, encoding: bytes | None, limit_bytes: int, outcome: RequestOutcome
 ) -> Record:
     """Describe the request in a gRPC body, which may be incomplete."""
     try:
@@ -68,7 +68,7 @@ def describe_grpc_body(
     return {**_describe(request, outcome), "unreadable": True}
 
 
-def describe_json_body(message_class: Any, body: bytes, outcome: Outcome) -> Record:
+def describe_json_body(message_class: Any, body: bytes, outcome: RequestOutcome) -> Record:
     """Describe the request in a JSON body, which may be incomplete."""
     # A transaction with a known outcome has passed a member's limits, so it is decoded whatever its size.
     if outcome.has_succeeded is None and (record := describe_costly_json(message_class, body, outcome.is_refused)):
@@ -89,7 +89,7 @@ def describe_costly_json(message_class: Any, text: bytes, is_refused: bool = Fal
     return None
 
 
-def _describe(request: Any, outcome: Outcome) -> Record:
+def _describe(request: Any, outcome: RequestOutcome) -> Record:
     return describe_txn(request, *outcome) if isinstance(request, pb.TxnRequest) else describe_request(request)
 
 

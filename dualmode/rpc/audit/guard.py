@@ -247,7 +247,7 @@ class _AuditedCall(LinkAround):
                     outcome["succeeded"] = branch = has_succeeded
         if self._body is not None:
             is_refused = result in records.REFUSALS or (self._was_immediate and result != Code.OK.name)
-            self._request = self._describe_body(bytes(self._body), bodies.Outcome(is_refused, branch))
+            self._request = self._describe_body(bytes(self._body), bodies.RequestOutcome(is_refused, branch))
             self._body = None
         if route.takes_one_request:
             self._wants_requests = False
@@ -255,7 +255,7 @@ class _AuditedCall(LinkAround):
             self._request |= records.granted_lease(self._response_start, route.is_grpc)
         self._write(self._request, outcome)
 
-    def _describe_body(self, body: bytes, outcome: bodies.Outcome) -> Record:
+    def _describe_body(self, body: bytes, outcome: bodies.RequestOutcome) -> Record:
         route = self._route
         assert route.rpc is not None
         if route.is_grpc:

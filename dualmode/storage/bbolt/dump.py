@@ -65,7 +65,7 @@ class Dump:
         stored = view.get(rows.STATE)
         if stored is None:
             raise StorageError(f"cannot create a snapshot: no entry was ever applied to the store in {view.directory}")
-        self._state = rows.State.decode(stored)
+        self._state = rows.StoreState.decode(stored)
         version = view.get(rows.bucket_prefix(b"cluster") + _CLUSTER_VERSION)
         self._version = None if version is None else _lowered(version, readable_by)
         self._is_lowered = self._version != version
@@ -134,7 +134,9 @@ class _NullSink:
     def seek(self, offset: int, /) -> None: ...
 
 
-def meta_rows(state: rows.State, conf_state: bytes, cluster_version: bytes | None) -> Iterator[tuple[bytes, bytes]]:
+def meta_rows(
+    state: rows.StoreState, conf_state: bytes, cluster_version: bytes | None
+) -> Iterator[tuple[bytes, bytes]]:
     """Yield the items of the bucket `meta` in key order."""
     yield b"confState", conf_state
     yield b"consistent_index", state.applied_index.to_bytes(8, "big")

@@ -60,10 +60,10 @@ class EtcdMeta:
 
 
 @dataclass(slots=True)
-class Loaded:
+class LoadedDatabase:
     """The result of `load`."""
 
-    state: rows.State
+    state: rows.StoreState
     meta: EtcdMeta
     records: int = 0
     lost_leases: set[int] = field(default_factory=set)  # Leases that keys refer to but that do not exist.
@@ -79,16 +79,16 @@ class Loaded:
 
 def load(
     file: BboltFile, backend: Backend, records: Iterable[RunTables] | None = None, bump_revision: int = 0
-) -> Loaded:
-    """Write all rows except the state row, which the caller writes last with `Loaded.write_state`.
+) -> LoadedDatabase:
+    """Write all rows except the state row, which the caller writes last with `LoadedDatabase.write_state`.
 
     `records` is the bucket `key`, if it has already been converted. `bump_revision` increases the latest revision and
     marks it as compacted, so that no client resumes from a revision before the restore. Raises `StorageError` for
     records that etcd could not have written.
     """
     meta = EtcdMeta.read(file)
-    state = rows.State()
-    loaded = Loaded(state, meta)
+    state = rows.StoreState()
+    loaded = LoadedDatabase(state, meta)
     writer = _BatchWriter(backend)
     newest = 0
     notes: list[NotesFile] = []
@@ -117,7 +117,7 @@ def load(
     return loaded
 
 
-def _mark_revision(writer: _BatchWriter, state: rows.State, main: int) -> None:
+def _mark_revision(writer: _BatchWriter, state: rows.StoreState, main: int) -> None:
     """Write a record with an empty key and value at revision `main`, as etcdutl does."""
     row = rows.revision_row(main, 0)
     writer.put(row, b"")
@@ -126,7 +126,7 @@ def _mark_revision(writer: _BatchWriter, state: rows.State, main: int) -> None:
     state.record_bytes += len(row) - 1 + rows.RECORD_OVERHEAD_BYTES
 
 
-def _set_compaction(state: rows.State, meta: EtcdMeta, compacted: int) -> None:
+def _set_compaction(state: rows.StoreState, meta: EtcdMeta, compacted: int) -> None:
     """Set the compaction state so that an unfinished compaction resumes after the last finished one."""
     state.compacted = compacted
     finished = min(meta.finished_compaction, compacted)

@@ -54,7 +54,7 @@ class RecordRows:
         #: The notes of large records, by record number.
         self._notes: dict[int, bytes] = {}
         self.record_count = 0
-        #: Counted like `rows.State.record_bytes`.
+        #: Counted like `rows.StoreState.record_bytes`.
         self.record_bytes = 0
         #: The main and sub revision of the last record.
         self.last_revision = (0, 0)

@@ -46,7 +46,7 @@ def max_leaf_pages(items_bytes: int, page_size: int) -> int:
     return items_bytes // filled + 2
 
 
-class Run:
+class ItemRun:
     """Consecutive items from which leaves are cut."""
 
     def __init__(self, items: list[Item]) -> None:
@@ -140,7 +140,7 @@ class BucketWriter:
         assert max(map(len, keys)) <= MAX_KEY_BYTES, "a key exceeds bbolt's size limit"
         self._last_key = keys[-1]
         self._items += items
-        run = Run(self._items)
+        run = ItemRun(self._items)
         begin = 0
         while end := run.end_of_leaf(begin, self._writer.page_size):
             self._push(0, self._items[begin][0], self._write_leaf(run, begin, end))
@@ -162,7 +162,7 @@ class BucketWriter:
 
     def root_page(self, location: int | None = None) -> int:
         """Write the remaining pages and return the root's ID, which is `location` if that is given."""
-        run = Run(self._items)
+        run = ItemRun(self._items)
         if self._branches:
             self._push(0, self._items[0][0], self._write_leaf(run, 0, len(self._items)))
         level = 0
@@ -188,14 +188,14 @@ class BucketWriter:
 
         As in bbolt, a bucket is stored inline if it is one leaf of at most a quarter page and has no nested buckets.
         """
-        run = Run(self._items)
+        run = ItemRun(self._items)
         is_small = HEADER_BYTES + run.ends[-1] <= self._writer.page_size // 4
         if is_small and not self._branches and not self._buckets:
             header = pages.PAGE_HEADER.pack(0, pages.LEAF, len(self._items), 0)
             return b"".join((pages.BUCKET_HEADER.pack(0, 0), header, *run.parts(0, len(self._items), self._buckets)))
         return pages.BUCKET_HEADER.pack(self.root_page(), 0)
 
-    def _write_leaf(self, run: Run, begin: int, end: int) -> int:
+    def _write_leaf(self, run: ItemRun, begin: int, end: int) -> int:
         size = run.ends[end] - run.ends[begin]
         return self._writer.write_page(pages.LEAF, end - begin, run.parts(begin, end, self._buckets), size)
 

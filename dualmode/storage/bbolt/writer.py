@@ -45,7 +45,7 @@ def max_pages(items_bytes: int, key_bytes: int) -> int:
     return max_tree_pages(items_bytes, key_bytes, PAGE_BYTES) + _ROOT_PAGES
 
 
-class Sink(Protocol):
+class OutputFile(Protocol):
     """A seekable binary file open for writing."""
 
     def write(self, data: bytes, /) -> object: ...
@@ -61,7 +61,7 @@ class Writer:
     """
 
     def __init__(
-        self, file: Sink, page_size: int = PAGE_BYTES, with_freelist: bool = False, page_count: int | None = None
+        self, file: OutputFile, page_size: int = PAGE_BYTES, with_freelist: bool = False, page_count: int | None = None
     ) -> None:
         assert page_size in pages.PAGE_SIZES, "unsupported page size"
         self.page_size = page_size

@@ -34,7 +34,7 @@ from dualmode.api.key_range import prefix_end
 from dualmode.storage.backend import Backend
 from dualmode.storage.batch import Batch
 from dualmode.storage.mvcc import keyvalue, rows
-from dualmode.storage.mvcc.rows import State
+from dualmode.storage.mvcc.rows import StoreState
 from dualmode.storage.mvcc.survivors import UNKNOWN, Survivor, Survivors
 
 #: The most record bytes that one step reads. Records are read for the keys in them.
@@ -93,7 +93,7 @@ class _Walked:
         self.rows: list[bytes] = []  # The walked revision rows, in order.
         self.left: dict[bytes, Survivor | None] = {}  # Each key's remaining version, or None.
         self.removed: dict[bytes, list[bytes]] = {}  # The revision rows to remove, by key, oldest first.
-        self.removed_bytes = 0  # Their size, as `State.record_bytes` counts it.
+        self.removed_bytes = 0  # Their size, as `StoreState.record_bytes` counts it.
         self.removed_count = 0
         self.unmeasured: list[bytes] = []  # Those whose records are not in `removed_bytes` yet.
         self.marks = 0  # The number of history rows that would be deleted one by one.
@@ -130,7 +130,7 @@ class _Walked:
 class Compaction:
     """The compaction of one open store. Call `step` until it returns True. Its memory is only a cache."""
 
-    def __init__(self, backend: Backend, state: State, bounds: CompactionBounds = DEFAULT_BOUNDS) -> None:
+    def __init__(self, backend: Backend, state: StoreState, bounds: CompactionBounds = DEFAULT_BOUNDS) -> None:
         self._bounds = bounds
         self._backend = backend
         self._state = state
@@ -239,7 +239,7 @@ class Compaction:
         """Write the removals and the new position in one batch."""
         batch = self._backend.new_batch()
         self._remove(batch, walked)
-        after = State.decode(self._state.encode())  # A copy, so that a failed write leaves the state unchanged.
+        after = StoreState.decode(self._state.encode())  # A copy, so that a failed write leaves the state unchanged.
         after.record_bytes -= walked.removed_bytes + self._measure(walked.unmeasured)
         after.record_count -= walked.removed_count
         if is_end:

@@ -56,7 +56,7 @@ class Digest:
         return _pack_row(revision, self.value)
 
 
-def stored_digest(row: bytes | None, state: rows.State) -> Digest:
+def stored_digest(row: bytes | None, state: rows.StoreState) -> Digest:
     """Return the digest in `row` if that describes a store in `state`, and otherwise one that has to be completed."""
     if row is not None and len(row) == _ROW.size:
         revision, value = _ROW.unpack(row)

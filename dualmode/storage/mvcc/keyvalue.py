@@ -25,7 +25,7 @@ VALUE_TAG: Final = 0x2A
 LEASE_TAG: Final = 0x30
 
 
-class Fields(NamedTuple):
+class KeyValueFields(NamedTuple):
     """The decoded fields of a KeyValue."""
 
     key: bytes
@@ -238,7 +238,7 @@ def key_revision_and_lease(kv: bytes) -> tuple[bytes, bytes, int]:
     return found.key, varint(found.mod_revision), found.lease
 
 
-def fields(kv: bytes) -> Fields:
+def fields(kv: bytes) -> KeyValueFields:
     """Decode a KeyValue. Raises `StorageError` if it is truncated or has unknown or misordered fields."""
     key = value = b""
     numbers = {CREATE_REVISION_TAG: 0, MOD_REVISION_TAG: 0, VERSION_TAG: 0, LEASE_TAG: 0}
@@ -265,6 +265,6 @@ def fields(kv: bytes) -> Fields:
             position = end
     except IndexError:
         raise StorageError("a stored key-value has a truncated or invalid number") from None
-    return Fields(
+    return KeyValueFields(
         key, numbers[CREATE_REVISION_TAG], numbers[MOD_REVISION_TAG], numbers[VERSION_TAG], value, numbers[LEASE_TAG]
     )

@@ -7,7 +7,7 @@
     H       history          escaped user key, inverted main (8), sub (8)   empty, or "t" for a deletion
     A       lease attachment lease ID (8), user key                         empty
     B       bucket           bucket name, 0x00, key in the bucket           as in etcd's bucket of that name
-    M       state            (nothing)                                      `State`, written by every pass
+    M       state            (nothing)                                      `StoreState`, written by every pass
     N       digest           (nothing)                                      revision (8), checksum of the live keys (8)
 
 Integers are big-endian. Revision rows, also called records, equal etcd's byte for byte, so hashes and snapshots need no
@@ -150,7 +150,7 @@ def bucket_prefix(bucket: bytes) -> bytes:
 
 
 @dataclass(slots=True)
-class State:
+class StoreState:
     """The counters that every batch writes along with its rows, so that they agree after a crash."""
 
     applied_index: int = 0
@@ -179,7 +179,7 @@ class State:
         )
 
     @classmethod
-    def decode(cls, row: bytes) -> State:
+    def decode(cls, row: bytes) -> StoreState:
         """Parse the state row. Raises `StorageError` if its format is unknown."""
         if len(row) != _STATE.size or not 1 <= row[0] <= FORMAT:
             raise StorageError(
@@ -188,7 +188,7 @@ class State:
             )
         return cls(*_STATE.unpack(row)[1:])
 
-    def adopt_compaction(self, after: State) -> None:
+    def adopt_compaction(self, after: StoreState) -> None:
         """Adopt the fields that a compaction step has written."""
         self.compaction_main, self.compaction_sub = after.compaction_main, after.compaction_sub
         self.compaction_finished = after.compaction_finished

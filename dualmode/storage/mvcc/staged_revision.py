@@ -30,7 +30,7 @@ from dualmode.storage.mvcc.interval import FROM_KEY, interval
 
 #: The rows that are read at a time, and the shortest run that is deleted as a range. Every range deletion slows reads.
 _PAGE_ROWS: Final = 128
-#: What a record adds to `State.record_bytes` besides its value. A deletion's adds one byte more.
+#: What a record adds to `StoreState.record_bytes` besides its value. A deletion's adds one byte more.
 _RECORD_KEY_BYTES: Final = rows.PUT_REVISION_ROW_BYTES - 1 + rows.RECORD_OVERHEAD_BYTES
 
 
@@ -71,7 +71,7 @@ class StagedRevision:
         """`on_page` receives the changes of each step."""
         #: The store's revision.
         self.revision = revision
-        #: The number of changes, and the size of their records as `State.record_bytes` counts it.
+        #: The number of changes, and the size of their records as `StoreState.record_bytes` counts it.
         self.count = 0
         self.record_bytes = 0
         #: What the changes add to the store's digest.

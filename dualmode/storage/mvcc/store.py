@@ -82,7 +82,7 @@ class Store:
         if stored is None and backend.rows(b"", rows.REVISION, limit=1):
             raise backend.report_corruption("the store has rows but no state row")
         self.backend = backend
-        self.state = rows.State() if stored is None else rows.State.decode(stored)
+        self.state = rows.StoreState() if stored is None else rows.StoreState.decode(stored)
         #: The newest revision, not counting an open transaction.
         self.revision = self.state.revision
         #: The checksum of the live keys, including the writes of an open batch.
@@ -570,7 +570,7 @@ class Store:
         assert self._batch is None, "a revision is published between batches"
         assert staged.revision == self.revision, "something was written since the revision was staged"
         state = self.state
-        after = rows.State.decode(state.encode())
+        after = rows.StoreState.decode(state.encode())
         after.applied_index, after.applied_term, after.revision = applied_index, applied_term, staged.current_revision
         after.record_count += staged.count
         after.record_bytes += staged.record_bytes

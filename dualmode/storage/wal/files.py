@@ -24,7 +24,7 @@ _STAGING: Final = ".staging"
 
 
 @dataclass(slots=True)
-class Segment:
+class SegmentFile:
     """An open segment file."""
 
     sequence: int

@@ -26,7 +26,7 @@ from dualmode.storage.failures import OUT_OF_SPACE, REPLACE_OR_RESTORE, corrupti
 from dualmode.storage.raft_entries import EntryLike
 from dualmode.storage.wal.disk_calls import KERNEL, DiskCalls
 from dualmode.storage.wal.files import (
-    Segment,
+    SegmentFile,
     list_segments,
     new_segment,
     open_locked,
@@ -77,7 +77,7 @@ class WriteAheadLog:
         self,
         directory: Path,
         metadata: bytes,
-        segments: list[Segment],
+        segments: list[SegmentFile],
         encoder: Encoder,
         segment_bytes: int,
         disk: DiskCalls = KERNEL,
@@ -120,7 +120,7 @@ class WriteAheadLog:
             write_all(descriptor, head, 0)
             platform.sync_file(descriptor)
             sync_directory(staging)
-        log = cls(path, metadata, [Segment(0, 0, path / first.name, descriptor)], encoder, segment_bytes)
+        log = cls(path, metadata, [SegmentFile(0, 0, path / first.name, descriptor)], encoder, segment_bytes)
         log._end.offset = len(head)
         return log
 
@@ -146,10 +146,10 @@ class WriteAheadLog:
         """
         path = Path(directory)
         names = segments_from(path, snapshot_index)
-        segments: list[Segment] = []
+        segments: list[SegmentFile] = []
         try:
             for sequence, index, name in names:
-                segments.append(Segment(sequence, index, name, open_locked(name)))
+                segments.append(SegmentFile(sequence, index, name, open_locked(name)))
             replay, content, torn = replay_segments(segments, lambda: Replay(snapshot_index, snapshot_term))
             lost_end = describe_lost_end(segments[-1], replay.end)
             if lost_end is not None and not accepts_lost_end:
@@ -297,7 +297,7 @@ class WriteAheadLog:
             sync_directory(self.directory)
         except OSError as error:
             self._fail("cut", error)
-        self._segments.append(Segment(last.sequence + 1, self.last_index + 1, path, descriptor))
+        self._segments.append(SegmentFile(last.sequence + 1, self.last_index + 1, path, descriptor))
         self._end = SegmentEnd(descriptor, len(head), self._disk, self._end.is_synced)
         self._mark_synced()
 

@@ -10,7 +10,7 @@ from typing import Final
 
 from dualmode.runtime import platform
 from dualmode.storage.failures import classify, corruption
-from dualmode.storage.wal.files import Segment, list_segments, newest_run
+from dualmode.storage.wal.files import SegmentFile, list_segments, newest_run
 from dualmode.storage.wal.replay import Replay
 from dualmode.storage.wal.scan import Damage, is_zero
 from dualmode.storage.wal.sync_mark import read_sync_mark
@@ -20,7 +20,7 @@ from dualmode.storage.wal.torn_writes import is_torn
 _CHUNK_BYTES: Final = 1 << 16
 
 
-def replay_segments(segments: list[Segment], begin: Callable[[], Replay]) -> tuple[Replay, bytes, Damage | None]:
+def replay_segments(segments: list[SegmentFile], begin: Callable[[], Replay]) -> tuple[Replay, bytes, Damage | None]:
     """Read the segments, without changing them, into the `Replay` that `begin` creates.
 
     Returns the replay, the content of the last segment and its torn tail, if any. Raises `CorruptionError` for any
@@ -39,7 +39,7 @@ def replay_segments(segments: list[Segment], begin: Callable[[], Replay]) -> tup
     return replay, content, None
 
 
-def _replay_segments_in_full(segments: list[Segment], replay: Replay) -> tuple[bytes, Damage | None]:
+def _replay_segments_in_full(segments: list[SegmentFile], replay: Replay) -> tuple[bytes, Damage | None]:
     content = b""
     for segment in segments:
         content = _reading(segment, _read_all)
@@ -53,7 +53,7 @@ def _replay_segments_in_full(segments: list[Segment], replay: Replay) -> tuple[b
     return content, None
 
 
-def describe_lost_end(last: Segment, end: int) -> str | None:
+def describe_lost_end(last: SegmentFile, end: int) -> str | None:
     """Describe the loss if the log, which is intact up to `end` in `last`, was once synced further."""
     sequence, offset = read_sync_mark(last.path.parent)
     if sequence > last.sequence:
@@ -68,11 +68,11 @@ def read_snapshots(directory: str | os.PathLike[str]) -> list[tuple[int, int]]:
 
     A snapshot without such a record must not be used. Raises `StorageError` if the log is damaged or unreadable.
     """
-    segments: list[Segment] = []
+    segments: list[SegmentFile] = []
     try:
         for sequence, index, path in newest_run(list_segments(Path(directory))):
             try:
-                segments.append(Segment(sequence, index, path, os.open(path, os.O_RDONLY | os.O_CLOEXEC)))
+                segments.append(SegmentFile(sequence, index, path, os.open(path, os.O_RDONLY | os.O_CLOEXEC)))
             except OSError as error:
                 raise classify("read", path, error) from error
         replay, _, _ = replay_segments(segments, lambda: Replay(-1, 0, keep_entries=False))
@@ -83,7 +83,7 @@ def read_snapshots(directory: str | os.PathLike[str]) -> list[tuple[int, int]]:
     return [snapshot for snapshot in replay.snapshots if snapshot[0] <= committed]
 
 
-def truncate_torn_tail(segment: Segment, damage: Damage) -> str:
+def truncate_torn_tail(segment: SegmentFile, damage: Damage) -> str:
     """Truncate `segment` at `damage`, keeping a copy of the original, and return a description for the log."""
     broken = segment.path.with_name(segment.path.name + ".broken")
     try:
@@ -95,7 +95,7 @@ def truncate_torn_tail(segment: Segment, damage: Damage) -> str:
     return f"{segment.path} was torn at offset {damage.offset} ({damage.reason}); the original is kept as {broken.name}"
 
 
-def _reading(segment: Segment, read: Callable[[int], bytes]) -> bytes:
+def _reading(segment: SegmentFile, read: Callable[[int], bytes]) -> bytes:
     try:
         return read(segment.descriptor)
     except OSError as error:

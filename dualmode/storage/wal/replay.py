@@ -18,7 +18,7 @@ from dualmode.storage.wal.records import (
 )
 from dualmode.storage.wal.scan import (
     Damage,
-    Record,
+    ScannedRecord,
     chained_crc,
     decode_entry,
     decode_hard_state,
@@ -68,7 +68,7 @@ class Replay:
             self.crc = crc
             self.end = record.end
 
-    def _chained(self, record: Record) -> int:
+    def _chained(self, record: ScannedRecord) -> int:
         """Return the running checksum after `record`. Raises `Damage`."""
         try:
             return chained_crc(record, self.crc)
@@ -78,7 +78,7 @@ class Replay:
                 raise
             return crc
 
-    def _crc_after_misplaced(self, record: Record) -> int | None:
+    def _crc_after_misplaced(self, record: ScannedRecord) -> int | None:
         """Return the running checksum if the mismatch comes from a known bug of the first release, or else None.
 
         That release could record a snapshot while it started a new segment. The record is at the end of the old
@@ -99,7 +99,7 @@ class Replay:
         self._misplaced = None
         return record.crc if data is not None and extend_crc(after, data) == record.crc else None
 
-    def _take(self, record: Record) -> None:
+    def _take(self, record: ScannedRecord) -> None:
         if record.type == CRC:
             return
         if record.type == METADATA:
@@ -144,7 +144,7 @@ class Replay:
             return state
         return term, vote, self.hard_state[2] if self.hard_state else 0
 
-    def _take_entry(self, entry: LogEntry, record: Record) -> None:
+    def _take_entry(self, entry: LogEntry, record: ScannedRecord) -> None:
         if self._has_entries and entry.index > self.last_index + 1:
             raise Damage(record.offset, f"entry {entry.index} follows entry {self.last_index}", record.end)
         self._has_entries = True

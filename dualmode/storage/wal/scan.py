@@ -28,7 +28,7 @@ class Damage(Exception):  # noqa: N818  # a finding, which leads to a repair or 
         self.record_end = record_end
 
 
-class Record(NamedTuple):
+class ScannedRecord(NamedTuple):
     """A decoded record, with the offsets at which its frame starts and ends."""
 
     offset: int
@@ -38,7 +38,7 @@ class Record(NamedTuple):
     data: bytes | None
 
 
-def scan(segment: bytes) -> Iterator[Record]:
+def scan(segment: bytes) -> Iterator[ScannedRecord]:
     """Yield the records of a segment, without verifying their checksums. Raises `Damage`."""
     offset, size = 0, len(segment)
     while offset < size:
@@ -54,7 +54,7 @@ def scan(segment: bytes) -> Iterator[Record]:
         offset = record.end
 
 
-def read_frame(segment: bytes, offset: int, length_field: int) -> Record:
+def read_frame(segment: bytes, offset: int, length_field: int) -> ScannedRecord:
     """Decode the frame at `offset`. Raises `Damage`."""
     length, padding = length_field & _LENGTH_MASK, length_field >> 56
     if padding:
@@ -69,7 +69,7 @@ def read_frame(segment: bytes, offset: int, length_field: int) -> Record:
     record_type, crc, data = parse_record(segment[offset + 8 : end], offset, end)
     if not is_zero(segment, end, min(end + padding, len(segment))):  # the file may end in the padding
         raise Damage(offset, "the padding after a record is not zero", end)
-    return Record(offset, end + padding, record_type, crc, data)
+    return ScannedRecord(offset, end + padding, record_type, crc, data)
 
 
 def is_zero(segment: bytes | bytearray, start: int, end: int) -> bool:
@@ -100,7 +100,7 @@ def parse_record(record: bytes, offset: int, end: int) -> tuple[int, int, bytes 
     return record[1], crc, record[position:]
 
 
-def chained_crc(record: Record, running: int | None) -> int:
+def chained_crc(record: ScannedRecord, running: int | None) -> int:
     """Return the running checksum after `record`. Raises `Damage` if the record does not continue `running`.
 
     `running` is None for the first record that is read.
@@ -117,7 +117,7 @@ def chained_crc(record: Record, running: int | None) -> int:
     return crc
 
 
-def decode_entry(record: Record) -> LogEntry:
+def decode_entry(record: ScannedRecord) -> LogEntry:
     """Decode a record of type ENTRY. Raises `Damage`."""
     assert record.data is not None
     numbers, position = _numbers(record, 3)
@@ -139,7 +139,7 @@ def decode_entry(record: Record) -> LogEntry:
     return LogEntry(entry_type, term, index, payload)
 
 
-def decode_hard_state(record: Record) -> HardState:
+def decode_hard_state(record: ScannedRecord) -> HardState:
     """Decode a record of type STATE into term, vote and commit index. Raises `Damage`."""
     assert record.data is not None
     (term, vote, commit), position = _numbers(record, 3)
@@ -148,7 +148,7 @@ def decode_hard_state(record: Record) -> HardState:
     return term, vote, commit
 
 
-def decode_snapshot(record: Record) -> tuple[int, int]:
+def decode_snapshot(record: ScannedRecord) -> tuple[int, int]:
     """Decode a record of type SNAPSHOT into index and term. Raises `Damage`."""
     assert record.data is not None
     (index, term), position = _numbers(record, 2)
@@ -159,13 +159,13 @@ def decode_snapshot(record: Record) -> tuple[int, int]:
     return index, term
 
 
-def has_membership(record: Record) -> bool:
+def has_membership(record: ScannedRecord) -> bool:
     """Return whether a SNAPSHOT record includes the membership, as those of received and restored snapshots do."""
     assert record.data is not None
     return _numbers(record, 2)[1] != len(record.data)
 
 
-def _numbers(record: Record, count: int) -> tuple[list[int], int]:
+def _numbers(record: ScannedRecord, count: int) -> tuple[list[int], int]:
     """Decode the integer fields 1 to `count`, with 0 for omitted ones, and return them with the next offset."""
     data = record.data
     assert data is not None

@@ -17,7 +17,7 @@ from typing import Final
 from dualmode.runtime import platform
 from dualmode.runtime.directories import sync_directory
 from dualmode.storage.failures import OUT_OF_SPACE, classify
-from dualmode.storage.wal.files import Segment, preallocate, write_all
+from dualmode.storage.wal.files import SegmentFile, preallocate, write_all
 from dualmode.storage.wal.records import Encoder
 from dualmode.storage.wal.replay import Replay
 
@@ -25,7 +25,9 @@ from dualmode.storage.wal.replay import Replay
 _PAGE_BYTES: Final = 64 * 1024
 
 
-def make_durable(segments: list[Segment], content: bytes, replay: Replay, encoder: Encoder, segment_bytes: int) -> int:
+def make_durable(
+    segments: list[SegmentFile], content: bytes, replay: Replay, encoder: Encoder, segment_bytes: int
+) -> int:
     """Rewrite the log's uncertain tail, sync all segments, and return the offset for the next append.
 
     `content` is the last segment as `replay` has verified it. Raises `StorageError`.
@@ -51,7 +53,7 @@ def make_durable(segments: list[Segment], content: bytes, replay: Replay, encode
     return offset
 
 
-def _preallocate_if_possible(segment: Segment, segment_bytes: int) -> None:
+def _preallocate_if_possible(segment: SegmentFile, segment_bytes: int) -> None:
     """Preallocate the segment. A full disk is no reason to refuse the start."""
     try:
         preallocate(segment.descriptor, segment_bytes)

@@ -14,7 +14,7 @@ import dualmode
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from dualmode.client.core.cluster import Cluster
-from dualmode.client.core.endpoints import Server as Endpoint
+from dualmode.client.core.endpoints import ServerEndpoint as Endpoint
 from dualmode.client.drivers.on_asyncio import _Flag
 from dualmode.client.status import CallError, lost
 from dualmode.main import main

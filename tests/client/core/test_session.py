@@ -13,7 +13,7 @@ import grpc
 import pytest
 
 from dualmode.client import status
-from dualmode.client.core.endpoints import Server
+from dualmode.client.core.endpoints import ServerEndpoint
 from dualmode.client.core.link import finish
 from dualmode.client.drivers.blocking import BlockingLink
 from dualmode.client.status import CallError
@@ -31,41 +31,41 @@ def echo(request: bytes, context: Any) -> bytes:
 
 
 @pytest.fixture(scope="module")
-def server() -> Iterator[Server]:
+def server() -> Iterator[ServerEndpoint]:
     grpc_server = grpc.server(ThreadPoolExecutor(2), options=[("grpc.max_receive_message_length", 2**24)])
     grpc_server.add_generic_rpc_handlers(
         (grpc.method_handlers_generic_handler("test.Test", {"Echo": grpc.unary_unary_rpc_method_handler(echo)}),)
     )
     port = grpc_server.add_insecure_port("127.0.0.1:0")
     grpc_server.start()
-    yield Server(parse_address(f"http://127.0.0.1:{port}"), None)
+    yield ServerEndpoint(parse_address(f"http://127.0.0.1:{port}"), None)
     grpc_server.stop(None).wait()
 
 
-def call(server: Server, message: bytes, token: str = "", timeout: float = 20.0) -> bytes:
+def call(server: ServerEndpoint, message: bytes, token: str = "", timeout: float = 20.0) -> bytes:
     metadata = (("token", token),) if token else ()
     return finish(BlockingLink().unary(server, "/test.Test/Echo", message, metadata, timeout, timeout, False))
 
 
 @pytest.mark.parametrize("size", [0, 1, 16_384, 65_535, 65_536, 5_000_000])
-def test_messages_of_all_sizes_are_echoed(server: Server, size: int) -> None:
+def test_messages_of_all_sizes_are_echoed(server: ServerEndpoint, size: int) -> None:
     """The larger messages exhaust the server's window several times."""
     message = bytes(range(256)) * (size // 256) + bytes(size % 256)
     assert call(server, message) == message
 
 
-def test_metadata_reaches_the_server(server: Server) -> None:
+def test_metadata_reaches_the_server(server: ServerEndpoint) -> None:
     assert call(server, b"!", token="t" * 300) == b"t" * 300 + b"!"  # the server echoes the token, then the request
 
 
-def test_a_server_error_keeps_its_code_and_message(server: Server) -> None:
+def test_a_server_error_keeps_its_code_and_message(server: ServerEndpoint) -> None:
     """The test server responds to `refuse TEXT` with NOT_FOUND and the message TEXT."""
     with pytest.raises(CallError) as raised:
         call(server, "refuse größer als 100%".encode())
     assert (raised.value.code, raised.value.message) == (Code.NOT_FOUND, "größer als 100%")
 
 
-def test_a_slow_call_exceeds_its_deadline(server: Server) -> None:
+def test_a_slow_call_exceeds_its_deadline(server: ServerEndpoint) -> None:
     with pytest.raises(CallError) as raised:
         call(server, b"wait", timeout=0.1)  # the server sleeps for 1 s
     assert raised.value.code == Code.DEADLINE_EXCEEDED
@@ -74,7 +74,7 @@ def test_a_slow_call_exceeds_its_deadline(server: Server) -> None:
 def test_a_lost_call_reports_whether_it_may_have_been_sent() -> None:
     """Only a request that provably was not sent may be retried."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
-        server = Server(parse_address(f"http://127.0.0.1:{listener.getsockname()[1]}"), None)
+        server = ServerEndpoint(parse_address(f"http://127.0.0.1:{listener.getsockname()[1]}"), None)
 
         def disconnect_after_request() -> None:
             connection, _ = listener.accept()
@@ -98,7 +98,7 @@ def test_the_error_suggests_https_if_the_server_disconnects_without_responding()
     """A server that expects TLS behaves this way."""
     with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor(1) as pool:
         address = f"http://127.0.0.1:{listener.getsockname()[1]}"
-        future = pool.submit(call, Server(parse_address(address), None), b"")
+        future = pool.submit(call, ServerEndpoint(parse_address(address), None), b"")
         sock = listener.accept()[0]
         sock.recv(100_000)
         sock.close()
@@ -112,7 +112,7 @@ def test_a_reset_at_the_deadline_is_a_timeout(
 ) -> None:
     """etcd resets a call when its deadline passes, and a busy client sees that before its own timer."""
     with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor(1) as pool:
-        server = Server(parse_address(f"http://127.0.0.1:{listener.getsockname()[1]}"), None)
+        server = ServerEndpoint(parse_address(f"http://127.0.0.1:{listener.getsockname()[1]}"), None)
         future = pool.submit(call, server, b"x", timeout=60)
         with listener.accept()[0] as connection:
             connection.sendall(b"\0\0\0\4\0\0\0\0\0")  # the server's SETTINGS

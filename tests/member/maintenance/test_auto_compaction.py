@@ -9,14 +9,20 @@ from trio.testing import MockClock
 
 from dualmode import errors
 from dualmode.errors import RpcError
-from dualmode.member.maintenance.auto_compaction import AutoCompactor, PeriodicPlan, Plan, RevisionPlan, make_plan
+from dualmode.member.maintenance.auto_compaction import (
+    AutoCompactor,
+    CompactionPlan,
+    PeriodicPlan,
+    RevisionPlan,
+    make_plan,
+)
 from dualmode.member.state import requests
 from dualmode.rpc.calls import Reply
 
 HOUR = 3600.0
 
 
-def run_plan(plan: Plan, hours: float) -> list[tuple[float, int]]:
+def run_plan(plan: CompactionPlan, hours: float) -> list[tuple[float, int]]:
     """Run a plan from time 0 and return its compactions as (hour, revision).
 
     The store starts at revision 1 and gains one revision per minute.
@@ -126,7 +132,7 @@ class FakeStore:
 
 
 async def run_compactor(
-    plan: Plan, store: FakeStore, seconds: float, halfway: Callable[[], None] = lambda: None
+    plan: CompactionPlan, store: FakeStore, seconds: float, halfway: Callable[[], None] = lambda: None
 ) -> list[int]:
     """Run the compactor for the given time, and return the revisions that it proposes."""
     compactor = AutoCompactor(plan, store.propose, revision=lambda: store.revision, is_leader=lambda: store.is_leader)

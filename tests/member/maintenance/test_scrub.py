@@ -21,7 +21,7 @@ def write_store(directory: Path, prefix: bytes, value_bytes: int, suffix: str, i
     batch = backend.new_batch()
     for number in range(1_000_000 // value_bytes):
         batch.put(prefix + b"%017d" % number, rng.randbytes(value_bytes))
-    batch.put(rows.STATE, rows.State().encode())
+    batch.put(rows.STATE, rows.StoreState().encode())
     backend.write(batch)
     backend.flush()
     backend.close()

@@ -23,9 +23,9 @@ def parse_response(message: bytes) -> Any:
     return etcdserverpb.WatchResponse.FromString(message)
 
 
-def make_event(revision: int, value: bytes = b"", is_delete: bool = False) -> encoding.Event:
+def make_event(revision: int, value: bytes = b"", is_delete: bool = False) -> encoding.OutgoingEvent:
     kv = mvccpb.KeyValue(key=b"k", mod_revision=revision, value=value).SerializeToString()
-    return encoding.Event(revision, FakeChange(b"k", kv, is_delete, None))
+    return encoding.OutgoingEvent(revision, FakeChange(b"k", kv, is_delete, None))
 
 
 @pytest.mark.parametrize(
@@ -48,11 +48,11 @@ def test_event_encoding_matches_protobuf(change: FakeChange, flags: int, expecte
         for name, value in expected.items()
     }
     message = etcdserverpb.WatchResponse(events=[mvccpb.Event(**fields)])
-    assert encoding.Event(3, change).encoded(flags) == message.SerializeToString()
+    assert encoding.OutgoingEvent(3, change).encoded(flags) == message.SerializeToString()
 
 
 def test_the_encoding_of_an_event_is_cached_with_and_without_prev_kv() -> None:
-    event = encoding.Event(3, FakeChange(b"k", PUT, False, BEFORE))
+    event = encoding.OutgoingEvent(3, FakeChange(b"k", PUT, False, BEFORE))
     assert event.encoded(0) is event.encoded(0)
     assert event.encoded(1) is event.encoded(1)  # flag 1 includes prev_kv
 

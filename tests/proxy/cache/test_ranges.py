@@ -7,17 +7,17 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dualmode.api import etcdserverpb as pb
-from dualmode.proxy.cache.ranges import PROXY_CACHED_RESPONSE_BYTES, CacheEntry, RangeCache, is_cacheable, watch_of
+from dualmode.proxy.cache.ranges import PROXY_CACHED_RESPONSE_BYTES, CacheEntry, ResponseCache, is_cacheable, watch_of
 
 
-def make_cache(size: int = 10_000) -> tuple[RangeCache, list[int]]:
+def make_cache(size: int = 10_000) -> tuple[ResponseCache, list[int]]:
     """Return a cache, and the list to which it appends the watch ID of each dropped entry."""
     dropped: list[int] = []
-    return RangeCache(size, lambda entry: dropped.append(entry.watch_id)), dropped
+    return ResponseCache(size, lambda entry: dropped.append(entry.watch_id)), dropped
 
 
 def put(
-    cache: RangeCache, request: bytes, response: bytes = b"answer", identity: str = "a", now: float = 0.0
+    cache: ResponseCache, request: bytes, response: bytes = b"answer", identity: str = "a", now: float = 0.0
 ) -> CacheEntry:
     entry = cache.put(identity, request, response, now, 10.0)
     assert entry is not None
@@ -100,7 +100,7 @@ def test_the_cache_stays_within_its_size_and_reports_each_drop_once(steps: list[
     """The invariants hold for any sequence of operations."""
     dropped: list[int] = []
     added: list[int] = []
-    cache = RangeCache(40, lambda entry: dropped.append(entry.watch_id))
+    cache = ResponseCache(40, lambda entry: dropped.append(entry.watch_id))
     # "p" is a put, "g" a get and "x" an invalidation, which uses `size` as the watch ID.
     for kind, number, identity, size in steps:
         if kind == "p":

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dualmode.proxy.endpoints.load_balancing import POLICIES, Choice, may_write
+from dualmode.proxy.endpoints.load_balancing import POLICIES, PolicyState, may_write
 
 PUT, RANGE = b"/etcdserverpb.KV/Put", b"/etcdserverpb.KV/Range"
 
@@ -18,7 +18,7 @@ class Endpoint:
 
 def selected_indexes(policy: str, count: int, calls: int, path: bytes = PUT, leader: int | None = None) -> list[int]:
     """Return the index of the endpoint that `policy` selects for each of `calls` calls."""
-    choice = Choice()
+    choice = PolicyState()
     endpoints = [Endpoint() for _ in range(count)]
     return [POLICIES[policy](choice, path, endpoints, leader) for _ in range(calls)]
 
@@ -37,7 +37,7 @@ def test_round_robin_selects_each_endpoint_equally_often() -> None:
 @given(st.lists(st.integers(0, 5), min_size=1, max_size=5))
 def test_least_in_flight_selects_an_endpoint_with_the_fewest_open_streams(open_streams: list[int]) -> None:
     endpoints = [Endpoint(number) for number in open_streams]
-    choice = Choice()
+    choice = PolicyState()
     policy = POLICIES["least-in-flight"]
     chosen = {policy(choice, PUT, endpoints, None) for _ in range(2 * len(endpoints))}
     assert chosen == {index for index, number in enumerate(open_streams) if number == min(open_streams)}

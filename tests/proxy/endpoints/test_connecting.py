@@ -12,7 +12,7 @@ from dualmode.client.allowed_addresses import EndpointInfo, EndpointRule
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import PeerError
 from dualmode.http.native import ClientConnection
-from dualmode.proxy.endpoints.connecting import EndpointConnector, Opened
+from dualmode.proxy.endpoints.connecting import EndpointConnector, ProbedConnection
 from dualmode.proxy.endpoints.probing import OtherClusterError
 from dualmode.urls import parse_url
 from tests.proxy.mock_members import NO_TLS
@@ -58,7 +58,9 @@ class ScriptedConnector(EndpointConnector):
         self.connections.append(FakeConnection(is_open=dial in "HSL"))
         if dial in "OU":
             raise (OtherClusterError if dial == "O" else PeerError)(dial)
-        return Opened(self.connections[-1], EndpointInfo(1, "" if dial == "H" else "unhealthy", is_silent=dial == "S"))
+        return ProbedConnection(
+            self.connections[-1], EndpointInfo(1, "" if dial == "H" else "unhealthy", is_silent=dial == "S")
+        )
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,7 @@ from trio.testing import MockClock, wait_all_tasks_blocked
 from dualmode.client.allowed_addresses import EndpointInfo
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import PeerError
-from dualmode.proxy.endpoints.connecting import Opened
+from dualmode.proxy.endpoints.connecting import ProbedConnection
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.endpoints.health_checks import SILENCE_SECONDS, HealthChecker
 from dualmode.urls import Url, parse_url
@@ -65,12 +65,12 @@ class FakeCluster:
         self.connections: list[FakeConnection] = []
         self.upstreams = Upstreams([A, B, C], self.open, Flusher(), failure_wait_seconds=5.0)  # type: ignore[arg-type]
 
-    async def open(self, target: Url, start_task: Any) -> Opened:
+    async def open(self, target: Url, start_task: Any) -> ProbedConnection:
         await trio.lowlevel.checkpoint()
         if self.problems.get(target.host) == REFUSED:
             raise PeerError(f"{target}: refused")
         self.connections.append(FakeConnection(target))
-        return Opened(self.connections[-1], EndpointInfo(1, self.problems.get(target.host, "")))  # type: ignore[arg-type]
+        return ProbedConnection(self.connections[-1], EndpointInfo(1, self.problems.get(target.host, "")))  # type: ignore[arg-type]
 
     @property
     def active(self) -> Any:

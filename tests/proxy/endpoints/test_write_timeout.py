@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 import trio
 
-from dualmode.client.calls import UnaryCall
+from dualmode.client.calls import UnaryClientCall
 from dualmode.client.connecting import connect
 from dualmode.client.status import CallError
 from dualmode.edge.flusher import Flusher
@@ -50,7 +50,7 @@ async def test_a_call_to_a_frozen_member_fails() -> None:
             flusher.start(nursery)
             connection = await connect(target, None, ClientConnection, flusher, nursery.start_soon)
             nursery.start_soon(end_stalls, connection, 0.2)
-            call = UnaryCall(connection)
+            call = UnaryClientCall(connection)
             call.start(request_head(target, b"/etcdserverpb.KV/Put"), bytes(1_000_000))
             with pytest.raises(CallError, match=r"it has accepted no data for 0\.2 s"):
                 await call.result()

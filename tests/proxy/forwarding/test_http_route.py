@@ -21,7 +21,7 @@ from dualmode.proxy.endpoints import http_transports
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.endpoints.http_transports import HttpTransports
 from dualmode.proxy.forwarding import http_route
-from dualmode.proxy.forwarding.http_exchange import Exchange
+from dualmode.proxy.forwarding.http_exchange import ForwardedExchange
 from dualmode.proxy.forwarding.http_route import HttpForwardRoute
 from dualmode.proxy.forwarding.retry_rule import ATTEMPTS
 from dualmode.proxy.limits import SILENCE_SECONDS
@@ -266,7 +266,7 @@ async def test_a_write_is_not_forwarded_after_its_client_disconnects(monkeypatch
     member, which responds with 203.
     """
     async with proxied() as (address, (member,), _):
-        monkeypatch.setattr(Exchange, "is_awaited", lambda exchange: False)
+        monkeypatch.setattr(ForwardedExchange, "is_awaited", lambda exchange: False)
         status, _, body = parse_response(await get(await dial(address), "/v3/kv/put", b"x"))
         assert (status, json.loads(body)["code"], member.requests) == (499, 1, [])
         assert parse_response(await get(await dial(address), "/v3/kv/range", b"x"))[0] == 203
@@ -442,7 +442,7 @@ async def test_open_streams_do_not_hold_back_a_clients_other_requests(monkeypatc
 async def test_a_body_in_tiny_chunks_is_coalesced_and_can_be_read_again_for_a_retry() -> None:
     """Each chunk has 2 bytes of data and uses 3 bytes of flow-control credit, which is returned only once."""
     link = FakeLink()
-    exchange = Exchange(link, 1, RequestHead(b"POST", b"http", b"here", b"/v3/kv/range", ()))
+    exchange = ForwardedExchange(link, 1, RequestHead(b"POST", b"http", b"here", b"/v3/kv/range", ()))
     for _ in range(50_000):
         exchange.on_data(b"ab", 3)  # with padding
     exchange.on_end(())

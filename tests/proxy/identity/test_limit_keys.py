@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from dualmode.http.routing import PeerIdentity
-from dualmode.proxy.identity.limit_keys import LimitKeys
+from dualmode.proxy.identity.limit_keys import ProxyLimitKeys
 from dualmode.rpc.metadata import CallMetadata
 from dualmode.throttling.clients import Clients
 
@@ -41,6 +41,6 @@ def test_a_call_is_rate_limited_by_verified_user_or_else_by_address_and_root_is_
     """
     users = {"of-bob": "bob", "of-root": "root"}
     logins: Any = Logins()
-    names = LimitKeys(Clients(), lambda metadata: users.get(metadata.token or ""), logins)
+    names = ProxyLimitKeys(Clients(), lambda metadata: users.get(metadata.token or ""), logins)
     metadata = CallMetadata(() if token is None else ((b"token", token.encode()),))
     assert names(metadata, PeerIdentity("10.0.0.1:5", is_tls=False, common_name=common_name)) == name

@@ -12,7 +12,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
 from dualmode.proxy.namespace import large_responses
 from dualmode.proxy.namespace.key_space import OUTSIDE, KeySpace
-from dualmode.proxy.namespace.large_responses import STEP_BYTES, LargeResponse, Shape
+from dualmode.proxy.namespace.large_responses import STEP_BYTES, PrefixedResponse, Shape
 from dualmode.proxy.namespace.rewriting import REWRITTEN
 
 SPACE = KeySpace(b"ns/")
@@ -66,7 +66,7 @@ RESPONSE_CASES = (
 
 
 def rewrite_incrementally(shape: Shape, data: bytes | bytearray) -> bytes:
-    response = LargeResponse(SPACE, shape, data)
+    response = PrefixedResponse(SPACE, shape, data)
     for _ in response.measure():
         pass
     found = b"".join(response.chunks())
@@ -94,7 +94,7 @@ def test_a_response_is_rewritten_in_bounded_steps() -> None:
     kvs = [{"key": b"ns/%04d" % number, "value": b"v" * 1000} for number in range(5000)]
     inner = pb.RangeResponse(kvs=kvs, count=5000)
     data = pb.TxnResponse(responses=[{"response_range": inner}]).SerializeToString()
-    response = LargeResponse(SPACE, large_responses.TXN, data)
+    response = PrefixedResponse(SPACE, large_responses.TXN, data)
     assert len(list(response.measure())) >= 5000 // large_responses.STEP_FIELDS
     assert max(map(len, response.chunks())) < STEP_BYTES + 2000
 

@@ -11,7 +11,7 @@ import trio.testing
 
 from dualmode.client.status import CallError
 from dualmode.errors import Code
-from dualmode.proxy.registration.announcer import Announcer
+from dualmode.proxy.registration.announcer import ProxyAnnouncer
 from tests.proxy.registration.cluster import FakeCluster
 
 KEYS = [(b"p/a:1", b"value"), (b"p/a:2", b"value 2")]
@@ -20,9 +20,9 @@ UNAVAILABLE = CallError(Code.UNAVAILABLE, "no endpoint is available")
 
 
 @asynccontextmanager
-async def announcing(cluster: FakeCluster) -> AsyncIterator[Announcer]:
+async def announcing(cluster: FakeCluster) -> AsyncIterator[ProxyAnnouncer]:
     numbers = iter(range(1, 1000))
-    announcer = Announcer(cluster, KEYS, TTL_SECONDS, draw=lambda: 1.0, new_lease_id=lambda: next(numbers))
+    announcer = ProxyAnnouncer(cluster, KEYS, TTL_SECONDS, draw=lambda: 1.0, new_lease_id=lambda: next(numbers))
     async with trio.open_nursery() as nursery:
         nursery.start_soon(announcer.run)
         await trio.testing.wait_all_tasks_blocked()

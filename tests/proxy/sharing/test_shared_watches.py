@@ -19,7 +19,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.api import mvccpb
 from dualmode.errors import Code, RpcError
 from dualmode.proxy.sharing.shared_watches import SharedWatches
-from dualmode.proxy.sharing.watches import ClientStream
+from dualmode.proxy.sharing.watches import DownstreamWatches
 from dualmode.rpc.grpc.framing import SharedMessage, unframed
 
 
@@ -129,9 +129,9 @@ class Simulation:
         self.member = FakeMember()
         self.shared = SharedWatches(lambda request: self.member.receive(request))
         self.lost_events: list[tuple[int, bytes]] = []
-        self.clients: list[tuple[FakeClient, ClientStream]] = []
+        self.clients: list[tuple[FakeClient, DownstreamWatches]] = []
 
-    def client(self) -> tuple[FakeClient, ClientStream]:
+    def client(self) -> tuple[FakeClient, DownstreamWatches]:
         client = FakeClient()
         self.clients.append((client, self.shared.open(client)))
         return self.clients[-1]
@@ -655,7 +655,7 @@ def test_a_client_that_watches_a_future_revision_gets_a_private_stream() -> None
     private = SharedWatches(private_member.receive)
     first_client, first = sim.client()
     second_client, second = sim.client()
-    moved: list[ClientStream] = []
+    moved: list[DownstreamWatches] = []
     sim.shared.responses.on_future = moved.append
     sim.shared.create(first, create(b"a", watch_id=1))
     sim.shared.create(second, create(b"a", watch_id=1))
@@ -704,7 +704,7 @@ def test_a_client_moved_to_a_private_stream_gets_pending_cancel_responses() -> N
         private = SharedWatches(private_member.receive)
         client, stream = sim.client()
 
-        def move(moved: ClientStream, sim: Simulation = sim, private: SharedWatches = private) -> None:
+        def move(moved: DownstreamWatches, sim: Simulation = sim, private: SharedWatches = private) -> None:
             private.take_over(sim.shared, moved)
 
         sim.shared.responses.on_future = move

@@ -7,9 +7,11 @@ from dataclasses import dataclass, field
 import google_crc32c
 
 from dualmode.storage.mvcc import keyvalue
-from dualmode.storage.mvcc.keyvalue import Fields
+from dualmode.storage.mvcc.keyvalue import KeyValueFields
 
-ChangeTuple = tuple[bytes, Fields, bool, Fields | None]  # Key, KeyValue as a watcher sees it, is deletion, previous.
+ChangeTuple = tuple[
+    bytes, KeyValueFields, bool, KeyValueFields | None
+]  # Key, KeyValue as a watcher sees it, is deletion, previous.
 
 
 def matches(key: bytes, range_end: bytes, candidate: bytes) -> bool:
@@ -24,10 +26,10 @@ def matches(key: bytes, range_end: bytes, candidate: bytes) -> bool:
 class Version:
     main: int
     sub: int
-    fields: Fields | None  # None for a deletion.
+    fields: KeyValueFields | None  # None for a deletion.
 
 
-def _creates(kv: Fields, is_delete: bool) -> bool:
+def _creates(kv: KeyValueFields, is_delete: bool) -> bool:
     return not is_delete and kv.create_revision == kv.mod_revision
 
 
@@ -43,21 +45,21 @@ class Model:
 
     # --- Writing
 
-    def put(self, key: bytes, value: bytes, lease: int) -> Fields | None:
+    def put(self, key: bytes, value: bytes, lease: int) -> KeyValueFields | None:
         old = self.get(key)
         main = self.revision + 1
         new = (
-            Fields(key, old.create_revision, main, old.version + 1, value, lease)
+            KeyValueFields(key, old.create_revision, main, old.version + 1, value, lease)
             if old
-            else Fields(key, main, main, 1, value, lease)
+            else KeyValueFields(key, main, main, 1, value, lease)
         )
         self._write([(key, new, False, old)])
         return old
 
-    def delete_range(self, key: bytes, range_end: bytes) -> list[Fields]:
+    def delete_range(self, key: bytes, range_end: bytes) -> list[KeyValueFields]:
         deleted = self.select(key, range_end)
         main = self.revision + 1
-        self._write([(one.key, Fields(one.key, 0, main, 0, b"", 0), True, one) for one in deleted])
+        self._write([(one.key, KeyValueFields(one.key, 0, main, 0, b"", 0), True, one) for one in deleted])
         return deleted
 
     def begin(self) -> None:
@@ -69,7 +71,7 @@ class Model:
             self.revision += 1
             self.commits[self.revision] = dict(enumerate(changes))
             # Watchers receive the value from before the transaction, and none if a put creates its key.
-            before: dict[bytes, Fields | None] = {}
+            before: dict[bytes, KeyValueFields | None] = {}
             first = [before.setdefault(key, old) for key, _, _, old in changes]
             events = [
                 (key, kv, is_delete, None if _creates(kv, is_delete) else old)
@@ -96,11 +98,11 @@ class Model:
     def current_revision(self) -> int:
         return self.revision + 1 if self.transaction else self.revision
 
-    def get(self, key: bytes) -> Fields | None:
+    def get(self, key: bytes) -> KeyValueFields | None:
         found = self.select(key, b"")
         return found[0] if found else None
 
-    def select(self, key: bytes, range_end: bytes, revision: int = 0) -> list[Fields]:
+    def select(self, key: bytes, range_end: bytes, revision: int = 0) -> list[KeyValueFields]:
         found = []
         for candidate in sorted(self.versions):
             if matches(key, range_end, candidate):

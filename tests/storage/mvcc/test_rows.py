@@ -69,11 +69,11 @@ def test_the_rows_that_attach_keys_to_a_lease_sort_before_those_of_the_next_leas
 
 def test_the_state_row_round_trips_and_unknown_formats_are_refused() -> None:
     """The state row holds the store's counters. Its first byte is the format, of which 1 to 3 are readable."""
-    state = rows.State(7, 2, 9, -1, 3, 1, -1, 1000, 4)
-    assert rows.State.decode(state.encode()) == state
+    state = rows.StoreState(7, 2, 9, -1, 3, 1, -1, 1000, 4)
+    assert rows.StoreState.decode(state.encode()) == state
     for earlier in (b"\x01", b"\x02"):
-        assert rows.State.decode(earlier + state.encode()[1:]) == state
+        assert rows.StoreState.decode(earlier + state.encode()[1:]) == state
     with pytest.raises(StorageError, match="format 04"):
-        rows.State.decode(b"\x04" + state.encode()[1:])
+        rows.StoreState.decode(b"\x04" + state.encode()[1:])
     with pytest.raises(StorageError, match="format"):
-        rows.State.decode(b"")
+        rows.StoreState.decode(b"")

@@ -18,7 +18,7 @@ from dualmode import errors
 from dualmode.errors import RpcError
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.changes import Change
-from dualmode.storage.mvcc.keyvalue import Fields, fields
+from dualmode.storage.mvcc.keyvalue import KeyValueFields, fields
 from dualmode.storage.mvcc.store import EMPTY_STORE_BYTES, Store
 from dualmode.storage.rocksdb import BLOB_BYTES, LARGE_RECORD_BYTES
 from tests.storage.full_disk import full_disk
@@ -44,7 +44,7 @@ WRITES = st.lists(st.one_of(PUTS, PUTS, DELETIONS, TRANSACTIONS, MULTI_PUTS, COM
 RARELY_TRUE = st.sampled_from([False] * 6 + [True])
 
 
-def decode(kv: bytes | None) -> Fields | None:
+def decode(kv: bytes | None) -> KeyValueFields | None:
     return None if kv is None else fields(kv)
 
 

@@ -15,7 +15,7 @@ from dualmode.storage.wal.records import Encoder, LogEntry, encode_hard_state, e
 from dualmode.storage.wal.replay import Replay
 from dualmode.storage.wal.scan import (
     Damage,
-    Record,
+    ScannedRecord,
     decode_entry,
     decode_hard_state,
     decode_snapshot,
@@ -52,9 +52,9 @@ def test_entry_encoding_matches_gogoproto(entry: LogEntry) -> None:
 def test_omitted_fields_decode_as_zero(entry: LogEntry, term: int, vote: int) -> None:
     """etcd omits zero fields from its log since 3.7."""
 
-    def record(kind: int, message: Any) -> Record:
+    def record(kind: int, message: Any) -> ScannedRecord:
         frame = walpb.Record(type=kind, data=message.SerializeToString()).SerializeToString()
-        return Record(0, 0, *parse_record(frame, 0, len(frame)))
+        return ScannedRecord(0, 0, *parse_record(frame, 0, len(frame)))
 
     numbers = {"Type": entry.type, "Term": entry.term, "Index": entry.index, "Data": entry.data}
     written = raftpb.Entry(**{name: value for name, value in numbers.items() if value})

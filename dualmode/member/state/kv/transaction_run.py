@@ -118,7 +118,7 @@ def _compares(have: Any, compare: Compare) -> bool:
 
 def check(
     store: writes.KeyLookup,
-    leases: writes.Leases,
+    leases: writes.ExistingLeases,
     transaction: Transaction,
     path: Path,
     compacted: int,
@@ -152,7 +152,9 @@ def on_path(transaction: Transaction, path: Path) -> list[Operation]:
     return taken
 
 
-def _raise_first(store: writes.KeyLookup, leases: writes.Leases, operations: list[Operation], compacted: int) -> None:
+def _raise_first(
+    store: writes.KeyLookup, leases: writes.ExistingLeases, operations: list[Operation], compacted: int
+) -> None:
     for operation in operations:
         if operation.kind == PUT:
             writes.check_put(store, leases, operation.request)

@@ -43,20 +43,20 @@ class WriteView(ranges.ReadView, Protocol):
     def delete_range(self, key: bytes, range_end: bytes) -> list[bytes]: ...
 
 
-class Leases(Protocol):
+class ExistingLeases(Protocol):
     """The set of existing leases."""
 
     def has(self, lease_id: int) -> bool: ...
 
 
-def check_put(store: KeyLookup, leases: Leases, request: etcdserverpb.PutRequest) -> None:
+def check_put(store: KeyLookup, leases: ExistingLeases, request: etcdserverpb.PutRequest) -> None:
     """Raise KEY_NOT_FOUND if the put keeps the value or lease of a missing key, and then check its lease."""
     if (request.ignore_value or request.ignore_lease) and store.get(request.key) is None:
         raise errors.KEY_NOT_FOUND
     check_lease(leases, request)
 
 
-def check_lease(leases: Leases, request: etcdserverpb.PutRequest) -> None:
+def check_lease(leases: ExistingLeases, request: etcdserverpb.PutRequest) -> None:
     """Raise LEASE_NOT_FOUND if the put names a lease that does not exist."""
     if request.lease and not leases.has(request.lease):
         raise errors.LEASE_NOT_FOUND
