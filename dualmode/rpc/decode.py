@@ -10,7 +10,9 @@ from typing import Any, Final
 from google.protobuf.message import DecodeError
 from google.protobuf.unknown_fields import UnknownFieldSet
 
+from dualmode.api import authpb, etcdserverpb
 from dualmode.api.fields import is_repeated
+from dualmode.api.name_text import name_text
 from dualmode.errors import TOO_MANY_OPERATIONS, Code, RpcError
 
 _SHORT_BYTES: Final = 16 * 1024
@@ -46,6 +48,21 @@ def decode(message_class: Any, data: bytes, total_operations: int = sys.maxsize)
                 raise _refused("too many unknown fields")
     _check_types(message, total_operations)
     return message
+
+
+def decode_login(data: bytes) -> tuple[str, str]:
+    """Return the name and the password of an AuthenticateRequest, or raise `RpcError` as `decode` does.
+
+    A user who was added in etcd may have invalid UTF-8 in either. The password has surrogate escapes for such bytes.
+    """
+    try:
+        request = decode(etcdserverpb.AuthenticateRequest, data)
+    except RpcError:
+        if len(data) > _SHORT_BYTES:  # Mapping the bytes of a long name is slow.
+            raise
+        user = decode(authpb.User, data)  # It begins with the same two fields, as bytes.
+        return name_text(user.name), user.password.decode("utf-8", "surrogateescape")
+    return request.name, request.password
 
 
 @cache

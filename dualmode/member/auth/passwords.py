@@ -80,7 +80,7 @@ def matches_now(password: bytes, hashed: bytes) -> bool:
 
 
 def _significant(password: str) -> bytes:
-    return password.encode()[:BCRYPT_PASSWORD_BYTES]
+    return password.encode("utf-8", "surrogateescape")[:BCRYPT_PASSWORD_BYTES]
 
 
 class Passwords:

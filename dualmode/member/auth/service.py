@@ -28,7 +28,7 @@ from dualmode.member.state.auth.management import Tokens, check_grant, token_fie
 from dualmode.member.state.auth.user_permissions import READWRITE
 from dualmode.member.state.requests import AuthChange
 from dualmode.rpc.calls import Kind, Method, Reply, UnaryCall
-from dualmode.rpc.decode import decode
+from dualmode.rpc.decode import decode, decode_login
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.runtime import conditions, log
 from dualmode.runtime.conditions import Problem
@@ -168,9 +168,9 @@ class AuthService:
 
     def authenticate(self, call: UnaryCall, message: bytes) -> None:
         """Check a password and respond with a token."""
-        request = decode(etcdserverpb.AuthenticateRequest, message)
+        name, password = decode_login(message)
         # A waiting login keeps no more of the password than bcrypt reads.
-        call.spawn(self._log_in, request.name, request.password[:BCRYPT_PASSWORD_BYTES], call)
+        call.spawn(self._log_in, name, password[:BCRYPT_PASSWORD_BYTES], call)
 
     async def _log_in(self, name: str, password: str, call: UnaryCall) -> None:
         await self._replica.pending.wait_until_readable()

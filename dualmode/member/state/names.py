@@ -10,11 +10,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
+from dualmode.api.name_text import STAND_INS, name_text
 from dualmode.member.state import wire_fields
 
-#: Maps the surrogate that `surrogateescape` produces for an invalid byte to its private-use character.
-_STAND_INS: Final = {0xDC00 + byte: 0x10FF00 + byte for byte in range(0x80, 0x100)}
-_STOOD_FOR: Final = {there: here for here, there in _STAND_INS.items()}
+_STOOD_FOR: Final = {there: here for here, there in STAND_INS.items()}
 #: The UTF-8 prefix of all these characters, which is rare in any other text.
 _FIRST_BYTES: Final = b"\xf4\x8f"
 
@@ -36,7 +35,7 @@ def serialised(message: Any) -> bytes:
 
 
 def _with_stand_ins(text: bytes) -> bytes:
-    return text.decode("utf-8", "surrogateescape").translate(_STAND_INS).encode()
+    return name_text(text).encode()
 
 
 def _as_it_was(text: bytes) -> bytes:

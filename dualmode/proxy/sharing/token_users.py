@@ -22,7 +22,7 @@ from dualmode.proxy.forwarding.grpc_messages import MessageForward
 from dualmode.proxy.sharing.identities import Identity, Renew, metadata_of, token_in
 from dualmode.proxy.workers.worker import Worker
 from dualmode.rpc.calls import Kind, Metadata, Method, UnaryCall
-from dualmode.rpc.decode import decode
+from dualmode.rpc.decode import decode, decode_login
 from dualmode.rpc.metadata import CallMetadata
 
 #: The maximum number of tokens in the mapping. The oldest are evicted first.
@@ -75,7 +75,8 @@ class TokenUsers:
     async def _log_in(self, call: UnaryCall, message: bytes) -> None:
         response = bytes(await self._forward.unary(_AUTHENTICATE, call.metadata, message))
         token = decode(etcdserverpb.AuthenticateResponse, response).token
-        self.note(decode(etcdserverpb.AuthenticateRequest, message).name, token)
+        user, _ = decode_login(message)
+        self.note(user, token)
         call.reply(response)
         # A lagging member would refuse a check of a token this new.
         self._accepted_at[token] = trio.current_time()

@@ -111,6 +111,27 @@ async def test_a_login_returns_a_simple_token_with_the_users_permissions(root: C
     assert await alice.error("KV.Put", key=b"r1") == DENIED
 
 
+@pytest.mark.parametrize(
+    ("stored_name", "name", "password"),
+    [("l\U0010fffc", b"l\xfc", b"p"), ("l", b"l", b"gr\xfcn"), ("l", b"l", "\U0010fffc".encode() + b"\xff" * 68)],
+)
+async def test_a_name_or_password_from_etcd_need_not_be_utf8(root, stored_name, name, password):
+    async def log_in(password):
+        call = LocalCall(CallMetadata(()))
+        (method,) = [one for one in root.member.methods() if one.name == "Authenticate"]
+        method.handler(call, b"\x0a%c%b\x12%c%b" % (len(name), name, len(password), password))
+        return pb.AuthenticateResponse.FromString(await call.result()).token
+
+    hashed = base64.b64encode(bcrypt.hashpw(password, bcrypt.gensalt(4))).decode()
+    await root("Auth.UserAdd", name=stored_name, password="first")
+    await root("Auth.UserChangePassword", name=stored_name, hashedPassword=hashed)
+    await root("Auth.UserGrantRole", user=stored_name, role="reader")
+    assert (await root.with_token(await log_in(password))("KV.Range", key=b"r1")).count == 1
+    with pytest.raises(RpcError) as raised:
+        await log_in(password[:-1] + b"\xfe")
+    assert raised.value == errors.AUTH_FAILED
+
+
 async def test_failed_logins_are_logged_briefly_and_at_a_limited_rate(
     root: Client, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

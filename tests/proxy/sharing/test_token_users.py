@@ -142,3 +142,14 @@ async def test_recently_verified_tokens_are_checked_again_after_a_new_login() ->
         with trio.fail_after(5):
             await proxy.wait_for_calls(WATCH, 2)
         assert calls_to(proxy, WATCH)[1].head.get(b"token") == b"new"
+
+
+async def test_a_login_that_is_not_utf8_is_forwarded():
+    async with sharing_proxy() as proxy:
+        request = pb.PutRequest(key=b"l\xfc", value=b"gr\xfcn")  # Its field numbers are those of a login.
+        response = proxy.call_unary(AUTHENTICATE, request)
+        await wait_all_tasks_blocked()
+        token_response = pb.AuthenticateResponse(token="t").SerializeToString()
+        proxy.member.respond(token_response)
+        await wait_all_tasks_blocked()
+        assert response.messages == [token_response]
