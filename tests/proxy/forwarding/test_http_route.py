@@ -325,10 +325,15 @@ async def test_a_request_fails_when_its_endpoint_is_lost() -> None:
 
 
 @pytest.mark.slow
-async def test_a_request_fails_at_its_deadline() -> None:
+async def test_a_request_fails_at_its_deadline(mock_clock) -> None:
+    mock_clock.rate = 1
     async with proxied() as (address, (member,), _):
-        response = await get(await dial(address), "/park", extra="grpc-timeout: 50m\r\n")
-        status, _, body = parse_response(response)
+        stream = await dial(address)
+        await stream.send_all(b"GET /park HTTP/1.1\r\nhost: a\r\nconnection: close\r\ngrpc-timeout: 20S\r\n\r\n")
+        await until(lambda: bool(member.sinks))
+        mock_clock.jump(20)
+        with trio.fail_after(10):
+            status, _, body = parse_response(await read_all(stream))
         assert (status, json.loads(body)["code"]) == (504, 4)
         # The member sees a reset.
         await until(lambda: any(isinstance(event, tuple) for event in member.sinks[0].events))
