@@ -25,8 +25,9 @@ from tests.campaigns.sim.world import World
 #: Enough for the longest TTL that is left to expire, an election timeout, a new leader and a lost proposal.
 _LEASE_EXPIRY_SECONDS = 40.0
 _EXPIRING_TTL_SECONDS = 3
-#: A random request can delete a large store, in steps that take simulated time.
 _RANDOM_REQUEST_SECONDS = 5.0
+#: A random request can pass over the store several times, a key at a time, and a node pauses after each such step.
+_RANDOM_REQUEST_STEPS = 1000
 #: With such steps of incremental work, a few keys take as long as thousands do in production.
 _SLOW_STEP_SECONDS = 0.01
 
@@ -111,7 +112,8 @@ class Load:
 
         async def send(method: str, request: Any, identity: Identity) -> Any:
             process = self._rng.choice(voters)
-            return await checked_call(oracle, process, method, request, identity, _RANDOM_REQUEST_SECONDS)
+            timeout_seconds = max(_RANDOM_REQUEST_SECONDS, _RANDOM_REQUEST_STEPS * process.node.pause_seconds)
+            return await checked_call(oracle, process, method, request, identity, timeout_seconds)
 
         async def disarm_alarms() -> None:
             for request in disarming_requests(oracle):
