@@ -17,8 +17,8 @@ import click
 
 import dualmode
 from benchmarks.client_scripts.measure import EVENTS
-from tests.interop.python_clients import CLIENTS, PythonClient, make_environment
-from tests.interop.servers import start_etcd
+from tests.harness.python_clients import CLIENTS, PythonClient, make_environment
+from tests.harness.servers import start_etcd
 
 _SCRIPT: Final = Path(__file__).parent / "client_scripts" / "measure.py"
 _OTHERS: Final = (*CLIENTS, PythonClient("etcd3gw", ("etcd3gw==2.8.0",)))

@@ -20,7 +20,6 @@ from typing import Any, Final
 
 import click
 
-from benchmarks.reference.deployment import deployed
 from benchmarks.reference.loads import Load
 from dualmode.api import etcdserverpb
 from dualmode.http.interface import WHOLE_OR_STREAMED, Fields
@@ -34,6 +33,7 @@ from dualmode.rpc.grpc.framing import frame
 from dualmode.rpc.grpc.status import HEAD, OK_TRAILERS
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
+from tests.harness.deployment import deployed
 from tests.member.state.harness import ApplierHarness
 
 RECORD: Final = Path(__file__).with_name("guard.json")

@@ -17,11 +17,11 @@ import click
 
 from benchmarks import real_use
 from benchmarks.options import selected
-from benchmarks.programs import FLAGS, member_command
 from benchmarks.workloads import WORKLOADS, Workload, checked_shape
-from tests.interop import processes
-from tests.interop.grpc_client import Client
-from tests.interop.servers import start_member
+from tests.harness import processes
+from tests.harness.grpc_client import Client
+from tests.harness.programs import FLAGS, member_command
+from tests.harness.servers import start_member
 
 #: The start-up timeout. A server starts about 30 times slower under valgrind.
 START_SECONDS: Final = 300.0

@@ -17,18 +17,17 @@ from typing import Final
 import click
 import httpx
 
-from benchmarks.costs import forget_peak, peak_mib
 from benchmarks.dataset import END, PREFIX, make_keys, write_all
 from benchmarks.load.session import after
-from benchmarks.measure import put_all
 from benchmarks.options import ONLY_OPTION, programs_options, selected
-from benchmarks.programs import label
-from benchmarks.reference.deployment import Deployment, started
 from benchmarks.steady import KINDS, SteadyLoad
 from benchmarks.tables import table
 from dualmode.api import etcdserverpb as pb
 from dualmode.rpc.gateway.json_encode import encode
-from tests.interop.grpc_client import Client, connect
+from tests.harness.costs import forget_peak, peak_mib
+from tests.harness.deployment import Deployment, put_all, started
+from tests.harness.grpc_client import Client, connect
+from tests.harness.programs import label
 
 _PER_SECOND: Final = 200
 _SMALL_KEYS: Final = [b"small/%04d" % number for number in range(1000)]

@@ -22,16 +22,15 @@ from typing import Any, Final
 
 import click
 
-from benchmarks import costs
 from benchmarks.dataset import MB, MEAN_VALUE_BYTES, PREFIX, make_keys, make_value
 from benchmarks.options import programs_options
-from benchmarks.programs import label, member_command, snapshot_tool
 from benchmarks.publishing import Measured, published
 from benchmarks.tables import Rows, comparison, transposed
 from dualmode import Client, EtcdError, Get, Key, Put
 from dualmode.api import etcdserverpb as pb
-from tests.interop import processes
-from tests.interop.clusters.cluster import Cluster, ClusterMember
+from tests.harness import costs, processes
+from tests.harness.cluster import Cluster, ClusterMember
+from tests.harness.programs import label, member_command, snapshot_tool
 
 _PODS: Final = PREFIX + b"pods/"
 _OPERATIONS, _CLIENTS, _PAGE_KEYS, _PUTS_PER_TXN, _ATTEMPTS = 3000, 8, 500, 25, 10

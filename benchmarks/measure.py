@@ -3,21 +3,18 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from statistics import median
 from typing import Final
 
 from benchmarks.load.result import LoadFailedError, Result
 from benchmarks.tables import Row
-from dualmode.api import etcdserverpb as pb
-from tests.interop.grpc_client import Client
 
 #: A function that runs a load for the given seconds, and returns the CPU microseconds per operation.
 Sampler = Callable[[float], float]
 
 #: After the last response, followers still apply entries, and that cost belongs to the run.
 _SETTLE_SECONDS: Final = 0.03
-_PUTS_PER_TXN: Final = 100
 
 
 def cpu_microseconds(cpu_seconds: Callable[[], float], run: Callable[[], Result]) -> float:
@@ -41,10 +38,3 @@ def measure_in_turn(samplers: dict[str, Sampler], seconds: float, repetitions: i
             samples[name].append(samplers[name](seconds))
         names.append(names.pop(0))
     return {name: median(found) for name, found in samples.items()}
-
-
-def put_all(client: Client, keys: Sequence[bytes], value: bytes) -> None:
-    """Put `keys` in transactions of 100."""
-    for first in range(0, len(keys), _PUTS_PER_TXN):
-        puts = [pb.PutRequest(key=key, value=value) for key in keys[first : first + _PUTS_PER_TXN]]
-        client.Txn(success=[pb.RequestOp(request_put=put) for put in puts])

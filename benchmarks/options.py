@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import click
 
-from benchmarks.programs import BUILDS, COMPILED
+from tests.harness.programs import BUILDS, COMPILED
 
 SECONDS_OPTION: Final = click.option("--seconds", default=1.0, help="Duration of each run.")
 REPETITIONS_OPTION: Final = click.option("--repetitions", "--rounds", default=3, help="Runs per row and program.")

@@ -22,12 +22,9 @@ from typing import Any, Final, NamedTuple
 import click
 import grpc
 
-from benchmarks.costs import forget_peak, peak_mib, resident_mib
 from benchmarks.load.session import after
 from benchmarks.options import ONLY_OPTION, programs_options, selected
-from benchmarks.programs import label
 from benchmarks.publishing import Measured, published
-from benchmarks.reference.deployment import PREFIX, Deployment, deployed
 from benchmarks.tables import table
 from dualmode.api import etcdserverpb as pb
 from dualmode.runtime.garbage_collection import collector_paused
@@ -35,8 +32,11 @@ from dualmode.runtime.varints import varint
 from dualmode.storage.bbolt.writer import Writer
 from dualmode.storage.leases import LeaseRow, encode_lease
 from dualmode.storage.mvcc import keyvalue, rows
-from tests.interop.grpc_client import Client, RequestFeed, connect
-from tests.interop.servers import ETCDCTL, Server
+from tests.harness.costs import forget_peak, peak_mib, resident_mib
+from tests.harness.deployment import PREFIX, Deployment, deployed
+from tests.harness.grpc_client import Client, RequestFeed, connect
+from tests.harness.programs import label
+from tests.harness.servers import ETCDCTL, Server
 
 _LOW, _HIGH = PREFIX + b"bulk/", PREFIX + b"bulk0"
 _LEASES: Final = 100

@@ -17,9 +17,9 @@ from typing import Any, Final
 import click
 
 from benchmarks import BENCHMARKS
-from benchmarks.programs import label
 from benchmarks.tables import with_section
 from dualmode.version import __version__
+from tests.harness.programs import label
 
 PAGE: Final = Path(__file__).parents[1] / "docs" / "benchmarks.md"
 RESULTS: Final = Path("bench-results")

@@ -13,9 +13,9 @@ from typing import Any, Final
 
 from benchmarks.load.result import LoadFailedError
 from benchmarks.load.session import READY, Script
-from benchmarks.measure import put_all
 from dualmode.api import etcdserverpb as pb
-from tests.interop.grpc_client import Client
+from tests.harness.deployment import put_all
+from tests.harness.grpc_client import Client
 
 KEYS, VALUE_BYTES = 20_000, 400
 PREFIX, END = b"real/", b"real0"

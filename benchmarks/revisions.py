@@ -14,14 +14,14 @@ from typing import Final
 
 import click
 
-from benchmarks.costs import cpu_seconds
 from benchmarks.options import programs_options
-from benchmarks.programs import FLAGS, label, member_command
 from benchmarks.publishing import Measured, published
 from benchmarks.tables import Rows, comparison, transposed
 from dualmode import Client, Put
 from dualmode.api import etcdserverpb as pb
-from tests.interop.clusters.cluster import Cluster
+from tests.harness.cluster import Cluster
+from tests.harness.costs import cpu_seconds
+from tests.harness.programs import FLAGS, label, member_command
 
 #: 200 and 300 are on either side of the budget of an apply batch.
 SIZES: Final = (10, 30, 100, 200, 300, 1000, 3000, 10_000, 30_000, 100_000)

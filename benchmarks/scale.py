@@ -15,12 +15,12 @@ from benchmarks.load.result import LoadFailedError
 from benchmarks.load.session import READY, Script, Session, after
 from benchmarks.measure import cpu_microseconds
 from benchmarks.options import SECONDS_OPTION, programs_options
-from benchmarks.programs import label
 from benchmarks.publishing import Measured, published
-from benchmarks.reference.deployment import Deployment, started
 from benchmarks.tables import Rows, comparison, transposed
 from dualmode.api import etcdserverpb as pb
-from tests.interop.grpc_client import connect
+from tests.harness.deployment import Deployment, started
+from tests.harness.grpc_client import connect
+from tests.harness.programs import label
 
 #: Long enough that no lease expires during the benchmark.
 _TTL_SECONDS: Final = 7 * 24 * 3600

@@ -22,11 +22,11 @@ from typing import Any, Final
 
 import click
 
-from benchmarks.programs import label, member_command
 from benchmarks.publishing import Measured, published
 from benchmarks.tables import comparison, table
-from tests.interop.clusters.cluster import Cluster
-from tests.interop.processes import free_port
+from tests.harness.cluster import Cluster
+from tests.harness.processes import free_port
+from tests.harness.programs import label, member_command
 
 _POLL_SECONDS: Final = 0.002
 _TIMEOUT_SECONDS: Final = 60.0

@@ -14,16 +14,16 @@ from typing import Final
 
 import click
 
-from benchmarks.costs import disk_mib, resident_mib
 from benchmarks.dataset import make_keys, make_value, write_all
 from benchmarks.load.session import READY, Script, Session, after
 from benchmarks.options import programs_options
-from benchmarks.programs import label
 from benchmarks.publishing import Measured, published
-from benchmarks.reference.deployment import Deployment, started
 from benchmarks.tables import table
 from dualmode.api import etcdserverpb as pb
-from tests.interop.grpc_client import connect
+from tests.harness.costs import disk_mib, resident_mib
+from tests.harness.deployment import Deployment, started
+from tests.harness.grpc_client import connect
+from tests.harness.programs import label
 
 PUTS, BACKLOG, DISK, MEMORY = "Puts/s", "Backlog, versions", "Disk, MiB", "Resident, MiB"
 P50, P99, FAILED = "Put p50, ms", "Put p99, ms", "Failed Puts"

@@ -18,14 +18,14 @@ from benchmarks.load.result import Result
 from benchmarks.load.session import Script, Session, after
 from benchmarks.measure import Sampler, cpu_microseconds, measure_in_turn
 from benchmarks.options import ONLY_OPTION, REPETITIONS_OPTION, SECONDS_OPTION, programs_options, selected
-from benchmarks.programs import label
 from benchmarks.publishing import Measured, published
 from benchmarks.real_use import Requests
-from benchmarks.reference.deployment import Deployment, started
 from benchmarks.tables import Rows, ratio, table
 from dualmode.api import etcdserverpb as pb
-from tests.interop.grpc_client import Client, connect
-from tests.interop.servers import Server
+from tests.harness.deployment import Deployment, started
+from tests.harness.grpc_client import Client, connect
+from tests.harness.programs import label
+from tests.harness.servers import Server
 
 
 @dataclass(frozen=True, slots=True)

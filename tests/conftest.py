@@ -17,12 +17,13 @@ from hypothesis import HealthCheck, settings
 
 from tests.compiled import IS_COMPILED
 from tests.extended import is_extended
-from tests.interop import forked
-from tests.interop.processes import ServerProcess
+from tests.harness import forked
+from tests.harness.processes import ServerProcess
 
 #: Every test in these directories starts real servers or a browser.
 SLOW_DIRECTORIES = (
     "tests/campaigns/differential/",
+    "tests/harness/",
     "tests/interop/",
     "tests/platforms/",
     "tests/campaigns/soak/",

@@ -10,8 +10,8 @@ import pytest
 
 import dualmode
 from dualmode.embed.member import wait_until
-from tests.interop.processes import environment
-from tests.interop.servers import DUALMODE, ETCDCTL, Certificates, start_proxy
+from tests.harness.processes import environment
+from tests.harness.servers import DUALMODE, ETCDCTL, Certificates, start_proxy
 
 TIMEOUT_SECONDS = 60
 

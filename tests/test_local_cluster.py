@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.interop.processes import free_port, is_listening
+from tests.harness.processes import free_port, is_listening
 
 
 @pytest.mark.slow

@@ -18,7 +18,7 @@ from dualmode.serving import Serving
 from dualmode.urls import parse_url
 from tests.edge.fakes import BufferedRoute
 from tests.edge.peers import H2Peer, dial
-from tests.interop.processes import free_port
+from tests.harness.processes import free_port
 from tests.proxy.settings import proxy_settings
 
 GRPC = (b"content-type", b"application/grpc")

@@ -13,7 +13,7 @@ from typing import Any, Final
 import click
 
 from benchmarks.load.result import LoadFailedError, Result
-from tests.interop.servers import Certificates
+from tests.harness.servers import Certificates
 
 SOURCE: Final = Path(__file__).with_name("go")
 BUILD: Final = Path(__file__).parents[2] / "build" / "load"

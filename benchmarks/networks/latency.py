@@ -26,9 +26,9 @@ from benchmarks.load.result import Result
 from benchmarks.networks.members import KEY, Member, leader_first
 from benchmarks.networks.site import Site
 from benchmarks.options import programs_options
-from benchmarks.programs import label
 from benchmarks.publishing import Measured, published
 from benchmarks.tables import Row, Rows, comparison, median_ratio, ratio, table, transposed
+from tests.harness.programs import label
 
 
 class Condition(NamedTuple):

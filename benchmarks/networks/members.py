@@ -12,8 +12,8 @@ from typing import Any, Final
 import click
 
 from benchmarks.networks.site import Site, client_address, peer_address
-from benchmarks.programs import has_http_port_flag, member_command
-from tests.interop.processes import ServerProcess
+from tests.harness.processes import ServerProcess
+from tests.harness.programs import has_http_port_flag, member_command
 
 _READY_SECONDS: Final = 300
 #: A request for the key "a".

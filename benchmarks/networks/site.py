@@ -17,7 +17,7 @@ from typing import Final
 
 import trustme
 
-from tests.interop.servers import Certificates
+from tests.harness.servers import Certificates
 
 _CLONE_NEWNET: Final = 0x40000000
 _TUNSETIFF: Final = 0x400454CA

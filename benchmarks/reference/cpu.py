@@ -12,11 +12,11 @@ import click
 
 from benchmarks.load.go_client import LOAD_OPTION, find_generator
 from benchmarks.options import ONLY_OPTION, REPETITIONS_OPTION, SECONDS_OPTION, programs_options, selected
-from benchmarks.programs import label
 from benchmarks.publishing import Measured, published
-from benchmarks.reference.deployment import Deployment, deployed
 from benchmarks.reference.loads import Load
 from benchmarks.tables import Row, Rows, comparison_of_runs, median_ratio
+from tests.harness.deployment import Deployment, deployed
+from tests.harness.programs import label
 
 LOADS: Final = {
     "Put at the leader, 1 client": Load("put", 1, "leader"),

@@ -18,12 +18,12 @@ from typing import Any, Final
 import click
 
 from benchmarks.options import programs_options
-from benchmarks.programs import label
 from benchmarks.publishing import Measured, published
-from benchmarks.reference.deployment import Deployment, deployed, key
 from benchmarks.tables import table
 from dualmode.api import etcdserverpb as pb
-from tests.interop.grpc_client import open_channel, path_of
+from tests.harness.deployment import Deployment, deployed, key
+from tests.harness.grpc_client import open_channel, path_of
+from tests.harness.programs import label
 
 _PUT_INTERVAL_SECONDS: Final = 0.01
 _TIMEOUT_SECONDS: Final = 30.0

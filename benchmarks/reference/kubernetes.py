@@ -6,14 +6,12 @@ follows them. Every response is checked, and the watch must see each change exac
 
 from __future__ import annotations
 
-import contextlib
 import functools
 import json
-import secrets
 import tempfile
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from statistics import median
@@ -23,68 +21,16 @@ import click
 import httpx
 
 from benchmarks.options import REPETITIONS_OPTION, programs_options
-from benchmarks.programs import label
 from benchmarks.publishing import Measured, published
-from benchmarks.reference.deployment import deployed
 from benchmarks.reference.loads import OBJECT_BYTES
 from benchmarks.tables import table
-from tests.interop.processes import ServerProcess, free_port
-from tests.interop.servers import Certificates
+from tests.harness.deployment import deployed
+from tests.harness.kube_apiserver import api_server
+from tests.harness.programs import label
 
 _OBJECTS: Final = "/api/v1/namespaces/kube-public/configmaps"
 _CLIENTS: Final = 8
 _PAGE_OBJECTS: Final = 500
-_TIMEOUT_SECONDS: Final = 60.0
-
-
-def api_server_command(
-    program: str, urls: list[str], tls: Certificates, directory: Path, port: int, token: str
-) -> list[str]:
-    """Return the command of a kube-apiserver on loopback, and write the file that makes `token` an administrator's."""
-    tokens = directory / "tokens.csv"
-    tokens.write_text(f"{token},admin,admin,system:masters\n")
-    return [
-        program,
-        "--etcd-servers=" + ",".join(urls),
-        f"--etcd-cafile={tls.authority}",
-        f"--etcd-certfile={tls.client_certificate}",
-        f"--etcd-keyfile={tls.client_key}",
-        *("--bind-address=127.0.0.1", "--advertise-address=127.0.0.1", f"--secure-port={port}"),
-        "--endpoint-reconciler-type=none",  # It refuses a loopback address.
-        f"--tls-cert-file={tls.server_certificate}",
-        f"--tls-private-key-file={tls.server_key}",
-        f"--token-auth-file={tokens}",
-        "--service-account-issuer=benchmark",
-        f"--service-account-key-file={tls.peer_certificate}",
-        f"--service-account-signing-key-file={tls.peer_key}",
-        "--service-cluster-ip-range=10.0.0.0/24",
-    ]
-
-
-@contextlib.contextmanager
-def api_server(program: str, urls: list[str], tls: Certificates, directory: Path) -> Iterator[httpx.Client]:
-    """Run kube-apiserver on loopback with the store at `urls`, and yield an administrator's client."""
-    port, token = free_port(), secrets.token_hex()
-    command = api_server_command(program, urls, tls, directory, port, token)
-    with httpx.Client(
-        base_url=f"https://127.0.0.1:{port}",
-        verify=tls.client_context(),
-        headers={"Authorization": f"Bearer {token}"},
-        timeout=_TIMEOUT_SECONDS,
-        trust_env=False,
-    ) as http:
-
-        def is_ready() -> bool:
-            with contextlib.suppress(httpx.TransportError):
-                return http.get("/readyz").is_success and http.get("/api/v1/namespaces/kube-public").is_success
-            return False
-
-        process = ServerProcess("kube-apiserver", command, directory, is_ready)
-        try:
-            process.start()
-            yield http
-        finally:
-            process.kill()
 
 
 def _request(http: httpx.Client, method: str, path: str = "", **options: Any) -> Any:

@@ -24,11 +24,11 @@ import click
 
 from benchmarks.load.grpc_go import GoLikeConnection
 from benchmarks.load.http2 import StreamEndedError
-from benchmarks.reference.deployment import PREFIX, Deployment, deployed, key
 from benchmarks.reference.loads import client_context
 from dualmode.api import etcdserverpb as pb
-from tests.interop.grpc_client import connect
-from tests.interop.servers import Certificates
+from tests.harness.deployment import PREFIX, Deployment, deployed, key
+from tests.harness.grpc_client import connect
+from tests.harness.servers import Certificates
 
 #: How long etcd's client waits before it opens a new keep-alive stream.
 _RETRY_SECONDS: Final = 0.5

@@ -15,10 +15,10 @@ from benchmarks.load import go_client
 from benchmarks.load.result import LoadFailedError, Result
 from benchmarks.load.session import KEEP_ALIVE, READY, Script, Session, after
 from benchmarks.measure import Sampler, cpu_microseconds, measure_in_turn
-from benchmarks.reference.deployment import KEYS, PREFIX, VALUE_BYTES, Deployment, key
 from benchmarks.tables import Row
 from dualmode.api import etcdserverpb as pb
-from tests.interop.servers import Certificates, Server
+from tests.harness.deployment import KEYS, PREFIX, VALUE_BYTES, Deployment, key
+from tests.harness.servers import Certificates, Server
 
 OBJECT_BYTES: Final = 2048
 _LEASE_TTL_SECONDS: Final = 3600

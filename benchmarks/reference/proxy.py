@@ -14,16 +14,15 @@ from typing import Final
 
 import click
 
-from benchmarks.measure import put_all
 from benchmarks.options import REPETITIONS_OPTION, SECONDS_OPTION, programs_options
-from benchmarks.programs import command, is_etcd, label, member_command
 from benchmarks.publishing import Measured, published
-from benchmarks.reference.deployment import KEYS, VALUE_BYTES, Deployment, key
 from benchmarks.reference.loads import Load
 from benchmarks.tables import Rows, comparison
-from tests.interop.grpc_client import connect
-from tests.interop.processes import ServerProcess, free_port, is_listening
-from tests.interop.servers import Server, make_certificates, start_member
+from tests.harness.deployment import KEYS, VALUE_BYTES, Deployment, key, put_all
+from tests.harness.grpc_client import connect
+from tests.harness.processes import ServerProcess, free_port, is_listening
+from tests.harness.programs import command, is_etcd, label, member_command
+from tests.harness.servers import Server, make_certificates, start_member
 
 LOADS: Final = {
     "Range, 1 client": Load("get", 1, "all"),

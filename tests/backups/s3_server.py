@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.interop.processes import free_port
+from tests.harness.processes import free_port
 
 _ACCESS_KEY, _SECRET_KEY = "test-access-key", "test-secret-key"
 

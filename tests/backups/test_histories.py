@@ -26,8 +26,8 @@ from dualmode.ctl.snapshot_save import save
 from tests.backups.commands import run_backup
 from tests.backups.listing import list_backups
 from tests.campaigns.runbooks.page import ROOT, moved, operators_environment, own_address
-from tests.interop.grpc_client import Client
-from tests.interop.processes import free_port
+from tests.harness.grpc_client import Client
+from tests.harness.processes import free_port
 
 pytestmark = pytest.mark.slow
 

@@ -19,7 +19,7 @@ from dualmode.backups.errors import LocationError, NoBackupsError
 from dualmode.backups.locations import open_location
 from tests.backups.commands import run_backup
 from tests.backups.listing import list_backups
-from tests.interop.processes import free_port, start_program
+from tests.harness.processes import free_port, start_program
 
 pytestmark = pytest.mark.slow
 

@@ -12,7 +12,7 @@ from click.testing import CliRunner
 from benchmarks import BENCHMARKS, interference, pauses, publishing, workloads
 from benchmarks.__main__ import main
 from benchmarks.reference import cpu, leases, proxy
-from benchmarks.reference.deployment import deployed
+from tests.harness.deployment import deployed
 
 
 @pytest.fixture(autouse=True)

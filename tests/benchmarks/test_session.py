@@ -13,8 +13,8 @@ from benchmarks.load.result import LoadFailedError
 from benchmarks.load.session import READY, Script, Session
 from benchmarks.steady import SteadyLoad
 from dualmode.api import etcdserverpb as pb
-from tests.interop.grpc_client import connect
-from tests.interop.servers import Server, start_dualmode
+from tests.harness.grpc_client import connect
+from tests.harness.servers import Server, start_dualmode
 
 pytestmark = pytest.mark.slow
 

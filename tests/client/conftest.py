@@ -5,7 +5,7 @@ from collections.abc import Iterator
 import pytest
 
 import dualmode
-from tests.interop.servers import Certificates, Server, make_certificates, start_etcd
+from tests.harness.servers import Certificates, Server, make_certificates, start_etcd
 
 
 @pytest.fixture(scope="session")

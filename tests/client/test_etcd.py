@@ -8,7 +8,7 @@ from dualmode.client.status import CallError
 from dualmode.edge.tls import ClientTlsOptions
 from dualmode.errors import Code
 from tests.client.channel import open_channel
-from tests.interop.servers import Certificates, Server
+from tests.harness.servers import Certificates, Server
 
 pytestmark = pytest.mark.interop
 

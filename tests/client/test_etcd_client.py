@@ -7,7 +7,7 @@ from dualmode.client.etcd import EtcdClient
 from dualmode.client.status import CallError
 from dualmode.errors import Code
 from tests.client.channel import open_channel
-from tests.interop.servers import Server
+from tests.harness.servers import Server
 
 pytestmark = pytest.mark.interop
 

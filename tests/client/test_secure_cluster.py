@@ -9,8 +9,8 @@ import pytest
 
 import dualmode
 from tests.client.programs import OpenClient, on_every_driver
-from tests.interop.clusters.cluster import Cluster
-from tests.interop.secure_cluster import secure_cluster
+from tests.harness.cluster import Cluster
+from tests.harness.secure_cluster import secure_cluster
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("client-secure-cluster")]
 

@@ -9,7 +9,7 @@ import pytest
 
 from dualmode.config.option import Mode, Option
 from dualmode.config.options import BY_NAME, BY_YAML_PATH, GROUPS, OPTIONS, YAML_GROUPS
-from tests.interop.servers import DEBIAN_ETCD, ETCD
+from tests.harness.servers import DEBIAN_ETCD, ETCD
 
 #: Flags that etcd 3.6 has and 3.5.1 lacks.
 ADDED_IN_36 = frozenset(

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from dualmode.main import main
-from tests.interop.processes import free_port
+from tests.harness.processes import free_port
 
 
 def etcd_commands(directory: Path, size: int) -> dict[str, list[str]]:

@@ -6,7 +6,7 @@ import pytest
 
 from dualmode import Client, EtcdError
 from dualmode.ctl.program import main
-from tests.interop.clusters.cluster import Cluster
+from tests.harness.cluster import Cluster
 
 pytestmark = pytest.mark.slow
 

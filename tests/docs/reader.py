@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tests.campaigns.runbooks.page import ROOT, operators_environment
-from tests.interop.namespaces import unshare_command
+from tests.harness.namespaces import unshare_command
 
 TIMEOUT_SECONDS = 120
 DIAGNOSE = "dualmode ctl diagnose\n"

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.docs.reader import open_reader
-from tests.interop import curl
+from tests.harness import curl
 
 
 @pytest.mark.slow

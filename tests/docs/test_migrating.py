@@ -9,8 +9,8 @@ import subprocess
 import pytest
 
 from tests.campaigns.runbooks.page import ROOT, operators_environment, with_lost_responses
-from tests.interop.namespaces import unshare_command
-from tests.interop.servers import ETCD
+from tests.harness.namespaces import unshare_command
+from tests.harness.servers import ETCD
 
 SET_UP = r"""
 mount -t tmpfs none /var/lib

@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 from tests.campaigns.runbooks.page import ROOT, operators_environment
-from tests.interop.namespaces import unshare_command
+from tests.harness.namespaces import unshare_command
 
 #: `serve` stands for running a server in another terminal, and waiting until it logs that it is ready.
 SET_UP = """

@@ -7,7 +7,7 @@ import yaml
 
 from tests.campaigns.runbooks.page import ROOT
 from tests.docs.reader import open_reader
-from tests.interop import curl
+from tests.harness import curl
 
 PLAIN = """
 name: m1

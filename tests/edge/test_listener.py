@@ -9,7 +9,7 @@ import pytest
 from dualmode.edge.address import ListenSocket, listen_sockets
 from dualmode.edge.listener import TCP_KEEPALIVE_SECONDS, bind, bind_all
 from dualmode.errors import StartError
-from tests.interop.processes import free_port
+from tests.harness.processes import free_port
 
 
 def listen_socket_of(url: str) -> ListenSocket:

@@ -16,7 +16,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from tests.interop.python_clients import CannotInstallError
+from tests.harness.python_clients import CannotInstallError
 
 ROOT: Final = Path(__file__).parents[2]
 INSTALL_TIMEOUT_SECONDS: Final = 900

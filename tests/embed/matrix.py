@@ -19,7 +19,7 @@ from typing import Final
 
 from tests.embed.environments import environment
 from tests.embed.programs import run_program
-from tests.interop.python_clients import CannotInstallError
+from tests.harness.python_clients import CannotInstallError
 
 #: The program for threads and green threads.
 SYNC_PROGRAM: Final = """

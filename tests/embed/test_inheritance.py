@@ -8,7 +8,7 @@ import sys
 import pytest
 
 import dualmode
-from tests.interop.servers import make_certificates
+from tests.harness.servers import make_certificates
 
 #: Starts a first member, changes its own state, and prints that state and a second member's.
 PROGRAM = """

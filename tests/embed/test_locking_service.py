@@ -11,7 +11,7 @@ import pytest
 import dualmode
 from dualmode.embed.member import wait_until
 from tests.embed.test_projects import python, web_server  # noqa: F401 - `python` is a fixture
-from tests.interop.processes import free_port
+from tests.harness.processes import free_port
 
 ROUTES = (
     "streaming-handler",

@@ -9,7 +9,7 @@ import pytest
 from tests.embed.environments import environment
 from tests.embed.matrix import KINDS, Kind
 from tests.embed.programs import run_program
-from tests.interop.python_clients import CannotInstallError
+from tests.harness.python_clients import CannotInstallError
 
 
 @pytest.mark.slow

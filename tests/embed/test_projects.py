@@ -18,8 +18,8 @@ import dualmode
 from dualmode.embed.member import wait_until
 from tests.embed.environments import environment
 from tests.embed.examples import write_examples
-from tests.interop.processes import free_port
-from tests.interop.python_clients import CannotInstallError
+from tests.harness.processes import free_port
+from tests.harness.python_clients import CannotInstallError
 
 ROOT = Path(__file__).parents[2]
 EXAMPLES = ROOT / "examples"

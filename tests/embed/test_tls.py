@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 import dualmode
-from tests.interop.servers import Certificates, make_certificates
+from tests.harness.servers import Certificates, make_certificates
 
 
 @pytest.fixture(scope="module")

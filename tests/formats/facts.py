@@ -9,7 +9,7 @@ import hashlib
 from typing import Any, Final
 
 from dualmode.api import etcdserverpb as pb
-from tests.interop.grpc_client import open_channel
+from tests.harness.grpc_client import open_channel
 
 ROOT: Final = ("root", "of all")
 _TIMEOUT_SECONDS: Final = 10.0

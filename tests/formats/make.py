@@ -28,10 +28,10 @@ import grpc
 from dualmode.api import authpb
 from dualmode.api import etcdserverpb as pb
 from tests.formats.facts import ROOT, MemberConnection, all_facts, local_facts
-from tests.interop.clusters.cluster import PROGRAMS, Cluster, eventually
-from tests.interop.processes import is_http_ok
-from tests.interop.servers import Server, start_member
-from tests.interop.writer import PAIRS_AND_NEW_KEYS, ConcurrentWriters
+from tests.harness.cluster import PROGRAMS, Cluster, eventually
+from tests.harness.processes import is_http_ok
+from tests.harness.servers import Server, start_member
+from tests.harness.writer import PAIRS_AND_NEW_KEYS, ConcurrentWriters
 
 #: RocksDB's info log is left out: it holds no data, and contains paths of the machine that wrote it.
 _PACK: Final = ("tar", "--sparse", "--owner=0", "--group=0", "--numeric-owner", "--exclude=LOG", "--exclude=LOG.old.*")

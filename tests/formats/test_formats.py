@@ -23,8 +23,8 @@ from dualmode.storage.backend import Backend
 from dualmode.storage.migration import FORMAT, STATE_ROW
 from dualmode.storage.rocksdb import open_families
 from tests.formats.facts import ROOT, MemberConnection, all_facts
-from tests.interop.processes import ServerProcess, free_port, is_http_ok
-from tests.interop.servers import DUALMODE
+from tests.harness.processes import ServerProcess, free_port, is_http_ok
+from tests.harness.servers import DUALMODE
 from tests.storage.killed_migration import STEPS
 
 ARCHIVES = Path(__file__).parent

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from dualmode.embed.member import wait_until
-from tests.interop.processes import environment, free_port, is_http_ok, is_listening
+from tests.harness.processes import environment, free_port, is_http_ok, is_listening
 
 ROOT = Path(__file__).parents[2]
 TIMEOUT_SECONDS = 600

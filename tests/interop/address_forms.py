@@ -25,9 +25,9 @@ import trustme
 
 import dualmode
 from tests.edge.certificates import write_pair
-from tests.interop.namespaces import require_own_namespaces
-from tests.interop.processes import start_program
-from tests.interop.servers import DUALMODE, ETCD, ETCDCTL
+from tests.harness.namespaces import require_own_namespaces
+from tests.harness.processes import start_program
+from tests.harness.servers import DUALMODE, ETCD, ETCDCTL
 
 CERTIFICATE_NAMES = ("*.headless", "*.pods.test", "exact.test", "only-v6.test", "both.test", "127.0.0.1", "::1")
 #: Whether the certificate is valid for each host.

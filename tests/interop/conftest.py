@@ -13,14 +13,14 @@ from pathlib import Path
 import pytest
 
 import dualmode
-from tests.interop.ctl import CtlRunner, InProcessRunner, ServerGroup, server_group_of
-from tests.interop.failure_logs import pytest_runtest_makereport  # noqa: F401
-from tests.interop.grpc_client import connect
-from tests.interop.server_pool import ServerPool, open_pair
-from tests.interop.servers import (
+from tests.harness.failure_logs import pytest_runtest_makereport  # noqa: F401
+from tests.harness.grpc_client import connect
+from tests.harness.servers import (
     ETCDCTL,
     Server,
 )
+from tests.interop.ctl import CtlRunner, InProcessRunner, ServerGroup, server_group_of
+from tests.interop.server_pool import ServerPool, open_pair
 from tests.interop.shell import Shell
 
 

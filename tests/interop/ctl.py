@@ -19,9 +19,9 @@ from typing import Final
 from unittest import mock
 
 from dualmode.main import main
-from tests.interop.grpc_client import Client, connect, reset_servers
-from tests.interop.processes import environment
-from tests.interop.servers import DEBIAN_ETCDCTL, Server
+from tests.harness.grpc_client import Client, connect, reset_servers
+from tests.harness.processes import environment
+from tests.harness.servers import DEBIAN_ETCDCTL, Server
 
 #: Thousands of etcdctl processes run. Disabling Go's garbage collector and threads saves a fifth of their time.
 _ENVIRONMENT: Final = {"ETCDCTL_API": "3", "GOGC": "off", "GOMAXPROCS": "1"}

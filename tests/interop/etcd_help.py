@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from dualmode.ctl.command_line.commands import Command
-from tests.interop.processes import environment
+from tests.harness.processes import environment
 
 Words = tuple[str, ...]
 

@@ -10,9 +10,8 @@ from typing import TypeVar, cast
 
 import pytest
 
-from tests.interop.ctl import ServerGroup, server_group_of
-from tests.interop.server_under_test import start_server_under_test
-from tests.interop.servers import (
+from tests.harness.server_under_test import start_server_under_test
+from tests.harness.servers import (
     DEBIAN_ETCDCTL,
     ETCDCTL,
     Certificates,
@@ -21,6 +20,7 @@ from tests.interop.servers import (
     start_etcd,
     start_proxy,
 )
+from tests.interop.ctl import ServerGroup, server_group_of
 
 #: All compared members have the same name, because etcdctl prints it.
 NAME = "one"

@@ -9,9 +9,9 @@ from typing import Any
 import grpc
 
 from dualmode.api import etcdserverpb as pb
-from tests.interop.grpc_client import Client, connect
-from tests.interop.processes import environment
-from tests.interop.servers import ETCDCTL, Server
+from tests.harness.grpc_client import Client, connect
+from tests.harness.processes import environment
+from tests.harness.servers import ETCDCTL, Server
 
 NAME = "one"
 PEER_URL = "http://127.0.0.1:1"  # for members that never contact a peer

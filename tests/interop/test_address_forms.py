@@ -4,8 +4,8 @@ import json
 
 import pytest
 
+from tests.harness.namespaces import run_in_namespaces
 from tests.interop.address_forms import HOSTS, LISTEN_HOSTS
-from tests.interop.namespaces import run_in_namespaces
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
 

@@ -18,11 +18,11 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 
 from dualmode.api import authpb
 from dualmode.api import etcdserverpb as pb
+from tests.harness.grpc_client import Client
+from tests.harness.json_client import post
+from tests.harness.server_under_test import IS_DUALMODE, IS_PROXY, start_server_under_test
+from tests.harness.servers import ETCDCTL, Certificates, Server, make_certificates, start_etcd
 from tests.interop.ctl import server_group_of
-from tests.interop.grpc_client import Client
-from tests.interop.json_client import post
-from tests.interop.server_under_test import IS_DUALMODE, IS_PROXY, start_server_under_test
-from tests.interop.servers import ETCDCTL, Certificates, Server, make_certificates, start_etcd
 
 pytestmark = pytest.mark.interop
 

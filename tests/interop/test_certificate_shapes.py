@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 from tests.edge.tls.shapes import shapes
-from tests.interop.processes import is_http_ok
-from tests.interop.servers import make_certificates, start_dualmode, start_etcd
+from tests.harness.processes import is_http_ok
+from tests.harness.servers import make_certificates, start_dualmode, start_etcd
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
 

@@ -15,9 +15,9 @@ import httpx
 import pytest
 
 from dualmode.api import etcdserverpb
-from tests.interop.grpc_client import Client
-from tests.interop.servers import Server, start_dualmode, start_proxy
-from tests.interop.websocket import WebSocketClient
+from tests.harness.grpc_client import Client
+from tests.harness.servers import Server, start_dualmode, start_proxy
+from tests.harness.websocket import WebSocketClient
 
 pytestmark = pytest.mark.interop
 PER_SECOND = 10

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.servers import DEBIAN_ETCD
 from tests.interop.clusters.scenarios import SCENARIOS
-from tests.interop.servers import DEBIAN_ETCD
 
 pytestmark = pytest.mark.interop
 

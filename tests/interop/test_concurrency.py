@@ -15,10 +15,10 @@ import httpx
 import pytest
 
 from dualmode.api import v3electionpb, v3lockpb
-from tests.interop.grpc_client import Client, connect, reset_servers
-from tests.interop.json_client import b64, post
+from tests.harness.grpc_client import Client, connect, reset_servers
+from tests.harness.json_client import b64, post
+from tests.harness.servers import Server
 from tests.interop.server_pool import ServerPool
-from tests.interop.servers import Server
 
 pytestmark = pytest.mark.interop
 

@@ -9,9 +9,9 @@ from pathlib import Path
 import httpx
 import pytest
 
-from tests.interop.clusters.cluster import eventually
-from tests.interop.processes import free_port
-from tests.interop.servers import start_dualmode, start_proxy
+from tests.harness.cluster import eventually
+from tests.harness.processes import free_port
+from tests.harness.servers import start_dualmode, start_proxy
 
 pytestmark = pytest.mark.interop
 

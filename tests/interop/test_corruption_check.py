@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.interop.clusters.cluster import ROOT_PASSWORD, eventually
-from tests.interop.secure_cluster import secure_cluster
+from tests.harness.cluster import ROOT_PASSWORD, eventually
+from tests.harness.secure_cluster import secure_cluster
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
 

@@ -10,12 +10,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.interop.clusters.cluster import Cluster, ClusterMember, eventually
+from tests.harness.cluster import Cluster, ClusterMember, eventually
+from tests.harness.grpc_client import connect
+from tests.harness.server_under_test import start_server_under_test
+from tests.harness.servers import start_dualmode
+from tests.harness.writer import NEW_KEYS, PAIRS_AND_NEW_KEYS, ConcurrentWriters, check_server
 from tests.interop.clusters.scenarios import DUALMODE_SNAPSHOTS_OFTEN, check_all, targets
-from tests.interop.grpc_client import connect
-from tests.interop.server_under_test import start_server_under_test
-from tests.interop.servers import start_dualmode
-from tests.interop.writer import NEW_KEYS, PAIRS_AND_NEW_KEYS, ConcurrentWriters, check_server
 
 pytestmark = pytest.mark.interop
 

@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 
 from dualmode.ctl.etcdctl import CTL
-from tests.interop.clusters.cluster import eventually
+from tests.harness.cluster import eventually
+from tests.harness.servers import DEBIAN_ETCDCTL, ETCDCTL
 from tests.interop.ctl import CtlRunner, InProcessRunner, Output, ServerGroup, server_group_of
 from tests.interop.etcd_help import missing_commands_and_flags
 from tests.interop.server_pool import ServerPool
-from tests.interop.servers import DEBIAN_ETCDCTL, ETCDCTL
 
 pytestmark = pytest.mark.interop
 

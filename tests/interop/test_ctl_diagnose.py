@@ -14,10 +14,10 @@ import pytest
 from dualmode import Client, EtcdError
 from dualmode.api import etcdserverpb as pb
 from dualmode.ctl.program import main
-from tests.interop.clusters import slow_disk
-from tests.interop.clusters.cluster import Cluster, eventually
-from tests.interop.processes import free_port
-from tests.interop.servers import make_certificates, start_dualmode, start_proxy
+from tests.harness import slow_disk
+from tests.harness.cluster import Cluster, eventually
+from tests.harness.processes import free_port
+from tests.harness.servers import make_certificates, start_dualmode, start_proxy
 
 pytestmark = pytest.mark.interop
 

@@ -19,8 +19,8 @@ from typing import Any
 import pytest
 
 import dualmode
-from tests.interop.clusters.cluster import eventually
-from tests.interop.processes import free_port
+from tests.harness.cluster import eventually
+from tests.harness.processes import free_port
 from tests.interop.server_pool import ServerPool
 from tests.interop.shell import SCRIPT_TIMEOUT_SECONDS, Shell
 

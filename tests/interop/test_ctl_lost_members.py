@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import dualmode
-from tests.interop.clusters.cluster import Cluster, eventually
+from tests.harness.cluster import Cluster, eventually
 from tests.interop.shell import SCRIPT_TIMEOUT_SECONDS, Shell
 
 pytestmark = pytest.mark.interop

@@ -7,12 +7,12 @@ from typing import Any
 
 import pytest
 
-from tests.interop.curl import PROGRAM, PROTOCOLS, curl, curl_lines
-from tests.interop.grpc_client import connect, reset_servers
-from tests.interop.json_client import b64
+from tests.harness.curl import PROGRAM, PROTOCOLS, curl, curl_lines
+from tests.harness.grpc_client import connect, reset_servers
+from tests.harness.json_client import b64
+from tests.harness.server_under_test import IS_DUALMODE, TARGET
+from tests.harness.servers import Server, start_proxy
 from tests.interop.server_pool import ServerPool
-from tests.interop.server_under_test import IS_DUALMODE, TARGET
-from tests.interop.servers import Server, start_proxy
 
 pytestmark = [
     pytest.mark.interop,

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from dualmode.api import etcdserverpb
-from tests.interop.clusters.cluster import TIMEOUT_SECONDS, Cluster, eventually
-from tests.interop.grpc_client import RequestFeed, once
+from tests.harness.cluster import TIMEOUT_SECONDS, Cluster, eventually
+from tests.harness.grpc_client import RequestFeed, once
 
 pytestmark = pytest.mark.interop
 

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.interop.processes import environment
-from tests.interop.servers import DUALMODE, ETCDCTL, make_certificates
+from tests.harness.processes import environment
+from tests.harness.servers import DUALMODE, ETCDCTL, make_certificates
 
 pytestmark = pytest.mark.interop
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from tests.harness.server_under_test import IS_MULTI_MEMBER
 from tests.interop.ctl import InProcessRunner, Output, ServerGroup
 from tests.interop.scenarios import Scenario, load
-from tests.interop.server_under_test import IS_MULTI_MEMBER
 
 pytestmark = pytest.mark.interop
 

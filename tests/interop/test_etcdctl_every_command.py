@@ -17,13 +17,13 @@ from pathlib import Path
 import pytest
 
 from tests.campaigns.differential.reset import can_change_members, wait_until_ready_for_a_change
-from tests.interop.clusters.cluster import eventually
+from tests.harness.cluster import eventually
+from tests.harness.grpc_client import connect
+from tests.harness.processes import environment
+from tests.harness.server_under_test import IS_MULTI_MEMBER
+from tests.harness.servers import DEBIAN_ETCDCTL, ETCDCTL
 from tests.interop.ctl import CtlRunner, ServerGroup
-from tests.interop.grpc_client import connect
-from tests.interop.processes import environment
 from tests.interop.server_pool import ServerPool, open_pair
-from tests.interop.server_under_test import IS_MULTI_MEMBER
-from tests.interop.servers import DEBIAN_ETCDCTL, ETCDCTL
 
 pytestmark = pytest.mark.interop
 

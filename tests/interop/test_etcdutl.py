@@ -17,8 +17,8 @@ from dualmode.storage.backend import Backend
 from dualmode.storage.bbolt.dump import dump
 from dualmode.storage.bbolt.writer import Writer
 from dualmode.storage.mvcc.store import Store
+from tests.harness.servers import ETCDUTL
 from tests.interop.etcd_help import missing_commands_and_flags
-from tests.interop.servers import ETCDUTL
 
 pytestmark = pytest.mark.interop
 

@@ -9,9 +9,9 @@ import grpc
 import pytest
 
 from dualmode.api import etcdserverpb, healthpb, reflectionpb, reflectionpb_v1alpha
-from tests.interop.grpc_client import Client, RequestFeed, connect, open_channel, reset_servers
+from tests.harness.grpc_client import Client, RequestFeed, connect, open_channel, reset_servers
+from tests.harness.server_under_test import IS_DUALMODE
 from tests.interop.server_pool import ServerPool
-from tests.interop.server_under_test import IS_DUALMODE
 
 pytestmark = pytest.mark.interop
 

@@ -13,9 +13,9 @@ import pytest
 
 from dualmode.member.replica.epoch_record import read_epoch
 from dualmode.member.snapshots.restoring import RestorePlan, restore_snapshot
-from tests.interop.clusters.cluster import Cluster, ClusterMember, eventually
-from tests.interop.processes import free_port
-from tests.interop.servers import ETCDUTL
+from tests.harness.cluster import Cluster, ClusterMember, eventually
+from tests.harness.processes import free_port
+from tests.harness.servers import ETCDUTL
 
 pytestmark = pytest.mark.interop
 

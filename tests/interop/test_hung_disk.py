@@ -11,10 +11,10 @@ import pytest
 
 from dualmode import errors
 from dualmode.api import etcdserverpb, v3electionpb, v3lockpb
-from tests.interop.clusters import slow_disk
-from tests.interop.clusters.cluster import ROOT_PASSWORD, TIMEOUT_SECONDS, Cluster, eventually
-from tests.interop.grpc_client import Client, RequestFeed, once
-from tests.interop.servers import make_certificates
+from tests.harness import slow_disk
+from tests.harness.cluster import ROOT_PASSWORD, TIMEOUT_SECONDS, Cluster, eventually
+from tests.harness.grpc_client import Client, RequestFeed, once
+from tests.harness.servers import make_certificates
 
 pytestmark = pytest.mark.interop
 

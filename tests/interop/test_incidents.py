@@ -12,10 +12,10 @@ import pytest
 from dualmode import EtcdError
 from dualmode.datadir import MARKER
 from dualmode.main import main
-from tests.interop.clusters import slow_disk
-from tests.interop.clusters.cluster import Cluster
-from tests.interop.processes import free_port
-from tests.interop.servers import make_certificates
+from tests.harness import slow_disk
+from tests.harness.cluster import Cluster
+from tests.harness.processes import free_port
+from tests.harness.servers import make_certificates
 from tests.interop.test_ctl_diagnose import NAMES, Operator
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]

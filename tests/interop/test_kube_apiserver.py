@@ -14,10 +14,10 @@ from pathlib import Path
 import httpx
 import pytest
 
-from benchmarks.reference.kubernetes import api_server
-from tests.interop.clusters import slow_disk
-from tests.interop.clusters.cluster import Cluster, eventually
-from tests.interop.servers import make_certificates
+from tests.harness import slow_disk
+from tests.harness.cluster import Cluster, eventually
+from tests.harness.kube_apiserver import api_server
+from tests.harness.servers import make_certificates
 
 pytestmark = [
     pytest.mark.interop,

@@ -7,7 +7,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.interop.clusters.cluster import Cluster
+from tests.harness.cluster import Cluster
 from tests.interop.test_ctl_diagnose import NAMES, Operator
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.interop.clusters.cluster import Cluster
+from tests.harness.cluster import Cluster
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
 

@@ -12,11 +12,11 @@ import grpc
 import pytest
 
 from dualmode.api import etcdserverpb as pb
-from tests.interop.clusters.cluster import eventually
-from tests.interop.grpc_client import Client, connect, error_of, reset_servers
+from tests.harness.cluster import eventually
+from tests.harness.grpc_client import Client, connect, error_of, reset_servers
+from tests.harness.server_under_test import start_server_under_test
+from tests.harness.servers import ETCDCTL, Server, start_etcd
 from tests.interop.server_pool import ServerPool
-from tests.interop.server_under_test import start_server_under_test
-from tests.interop.servers import ETCDCTL, Server, start_etcd
 
 pytestmark = pytest.mark.interop
 

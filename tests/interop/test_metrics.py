@@ -8,9 +8,9 @@ import time
 
 import pytest
 
-from tests.interop.grpc_client import connect
+from tests.harness.grpc_client import connect
+from tests.harness.servers import Server
 from tests.interop.server_pool import ServerPool
-from tests.interop.servers import Server
 
 pytestmark = pytest.mark.interop
 

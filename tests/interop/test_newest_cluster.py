@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from dualmode.member.snapshots.importing import import_data_dir
-from tests.interop.clusters.cluster import Cluster, ClusterMember, eventually
-from tests.interop.grpc_client import Client
+from tests.harness.cluster import Cluster, ClusterMember, eventually
+from tests.harness.grpc_client import Client
 from tests.member.snapshots.etcd_dir import EtcdDir
 
 pytestmark = pytest.mark.interop

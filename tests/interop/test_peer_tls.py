@@ -6,8 +6,8 @@ from pathlib import Path
 import httpx
 import pytest
 
-from tests.interop.clusters.cluster import Cluster, eventually
-from tests.interop.servers import Certificates, make_certificates
+from tests.harness.cluster import Cluster, eventually
+from tests.harness.servers import Certificates, make_certificates
 
 pytestmark = pytest.mark.interop
 

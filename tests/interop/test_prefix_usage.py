@@ -12,7 +12,7 @@ import httpx
 import pytest
 
 import dualmode
-from tests.interop.clusters.cluster import eventually
+from tests.harness.cluster import eventually
 
 pytestmark = pytest.mark.interop
 MAX_KEYS, MAX_BYTES = 30, 400

@@ -11,9 +11,9 @@ import httpx
 import pytest
 
 from dualmode.api import authpb
-from tests.interop.clusters.cluster import eventually
-from tests.interop.grpc_client import Client, error_of
-from tests.interop.servers import Server, start_dualmode, start_etcd, start_proxy
+from tests.harness.cluster import eventually
+from tests.harness.grpc_client import Client, error_of
+from tests.harness.servers import Server, start_dualmode, start_etcd, start_proxy
 
 pytestmark = pytest.mark.interop
 

@@ -12,11 +12,11 @@ import grpc
 import httpx
 import pytest
 
-from tests.interop.clusters.cluster import Cluster, eventually
-from tests.interop.grpc_client import Client, error_of, try_put
-from tests.interop.proxy_process import DualmodeProxy
-from tests.interop.servers import ETCD_CRASH_FLAGS, start_proxy
-from tests.interop.writer import PREFIX, PREFIX_END, ConcurrentWriters, check_server
+from tests.harness.cluster import Cluster, eventually
+from tests.harness.grpc_client import Client, error_of, try_put
+from tests.harness.proxy_process import DualmodeProxy
+from tests.harness.servers import ETCD_CRASH_FLAGS, start_proxy
+from tests.harness.writer import PREFIX, PREFIX_END, ConcurrentWriters, check_server
 
 pytestmark = pytest.mark.interop
 

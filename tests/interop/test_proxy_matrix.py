@@ -21,11 +21,11 @@ from google.protobuf.message_factory import GetMessageClass
 
 from dualmode.api.descriptors import POOL
 from dualmode.api.methods import METHODS
-from tests.interop.clusters.cluster import ROOT_PASSWORD, TIMEOUT_SECONDS, Cluster
-from tests.interop.json_client import b64
-from tests.interop.secure_cluster import secure_cluster
-from tests.interop.servers import Certificates, Server
-from tests.interop.websocket import WebSocketClient
+from tests.harness.cluster import ROOT_PASSWORD, TIMEOUT_SECONDS, Cluster
+from tests.harness.json_client import b64
+from tests.harness.secure_cluster import secure_cluster
+from tests.harness.servers import Certificates, Server
+from tests.harness.websocket import WebSocketClient
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
 

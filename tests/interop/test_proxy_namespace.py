@@ -17,10 +17,10 @@ import grpc
 import pytest
 
 from dualmode.api import etcdserverpb as pb
-from tests.interop.grpc_client import Client, RequestFeed, connect
-from tests.interop.json_client import b64, post
-from tests.interop.processes import ServerProcess, free_port
-from tests.interop.servers import ETCD, ETCDCTL, Server, start_dualmode, start_etcd, start_proxy
+from tests.harness.grpc_client import Client, RequestFeed, connect
+from tests.harness.json_client import b64, post
+from tests.harness.processes import ServerProcess, free_port
+from tests.harness.servers import ETCD, ETCDCTL, Server, start_dualmode, start_etcd, start_proxy
 
 pytestmark = pytest.mark.interop
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.interop.python_clients import (
+from tests.harness.python_clients import (
     CLIENTS,
     CannotInstallError,
     PythonClient,

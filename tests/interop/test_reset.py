@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.interop.grpc_client import connect, reset_servers
+from tests.harness.grpc_client import connect, reset_servers
 from tests.interop.server_pool import ServerPool
 
 pytestmark = pytest.mark.interop

@@ -21,9 +21,9 @@ from tests.backups.conftest import member
 from tests.backups.s3_server import S3Server, s3
 from tests.backups.test_continuous import running_job, wait_for_revision
 from tests.campaigns.comparison.programs import LAST_RELEASE, oracle
-from tests.interop.clusters.cluster import Cluster, eventually
-from tests.interop.grpc_client import connect
-from tests.interop.servers import ETCDUTL, make_certificates, start_dualmode, start_etcd
+from tests.harness.cluster import Cluster, eventually
+from tests.harness.grpc_client import connect
+from tests.harness.servers import ETCDUTL, make_certificates, start_dualmode, start_etcd
 from tests.interop.snapshots import NAME, restore_flags, run, visible_state, write_history
 
 __all__ = ["member", "s3"]

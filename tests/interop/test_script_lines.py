@@ -12,9 +12,9 @@ from typing import Final
 
 import pytest
 
+from tests.harness.servers import ETCDCTL, ETCDUTL
 from tests.interop.ctl import CtlRunner, ServerGroup, server_group_of
 from tests.interop.server_pool import ServerPool
-from tests.interop.servers import ETCDCTL, ETCDUTL
 from tests.interop.shell import SCRIPT_TIMEOUT_SECONDS, Shell
 
 pytestmark = pytest.mark.interop

@@ -13,11 +13,11 @@ from typing import Any
 import grpc
 import pytest
 
-from tests.interop.clusters.cluster import Cluster, eventually
-from tests.interop.grpc_client import Client
-from tests.interop.secure_cluster import secure_cluster
-from tests.interop.servers import Certificates, Server
-from tests.interop.websocket import WebSocketClient
+from tests.harness.cluster import Cluster, eventually
+from tests.harness.grpc_client import Client
+from tests.harness.secure_cluster import secure_cluster
+from tests.harness.servers import Certificates, Server
+from tests.harness.websocket import WebSocketClient
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
 

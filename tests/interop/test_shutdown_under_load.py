@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.interop.clusters.cluster import Cluster, eventually
+from tests.harness.cluster import Cluster, eventually
 
 pytestmark = pytest.mark.interop
 

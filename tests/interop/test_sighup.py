@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 
 from tests.edge.tls.shapes import issue, with_three_letter_country
-from tests.interop.clusters.cluster import eventually
-from tests.interop.grpc_client import Client
-from tests.interop.processes import free_port
-from tests.interop.servers import Server, start_dualmode, start_proxy
+from tests.harness.cluster import eventually
+from tests.harness.grpc_client import Client
+from tests.harness.processes import free_port
+from tests.harness.servers import Server, start_dualmode, start_proxy
 
 pytestmark = pytest.mark.interop
 

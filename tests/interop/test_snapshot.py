@@ -19,9 +19,9 @@ import pytest
 from dualmode.storage.bbolt import pages
 from dualmode.storage.bbolt.files import open_mapped
 from dualmode.storage.bbolt.writer import Writer
-from tests.interop.grpc_client import connect
-from tests.interop.processes import environment
-from tests.interop.servers import (
+from tests.harness.grpc_client import connect
+from tests.harness.processes import environment
+from tests.harness.servers import (
     DEBIAN_ETCD,
     DUALMODE,
     ETCD,

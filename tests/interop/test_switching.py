@@ -18,9 +18,9 @@ from dualmode.storage.bbolt.files import open_mapped
 from dualmode.storage.bbolt.summary import hash_history
 from dualmode.storage.mvcc import rows
 from dualmode.storage.mvcc.store import Store
-from tests.interop.grpc_client import connect
-from tests.interop.processes import environment, free_port
-from tests.interop.servers import (
+from tests.harness.grpc_client import connect
+from tests.harness.processes import environment, free_port
+from tests.harness.servers import (
     DEBIAN_ETCD,
     DEBIAN_ETCDCTL,
     ETCD,

@@ -10,11 +10,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.interop.clusters.cluster import Cluster, eventually
-from tests.interop.grpc_client import Client
-from tests.interop.processes import environment, free_port, is_http_ok
-from tests.interop.proxy_process import ProxyProcess
-from tests.interop.servers import DUALMODE, ETCD, ETCDCTL, Certificates, make_certificates, start_etcd
+from tests.harness.cluster import Cluster, eventually
+from tests.harness.grpc_client import Client
+from tests.harness.processes import environment, free_port, is_http_ok
+from tests.harness.proxy_process import ProxyProcess
+from tests.harness.servers import DUALMODE, ETCD, ETCDCTL, Certificates, make_certificates, start_etcd
 
 pytestmark = pytest.mark.interop
 

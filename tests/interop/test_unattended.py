@@ -15,10 +15,10 @@ import pytest
 
 import dualmode
 from dualmode.api import etcdserverpb
-from tests.interop.clusters.site import Site, open_site, until
-from tests.interop.namespaces import unshare_command
-from tests.interop.processes import environment, free_port
-from tests.interop.servers import DUALMODE, make_certificates
+from tests.harness.namespaces import unshare_command
+from tests.harness.processes import environment, free_port
+from tests.harness.servers import DUALMODE, make_certificates
+from tests.harness.site import Site, open_site, until
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
 FORCE = ("--force-new-cluster",)

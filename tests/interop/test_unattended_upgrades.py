@@ -6,9 +6,9 @@ import subprocess
 import pytest
 
 from tests.campaigns.comparison.programs import CHECKOUT, oracle
-from tests.interop.clusters.site import open_site, until
-from tests.interop.processes import environment
-from tests.interop.servers import make_certificates
+from tests.harness.processes import environment
+from tests.harness.servers import make_certificates
+from tests.harness.site import open_site, until
 from tools.released_tests import missing_commits
 
 RELEASES = ["08eb9d1", "6fdc78d4", "d5191ac3"]

@@ -16,7 +16,7 @@ import dualmode
 from dualmode.api import etcdserverpb as pb
 from dualmode.ctl import undoing
 from dualmode.main import main
-from tests.interop.grpc_client import connect
+from tests.harness.grpc_client import connect
 from tests.interop.test_proxy_namespace import start_etcd_proxy
 
 EVERYTHING = {"key": b"\0", "range_end": b"\0"}

@@ -10,12 +10,12 @@ import pytest
 from wsproto.events import CloseConnection, Pong
 
 from dualmode.api import authpb
-from tests.interop.grpc_client import Client, connect, reset_servers
-from tests.interop.json_client import b64
+from tests.harness.grpc_client import Client, connect, reset_servers
+from tests.harness.json_client import b64
+from tests.harness.server_under_test import IS_DUALMODE, start_server_under_test
+from tests.harness.servers import Server
+from tests.harness.websocket import WebSocketClient
 from tests.interop.server_pool import ServerPool
-from tests.interop.server_under_test import IS_DUALMODE, start_server_under_test
-from tests.interop.servers import Server
-from tests.interop.websocket import WebSocketClient
 
 pytestmark = pytest.mark.interop
 

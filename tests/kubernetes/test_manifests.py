@@ -13,8 +13,8 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from dualmode.main import main
-from tests.interop.processes import free_port, start_program
-from tests.interop.servers import start_dualmode
+from tests.harness.processes import free_port, start_program
+from tests.harness.servers import start_dualmode
 from tests.kubernetes.chart import CHART, MINIMAL_VALUES, NAMESPACE, RELEASE, RenderError, needs, render
 
 pytestmark = needs("helm")

@@ -8,8 +8,8 @@ import pytest
 
 from dualmode.main import main
 from dualmode.version import __version__
-from tests.interop.processes import environment, free_port
-from tests.interop.servers import DUALMODE
+from tests.harness.processes import environment, free_port
+from tests.harness.servers import DUALMODE
 
 
 @pytest.mark.parametrize(

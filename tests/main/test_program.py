@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.interop.processes import environment
+from tests.harness.processes import environment
 
 PROGRAM = [sys.executable, "-m", "dualmode"]
 #: A fake member that only reports readiness; tests/interop covers real members.

@@ -13,8 +13,8 @@ import grpc
 import pytest
 
 from dualmode.api import etcdserverpb as pb
-from tests.interop.grpc_client import Client, RequestFeed, connect, reset_servers, suppress_not_found
-from tests.interop.servers import start_dualmode, start_etcd
+from tests.harness.grpc_client import Client, RequestFeed, connect, reset_servers, suppress_not_found
+from tests.harness.servers import start_dualmode, start_etcd
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
 

@@ -2,11 +2,11 @@
 
 import pytest
 
-from benchmarks.costs import resident_mib
 from dualmode.api import etcdserverpb as pb
 from tests.edge.peers import dial
-from tests.interop.grpc_client import connect
-from tests.interop.servers import start_dualmode
+from tests.harness.costs import resident_mib
+from tests.harness.grpc_client import connect
+from tests.harness.servers import start_dualmode
 from tests.memory.site import Client
 
 pytestmark = pytest.mark.slow

@@ -22,7 +22,7 @@ from dualmode.proxy import start as proxy_start
 from dualmode.serving import Serving
 from tests.client.channel import open_channel
 from tests.edge.fakes import OK, BufferedRoute
-from tests.interop.processes import free_port
+from tests.harness.processes import free_port
 
 
 def free_url(scheme: str = "http") -> str:

@@ -16,8 +16,8 @@ from dualmode.api import leasepb
 from dualmode.errors import PeerError, RpcError
 from dualmode.peer.client import CONCURRENT_RENEWALS, PeerClient
 from dualmode.peer.renewal_batches import MAX_LEASES, NOT_FOUND, RETRY
-from tests.interop.grpc_client import connect
-from tests.interop.servers import start_etcd
+from tests.harness.grpc_client import connect
+from tests.harness.servers import start_etcd
 from tests.peer.fakes import running_peer
 
 

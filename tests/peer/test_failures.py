@@ -11,7 +11,7 @@ from dualmode.peer.client import PeerClient
 from dualmode.peer.dial import Dialer, opened_stream
 from dualmode.peer.failures import FailureKind, failure_of
 from dualmode.urls import parse_url
-from tests.interop.servers import make_certificates
+from tests.harness.servers import make_certificates
 
 
 async def open_stream(url, tls):

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import dualmode
-from tests.interop.clusters.cluster import Cluster
+from tests.harness.cluster import Cluster
 
 pytestmark = [
     pytest.mark.slow,

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.interop.clusters.cluster import Cluster
-from tests.interop.servers import Certificates, Server, make_certificates, start_etcd
+from tests.harness.cluster import Cluster
+from tests.harness.servers import Certificates, Server, make_certificates, start_etcd
 
 
 @pytest.fixture(scope="module")

@@ -10,9 +10,9 @@ import httpx
 import pytest
 from wsproto.utilities import LocalProtocolError
 
-from tests.interop.grpc_client import connect
-from tests.interop.servers import start_dualmode, start_proxy
-from tests.interop.websocket import WebSocketClient
+from tests.harness.grpc_client import connect
+from tests.harness.servers import start_dualmode, start_proxy
+from tests.harness.websocket import WebSocketClient
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
 

@@ -16,8 +16,8 @@ from typing import Any
 
 import pytest
 
-from tests.interop.processes import ServerProcess, free_port, is_http_ok
-from tests.interop.servers import DUALMODE, ETCDCTL, Certificates, Server, start_proxy
+from tests.harness.processes import ServerProcess, free_port, is_http_ok
+from tests.harness.servers import DUALMODE, ETCDCTL, Certificates, Server, start_proxy
 
 pytestmark = pytest.mark.interop
 

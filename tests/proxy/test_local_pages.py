@@ -5,8 +5,8 @@ from pathlib import Path
 import httpx
 import pytest
 
-from tests.interop.clusters.cluster import eventually
-from tests.interop.servers import Server, start_proxy
+from tests.harness.cluster import eventually
+from tests.harness.servers import Server, start_proxy
 
 
 @pytest.mark.slow

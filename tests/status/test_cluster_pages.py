@@ -15,8 +15,8 @@ from dualmode import Client
 from dualmode.member.cluster.overview import rows
 from dualmode.peer.member import Member
 from dualmode.peer.member_state import MemberState
-from tests.interop.clusters.cluster import Cluster, eventually
-from tests.interop.servers import start_dualmode
+from tests.harness.cluster import Cluster, eventually
+from tests.harness.servers import start_dualmode
 
 pytestmark = pytest.mark.slow
 

@@ -12,13 +12,13 @@ from random import Random
 from statistics import median
 from typing import Any, Final
 
-from benchmarks.costs import disk_mib, resident_mib
 from dualmode.api import etcdserverpb as pb
 from tests.campaigns.comparison.clients import Client, Receive
 from tests.campaigns.comparison.growth import check_growth
 from tests.campaigns.comparison.outcomes import CallError
 from tests.campaigns.comparison.site import Site
 from tests.campaigns.comparison.timeouts import within
+from tests.harness.costs import disk_mib, resident_mib
 
 _KEYS_PER_TRANSACTION: Final = 120
 _KEY_COUNT: Final = "etcd_debugging_mvcc_keys_total"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
-from tests.interop.servers import Certificates
+from tests.harness.servers import Certificates
 
 
 def haproxy(directory: Path, ports: Sequence[int], targets: Sequence[str], tls: Certificates | None) -> list[str]:

@@ -20,7 +20,7 @@ from dualmode.api.descriptors import POOL
 from tests.campaigns.comparison.bridge import Bridge
 from tests.campaigns.comparison.outcomes import CallError, Outcome
 from tests.campaigns.comparison.timeouts import Watchdog
-from tests.interop.servers import Certificates
+from tests.harness.servers import Certificates
 
 #: The gRPC service and the JSON path of each method.
 _METHODS: Final = {

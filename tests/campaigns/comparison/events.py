@@ -11,7 +11,6 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from benchmarks.costs import resident_mib
 from tests.campaigns.comparison.activities import PROMPT_SECONDS, meanwhile, under
 from tests.campaigns.comparison.clients import HTTP1_CALLS
 from tests.campaigns.comparison.crowd import Crowd
@@ -19,7 +18,8 @@ from tests.campaigns.comparison.growth import check_growth
 from tests.campaigns.comparison.outcomes import CallError
 from tests.campaigns.comparison.site import Site
 from tests.campaigns.comparison.timeouts import within
-from tests.interop.clusters.cluster import ClusterMember
+from tests.harness.cluster import ClusterMember
+from tests.harness.costs import resident_mib
 
 #: How long a machine has been down when the next event happens.
 _DOWN_SECONDS: Final = 10

@@ -10,8 +10,8 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
-from benchmarks.costs import cpu_seconds, forget_peak, peak_mib, resident_mib
 from tests.campaigns.comparison.outcomes import Outcome, Usage
+from tests.harness.costs import cpu_seconds, forget_peak, peak_mib, resident_mib
 
 _SAMPLE_SECONDS: Final = 0.1
 _SETTLE_SAMPLES: Final = 50

@@ -23,10 +23,10 @@ from tests.campaigns.comparison.meter import IdleClock
 from tests.campaigns.comparison.outcomes import Outcome
 from tests.campaigns.comparison.programs import ROOT, Program
 from tests.campaigns.comparison.site import Site
-from tests.interop.clusters.cluster import Cluster
-from tests.interop.namespaces import UNSHARE, require_own_namespaces
-from tests.interop.processes import environment
-from tests.interop.servers import make_certificates
+from tests.harness.cluster import Cluster
+from tests.harness.namespaces import UNSHARE, require_own_namespaces
+from tests.harness.processes import environment
+from tests.harness.servers import make_certificates
 
 STEPS: Final = ACTIVITIES | EVENTS | FINAL_EVENTS | LOADS
 _BUG_MARKERS: Final = ("this is a bug in dualmode", "Traceback (most recent call last)")

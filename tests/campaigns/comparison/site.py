@@ -23,8 +23,8 @@ from tests.campaigns.comparison.meter import IdleClock, Meter
 from tests.campaigns.comparison.outcomes import CallError, Outcome
 from tests.campaigns.comparison.programs import Program
 from tests.campaigns.comparison.timeouts import Watchdog, within
-from tests.interop.clusters.cluster import Cluster, ClusterMember
-from tests.interop.processes import ServerProcess, free_port, is_listening
+from tests.harness.cluster import Cluster, ClusterMember
+from tests.harness.processes import ServerProcess, free_port, is_listening
 
 #: Longer than a write takes on a busy machine, and shorter than a member's own timeout.
 _ATTEMPT_SECONDS: Final = 3

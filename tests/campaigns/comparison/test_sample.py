@@ -14,7 +14,7 @@ from tests.campaigns.comparison.days import Day
 from tests.campaigns.comparison.programs import CHECKOUT, ETCD, LAST_RELEASE, Program, missing_programs
 from tests.campaigns.comparison.report import Report, judge
 from tests.campaigns.comparison.run import run_day
-from tests.interop.namespaces import unshare_command
+from tests.harness.namespaces import unshare_command
 from tools.released_tests import missing_commits
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(bool(missing_programs()), reason=missing_programs())]

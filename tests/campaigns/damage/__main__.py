@@ -12,8 +12,8 @@ import click
 
 from tests.campaigns.damage.directories import ORIGINS, build
 from tests.campaigns.damage.trials import ViolationError, plan, run
-from tests.interop import forked
-from tests.interop.processes import ServerProcess
+from tests.harness import forked
+from tests.harness.processes import ServerProcess
 
 
 @click.command()

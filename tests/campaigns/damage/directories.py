@@ -15,9 +15,9 @@ from typing import Any, Final
 from dualmode.storage.bbolt.files import open_mapped
 from tests.formats.facts import MemberConnection, all_facts
 from tests.formats.make import fill, fill_more
-from tests.interop.clusters.cluster import Cluster
-from tests.interop.processes import ServerProcess, free_port, is_http_ok
-from tests.interop.servers import DUALMODE
+from tests.harness.cluster import Cluster
+from tests.harness.processes import ServerProcess, free_port, is_http_ok
+from tests.harness.servers import DUALMODE
 
 #: Small segments keep a trial cheap. Frequent log snapshots give the store several table files and MANIFEST records.
 _FLAGS: Final = ("--wal-segment-bytes=4000000", "--snapshot-count=60", "--snapshot-catchup-entries=5")

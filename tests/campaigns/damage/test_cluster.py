@@ -8,9 +8,9 @@ from random import Random
 import grpc
 import pytest
 
-from tests.interop.clusters.cluster import ROOT_PASSWORD, eventually
-from tests.interop.processes import ServerFailedError
-from tests.interop.secure_cluster import secure_cluster
+from tests.harness.cluster import ROOT_PASSWORD, eventually
+from tests.harness.processes import ServerFailedError
+from tests.harness.secure_cluster import secure_cluster
 
 pytestmark = [pytest.mark.slow, pytest.mark.interop]
 

@@ -16,8 +16,8 @@ from tests.campaigns.differential.json_transport import JsonTransport
 from tests.campaigns.differential.reset import reset_servers
 from tests.campaigns.differential.run import Report, Run
 from tests.campaigns.differential.transport import GrpcTransport
-from tests.interop.server_under_test import start_server_under_test
-from tests.interop.servers import start_etcd
+from tests.harness.server_under_test import start_server_under_test
+from tests.harness.servers import start_etcd
 
 #: Cheap password hashes, because a run authenticates often, and no fsync, because durability is not compared.
 FLAGS = ("--bcrypt-cost=4", "--unsafe-no-fsync")

@@ -20,7 +20,7 @@ from tests.campaigns.differential.compare import Outcome
 from tests.campaigns.differential.methods import METHODS, SERVER_STREAMS
 from tests.campaigns.differential.operation import Operation
 from tests.campaigns.differential.transport import CALL_TIMEOUT_SECONDS, HistoryKeeper, Tokens
-from tests.interop.grpc_client import Client
+from tests.harness.grpc_client import Client
 
 _STREAMS: Final = SERVER_STREAMS | {"LeaseKeepAlive"}
 _WATCH_PATH: Final = "/v3/watch"

@@ -9,7 +9,7 @@ import grpc
 
 from dualmode.api import authpb, etcdserverpb
 from dualmode.storage.bbolt.reader import BboltFile
-from tests.interop.grpc_client import Client
+from tests.harness.grpc_client import Client
 
 #: The snapshot buckets to compare. Keys are compared by HashKV instead, because compaction progress can differ.
 BUCKETS: Final = (b"lease", b"alarm", b"auth", b"authUsers", b"authRoles")

@@ -12,8 +12,8 @@ import click
 
 from tests.campaigns.differential.history import line_of
 from tests.campaigns.differential.mixed_run import MixedRun, Report, format_history, parse_history
-from tests.interop import forked, processes
-from tests.interop.clusters.cluster import Cluster
+from tests.harness import forked, processes
+from tests.harness.cluster import Cluster
 
 #: Cheap password hashes, because a run authenticates often, and no fsync, because durability is not compared.
 FLAGS: Final = ("--bcrypt-cost=4", "--unsafe-no-fsync")

@@ -29,8 +29,8 @@ from tests.campaigns.differential.operations import KnownState, OperationGenerat
 from tests.campaigns.differential.reset import call_method
 from tests.campaigns.differential.services import SELF_ID
 from tests.campaigns.differential.transport import GrpcTransport, Tokens
-from tests.interop.clusters.cluster import Cluster
-from tests.interop.grpc_client import has_auth_status
+from tests.harness.cluster import Cluster
+from tests.harness.grpc_client import has_auth_status
 
 OPERATIONS_BETWEEN_COMPARISONS: Final = 25
 COMPARISONS_BETWEEN_SNAPSHOTS: Final = 20

@@ -9,8 +9,8 @@ import grpc
 
 from tests.campaigns.differential.accounts import PASSWORDS, ROOT
 from tests.campaigns.differential.methods import METHODS
-from tests.interop import grpc_client
-from tests.interop.grpc_client import Client, has_auth_status
+from tests.harness import grpc_client
+from tests.harness.grpc_client import Client, has_auth_status
 
 
 def call_method(client: Client, method: str, token: str = "", /, **fields: Any) -> Any:

@@ -21,7 +21,7 @@ from tests.campaigns.differential.reset import (
 )
 from tests.campaigns.differential.services import LEADER_REVISION, LEARNER_ID, SELF_ID
 from tests.campaigns.differential.transport import Transport, Watches, wait_until
-from tests.interop.grpc_client import has_auth_status
+from tests.harness.grpc_client import has_auth_status
 
 #: Watches are compared after this many operations, and at the end.
 CHECKPOINT_OPERATIONS: Final = 1000

@@ -11,8 +11,8 @@ from tests.campaigns.differential.json_transport import JsonTransport
 from tests.campaigns.differential.namespaced import NamespacedRun
 from tests.campaigns.differential.reset import reset_servers
 from tests.campaigns.differential.transport import GrpcTransport
-from tests.interop.grpc_client import Client
-from tests.interop.servers import Server, start_proxy
+from tests.harness.grpc_client import Client
+from tests.harness.servers import Server, start_proxy
 
 pytestmark = pytest.mark.interop
 

@@ -9,8 +9,8 @@ from tests.campaigns.differential.conftest import FAST
 from tests.campaigns.differential.mixed import FLAGS
 from tests.campaigns.differential.mixed_run import MixedRun
 from tests.campaigns.differential.test_run import assert_no_difference
-from tests.interop.clusters.cluster import Cluster
-from tests.interop.servers import start_etcd, start_member
+from tests.harness.cluster import Cluster
+from tests.harness.servers import start_etcd, start_member
 
 pytestmark = pytest.mark.interop
 

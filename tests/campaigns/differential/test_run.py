@@ -9,7 +9,7 @@ import pytest
 from tests.campaigns.differential.json_transport import JsonTransport
 from tests.campaigns.differential.run import compare_servers
 from tests.campaigns.differential.transport import GrpcTransport
-from tests.interop.servers import Server
+from tests.harness.servers import Server
 
 pytestmark = pytest.mark.interop
 

@@ -13,8 +13,8 @@ from dualmode.api import etcdserverpb
 from tests.campaigns.differential.compare import Outcome
 from tests.campaigns.differential.methods import METHODS, SERVER_STREAMS, Method
 from tests.campaigns.differential.operation import Operation
-from tests.interop.grpc_client import Client, RequestFeed, once
-from tests.interop.servers import Certificates
+from tests.harness.grpc_client import Client, RequestFeed, once
+from tests.harness.servers import Certificates
 
 CALL_TIMEOUT_SECONDS: Final = 20.0
 WATCH_TIMEOUT_SECONDS: Final = 10.0

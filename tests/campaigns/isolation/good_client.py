@@ -8,9 +8,9 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
-from benchmarks.reference.deployment import PREFIX
 from dualmode.api import etcdserverpb as pb
-from tests.interop.grpc_client import Client
+from tests.harness.deployment import PREFIX
+from tests.harness.grpc_client import Client
 
 #: Keys that exist from the start, and together make a large response.
 LARGE_KEYS: Final = [PREFIX + b"large/%02d" % number for number in range(12)]

@@ -14,17 +14,17 @@ from typing import Final
 import grpc
 import psutil
 
-from benchmarks.costs import cpu_seconds, forget_peak, peak_mib, resident_mib
-from benchmarks.programs import command
-from benchmarks.reference.deployment import PREFIX, Deployment, deployed
 from dualmode.api import authpb
 from tests.campaigns.comparison.memory import limited, own_cgroup
 from tests.campaigns.isolation import bad_client, good_client
 from tests.campaigns.isolation.bad_client import BadClient, Target
 from tests.campaigns.isolation.good_client import GoodClient
 from tests.campaigns.isolation.heavy_client import HeavyClient
-from tests.interop.grpc_client import Client, connect
-from tests.interop.servers import Server, start_proxy
+from tests.harness.costs import cpu_seconds, forget_peak, peak_mib, resident_mib
+from tests.harness.deployment import PREFIX, Deployment, deployed
+from tests.harness.grpc_client import Client, connect
+from tests.harness.programs import command
+from tests.harness.servers import Server, start_proxy
 
 PASSWORD: Final = "on loopback only"
 MEMBER_FLAGS: Final = ("--bcrypt-cost=4", "--auto-compaction-retention=1m", "--snapshot-count=5000")
@@ -91,7 +91,7 @@ class Plan:
 
     seconds: float
     seed: int
-    #: A program as `benchmarks.programs` names it. The proxy is always dualmode.
+    #: A program as `tests.harness.programs` names it. The proxy is always dualmode.
     program: str = "dualmode"
     #: The average CPU use of the servers and this process, above which the bad client pauses.
     cores: float = 0.6

@@ -13,9 +13,9 @@ import click
 
 from tests.campaigns.linearizability.run import Plan, run
 from tests.campaigns.sim.trace import Violation
-from tests.interop import forked
-from tests.interop.clusters.cluster import PROGRAMS
-from tests.interop.processes import ServerProcess
+from tests.harness import forked
+from tests.harness.cluster import PROGRAMS
+from tests.harness.processes import ServerProcess
 
 
 @click.command()

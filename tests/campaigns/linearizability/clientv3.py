@@ -18,7 +18,7 @@ import grpc
 
 from dualmode.api import etcdserverpb as pb
 from tests.campaigns.linearizability.calls import METHODS, CallFailedError
-from tests.interop.grpc_client import CHANNEL_OPTIONS, UNARY, path_of, stream_call
+from tests.harness.grpc_client import CHANNEL_OPTIONS, UNARY, path_of, stream_call
 
 _MAX_ATTEMPTS: Final = 100
 _BACKOFF_SECONDS: Final = 0.025

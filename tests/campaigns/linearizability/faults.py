@@ -14,9 +14,9 @@ from typing import Any, Final
 
 import grpc
 
-from tests.interop.clusters.cluster import Cluster, eventually
-from tests.interop.grpc_client import Client
-from tests.interop.processes import is_http_ok
+from tests.harness.cluster import Cluster, eventually
+from tests.harness.grpc_client import Client
+from tests.harness.processes import is_http_ok
 
 #: The time allowed for recovery, which is generous because the machine may be busy.
 RECOVERY_TIMEOUT_SECONDS: Final = 120.0

@@ -28,8 +28,8 @@ from tests.campaigns.linearizability.threads import Threads
 from tests.campaigns.linearizability.watches import ResumingWatch, Watcher, Witness
 from tests.campaigns.sim.trace import Violation
 from tests.campaigns.sim.watch_check import WatchCheck
-from tests.interop.clusters.cluster import PROGRAMS, Cluster, eventually
-from tests.interop.servers import start_proxy
+from tests.harness.cluster import PROGRAMS, Cluster, eventually
+from tests.harness.servers import start_proxy
 
 _FLAGS: Final = (
     "--snapshot-count=2000",

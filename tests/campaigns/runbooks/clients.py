@@ -9,7 +9,7 @@ from typing import Any
 
 import dualmode
 from tests.campaigns.linearizability.threads import Threads
-from tests.interop.ledger import Ledger
+from tests.harness.ledger import Ledger
 
 PREFIX = "written/"
 VALUE = b"x" * 100

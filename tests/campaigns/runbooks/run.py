@@ -15,7 +15,7 @@ from tests.campaigns.runbooks.incidents import INCIDENTS, Incident
 from tests.campaigns.runbooks.operator import Operator
 from tests.campaigns.runbooks.page import SET_UP, blocks, member_address, moved, operators_environment, own_address
 from tests.campaigns.runbooks.timeline import timeline
-from tests.interop.ledger import Ledger
+from tests.harness.ledger import Ledger
 
 #: A quota that is small enough to reach.
 QUOTA_BYTES = 60_000_000

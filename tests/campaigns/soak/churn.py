@@ -15,10 +15,10 @@ from typing import Any, Final
 
 import grpc
 
-from benchmarks.reference.deployment import KEYS, PREFIX, key
 from dualmode.api import etcdserverpb as pb
-from tests.interop.grpc_client import DEFAULT_TIMEOUT_SECONDS, Client, RequestFeed, connect
-from tests.interop.servers import Server
+from tests.harness.deployment import KEYS, PREFIX, key
+from tests.harness.grpc_client import DEFAULT_TIMEOUT_SECONDS, Client, RequestFeed, connect
+from tests.harness.servers import Server
 
 #: The common name of the client certificate, and the password with which it also logs in.
 USER: Final = "interop-client"

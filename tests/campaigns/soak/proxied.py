@@ -23,14 +23,13 @@ from typing import Final
 
 import click
 
-from benchmarks.costs import cpu_seconds, resident_mib
-from benchmarks.measure import put_all
-from benchmarks.reference.deployment import KEYS, Deployment, deployed, key
 from tests.campaigns.soak.churn import PASSWORD, USER, VALUE, Churn
 from tests.campaigns.soak.measure import growth
-from tests.interop.grpc_client import DEFAULT_TIMEOUT_SECONDS, connect
-from tests.interop.processes import free_port
-from tests.interop.servers import Server, start_proxy
+from tests.harness.costs import cpu_seconds, resident_mib
+from tests.harness.deployment import KEYS, Deployment, deployed, key, put_all
+from tests.harness.grpc_client import DEFAULT_TIMEOUT_SECONDS, connect
+from tests.harness.processes import free_port
+from tests.harness.servers import Server, start_proxy
 
 #: History and the log are kept briefly, so that they too reach a steady state early.
 MEMBER_FLAGS: Final = (

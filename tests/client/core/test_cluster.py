@@ -21,7 +21,7 @@ from dualmode.main import main
 from dualmode.urls import parse_address
 from tests.client.authentication import enable_authentication
 from tests.client.programs import OpenClient, on_every_driver
-from tests.interop.servers import Certificates, Server
+from tests.harness.servers import Certificates, Server
 
 
 @pytest.fixture(autouse=True)

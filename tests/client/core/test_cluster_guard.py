@@ -13,7 +13,7 @@ from dualmode.urls import parse_url
 from tests.client.authentication import enable_authentication
 from tests.client.programs import OpenClient, on_asyncio, on_every_driver, until
 from tests.client.relay import Relay
-from tests.interop.servers import Server, start_etcd
+from tests.harness.servers import Server, start_etcd
 
 A, B, C = (parse_url(f"http://{name}:1") for name in "abc")
 

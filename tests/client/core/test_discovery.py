@@ -8,7 +8,7 @@ import pytest
 
 import dualmode
 from dualmode.embed.ports import Port
-from tests.interop.servers import start_proxy
+from tests.harness.servers import start_proxy
 
 
 @pytest.mark.slow

@@ -10,7 +10,7 @@ import pytest
 import dualmode
 from dualmode.client.core import session
 from tests.client.programs import Program, on_every_loop
-from tests.interop.servers import Server
+from tests.harness.servers import Server
 
 
 def test_large_messages_complete_without_waiting_for_a_liveness_probe(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -9,7 +9,7 @@ import dualmode
 from dualmode import errors
 from dualmode.embed.member import wait_until
 from tests.client.authentication import enable_authentication
-from tests.interop.servers import start_etcd
+from tests.harness.servers import start_etcd
 
 pytestmark = pytest.mark.slow
 

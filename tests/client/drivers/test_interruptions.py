@@ -13,7 +13,7 @@ import pytest
 
 import dualmode
 from dualmode.embed.member import wait_until
-from tests.interop.servers import Server
+from tests.harness.servers import Server
 
 
 @contextmanager

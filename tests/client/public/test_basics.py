@@ -11,7 +11,7 @@ import pytest
 import dualmode
 from dualmode import Delete, Get, Key, Put
 from tests.client.programs import Program, on_every_loop
-from tests.interop.servers import Certificates, Server
+from tests.harness.servers import Certificates, Server
 
 
 def test_basic_operations_of_the_blocking_client(etcd: Server) -> None:

@@ -13,7 +13,7 @@ import pytest
 
 import dualmode
 from tests.client.programs import OpenClient, on_every_driver, on_every_loop
-from tests.interop.servers import Server
+from tests.harness.servers import Server
 from tools import public_api
 from tools.api_page import page
 

@@ -15,7 +15,7 @@ import pytest
 
 import dualmode
 from tests.client.programs import OpenClient, on_asyncio, on_every_driver, on_trio
-from tests.interop.servers import Server
+from tests.harness.servers import Server
 
 
 @on_every_driver

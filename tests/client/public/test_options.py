@@ -20,7 +20,7 @@ from dualmode.client.core.endpoints import servers_of, synchronized
 from dualmode.embed.member import wait_until
 from tests.client.authentication import enable_authentication
 from tests.client.programs import OpenClient, on_every_driver
-from tests.interop.servers import Server
+from tests.harness.servers import Server
 
 
 @pytest.fixture

@@ -6,8 +6,8 @@ import pytest
 
 import dualmode
 from dualmode.embed.member import wait_until
-from tests.interop.processes import free_port
-from tests.interop.servers import make_certificates
+from tests.harness.processes import free_port
+from tests.harness.servers import make_certificates
 
 pytestmark = pytest.mark.slow
 

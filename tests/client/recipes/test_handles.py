@@ -17,8 +17,8 @@ import pytest
 import dualmode
 from dualmode.client.recipes import locks
 from tests.client.programs import OpenClient, on_asyncio, on_every_driver, on_trio, run_concurrently
-from tests.interop.processes import free_port
-from tests.interop.servers import Server
+from tests.harness.processes import free_port
+from tests.harness.servers import Server
 
 KINDS = {
     "lock": lambda client, name: client.lock(name),

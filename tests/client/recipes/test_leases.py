@@ -10,7 +10,7 @@ import dualmode
 from dualmode.api import etcdserverpb as pb
 from dualmode.client.recipes import leases
 from tests.client.programs import OpenClient, on_every_driver, until
-from tests.interop.servers import Server
+from tests.harness.servers import Server
 
 
 @pytest.mark.slow

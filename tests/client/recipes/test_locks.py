@@ -14,7 +14,7 @@ from dualmode.client.recipes import locks
 from dualmode.embed.member import wait_until
 from tests.client.programs import OpenClient, on_every_driver, run_in_fork
 from tests.client.relay import Relay
-from tests.interop.servers import Server
+from tests.harness.servers import Server
 
 #: How long a holder keeps the lock, so that others contend for it.
 HELD_SECONDS = 0.02

@@ -15,7 +15,7 @@ from dualmode.client.core.renewals import Renewals
 from dualmode.client.recipes import leases, locks
 from tests.client.programs import OpenClient, on_every_driver, sleep, until
 from tests.client.relay import Relay
-from tests.interop.servers import Server
+from tests.harness.servers import Server
 
 
 @pytest.fixture

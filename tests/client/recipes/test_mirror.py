@@ -14,7 +14,7 @@ from dualmode.embed.member import wait_until
 from tests.client.authentication import enable_authentication
 from tests.client.programs import OpenClient, on_every_driver, run_in_fork, until
 from tests.client.relay import Relay
-from tests.interop.servers import Server
+from tests.harness.servers import Server
 
 
 @pytest.fixture

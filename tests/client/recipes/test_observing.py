@@ -11,7 +11,7 @@ import pytest
 import dualmode
 from dualmode.client.recipes import observing
 from tests.client.programs import OpenClient, on_every_driver
-from tests.interop.servers import Server
+from tests.harness.servers import Server
 
 
 @on_every_driver

@@ -9,7 +9,7 @@ import pytest
 
 import dualmode
 from dualmode.client.recipes import locks
-from tests.interop.clusters.cluster import Cluster, eventually
+from tests.harness.cluster import Cluster, eventually
 
 pytestmark = pytest.mark.slow
 

@@ -10,7 +10,7 @@ import pytest
 
 import dualmode
 from tests.client.programs import OpenClient, on_every_driver, run_concurrently, sleep, until
-from tests.interop.servers import Server
+from tests.harness.servers import Server
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ import pytest
 
 import dualmode
 from tests.client.programs import OpenClient, on_every_driver, run_concurrently
-from tests.interop.servers import Server
+from tests.harness.servers import Server
 
 
 @on_every_driver

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import click
 
-from tests.interop.clusters.cluster import PROGRAMS
+from tests.harness.cluster import PROGRAMS
 from tests.interop.clusters.scenarios import SCENARIOS
 
 

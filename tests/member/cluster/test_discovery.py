@@ -11,7 +11,7 @@ from dualmode.errors import PeerError, StartError
 from dualmode.member.cluster.discovery import Members, members_by_service, members_by_srv
 from dualmode.urls import parse_url
 from tests.client.channel import open_channel
-from tests.interop.servers import start_dualmode, start_etcd
+from tests.harness.servers import start_dualmode, start_etcd
 
 HOSTS = {"a.example": "10.0.0.1", "b.example": "10.0.0.2", "c.example": "10.0.0.3"}
 

@@ -9,8 +9,8 @@ import httpx
 import pytest
 
 from dualmode.api import etcdserverpb as pb
-from tests.interop.grpc_client import Client
-from tests.interop.servers import DUALMODE, Server, start_etcd, start_member
+from tests.harness.grpc_client import Client
+from tests.harness.servers import DUALMODE, Server, start_etcd, start_member
 
 pytestmark = pytest.mark.slow
 

@@ -20,10 +20,10 @@ from dualmode.http.routing import PeerIdentity
 from dualmode.main import main
 from dualmode.proxy.guards.member_urls import GRPC_RESPONSES, MemberUrlGuard, url_used
 from dualmode.urls import parse_url
-from tests.interop.grpc_client import Client, connect, error_of
-from tests.interop.processes import free_port
-from tests.interop.servers import ETCDCTL, start_dualmode, start_etcd, start_proxy
-from tests.interop.websocket import WebSocketClient
+from tests.harness.grpc_client import Client, connect, error_of
+from tests.harness.processes import free_port
+from tests.harness.servers import ETCDCTL, start_dualmode, start_etcd, start_proxy
+from tests.harness.websocket import WebSocketClient
 from tests.rpc.fake_link import FakeLink
 
 PLAIN, TLS, UNIX = PeerIdentity("192.0.2.1:1", False), PeerIdentity("192.0.2.1:1", True), PeerIdentity("", False)

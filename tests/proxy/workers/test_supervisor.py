@@ -13,10 +13,10 @@ import httpx
 import pytest
 
 from dualmode.errors import ConfigError
-from tests.interop.clusters.cluster import eventually
-from tests.interop.grpc_client import Client
-from tests.interop.processes import ServerFailedError, is_listening
-from tests.interop.servers import DUALMODE, Server, start_proxy
+from tests.harness.cluster import eventually
+from tests.harness.grpc_client import Client
+from tests.harness.processes import ServerFailedError, is_listening
+from tests.harness.servers import DUALMODE, Server, start_proxy
 from tests.proxy.settings import proxy_settings
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]

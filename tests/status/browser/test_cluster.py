@@ -9,7 +9,7 @@ import httpx
 import pytest
 
 import dualmode
-from tests.interop.servers import start_etcd, start_proxy
+from tests.harness.servers import start_etcd, start_proxy
 from tests.status.browser.screen import Screen, needs_browser
 
 pytestmark = needs_browser

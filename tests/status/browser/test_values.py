@@ -9,7 +9,7 @@ from selenium.webdriver.common.keys import Keys
 import dualmode
 from dualmode import Client
 from dualmode.runtime.varints import varint
-from tests.interop.processes import free_port
+from tests.harness.processes import free_port
 from tests.status.browser.screen import Screen, needs_browser
 
 pytestmark = needs_browser

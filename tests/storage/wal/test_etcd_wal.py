@@ -16,7 +16,7 @@ from dualmode.storage.wal import records as wal_records
 from dualmode.storage.wal.files import list_segments
 from dualmode.storage.wal.records import Encoder
 from dualmode.storage.wal.scan import chained_crc, scan
-from tests.interop.servers import ETCDCTL, Server, start_etcd
+from tests.harness.servers import ETCDCTL, Server, start_etcd
 
 pytestmark = pytest.mark.interop
 

@@ -9,7 +9,7 @@ from typing import Final
 
 from tests.campaigns.comparison import events
 from tests.campaigns.comparison.applications.scene import Scene
-from tests.interop.clusters.cluster import ClusterMember
+from tests.harness.cluster import ClusterMember
 
 #: Longer than a member takes to give up on its peers, and than Patroni takes to try every endpoint.
 OUTAGE_SECONDS: Final = 12

@@ -10,12 +10,12 @@ from typing import Final
 import grpc
 import httpx
 
-from benchmarks.reference.kubernetes import api_server_command
 from tests.campaigns.comparison.applications.application import Application
 from tests.campaigns.comparison.applications.processes import Supervised, root_certificates
 from tests.campaigns.comparison.site import Site
-from tests.interop.grpc_client import Client
-from tests.interop.processes import free_port
+from tests.harness.grpc_client import Client
+from tests.harness.kube_apiserver import api_server_command
+from tests.harness.processes import free_port
 
 _OBJECTS: Final = "/api/v1/namespaces/kube-public/configmaps"
 _TIMEOUT_SECONDS: Final = 3

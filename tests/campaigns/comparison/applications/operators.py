@@ -16,7 +16,7 @@ from tests.campaigns.comparison.outcomes import CallError
 from tests.campaigns.comparison.programs import CHECKOUT
 from tests.campaigns.comparison.site import Site
 from tests.campaigns.comparison.timeouts import within
-from tests.interop.processes import environment, reserve_port
+from tests.harness.processes import environment, reserve_port
 
 #: The page with the recoveries that the manual of 0.4.0 has in `clusters` and `backup`.
 _MANUAL_CLUSTERS: Final = "recover/manual-clusters"

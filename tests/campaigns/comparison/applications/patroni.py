@@ -18,8 +18,8 @@ from tests.campaigns.comparison.applications.application import Application
 from tests.campaigns.comparison.applications.processes import Supervised
 from tests.campaigns.comparison.programs import BUILD
 from tests.campaigns.comparison.site import Site
-from tests.interop.processes import free_port
-from tests.interop.servers import Certificates
+from tests.harness.processes import free_port
+from tests.harness.servers import Certificates
 
 #: 20 s is the shortest TTL that Patroni accepts. The timeout is divided among the members.
 TIMING: Final = {"ttl": 20, "loop_wait": 2, "retry_timeout": 6}

@@ -5,8 +5,8 @@ from __future__ import annotations
 from functools import cache
 
 from tests.campaigns.comparison.site import Site
-from tests.interop.processes import ServerProcess
-from tests.interop.servers import Certificates
+from tests.harness.processes import ServerProcess
+from tests.harness.servers import Certificates
 
 
 @cache

@@ -15,8 +15,8 @@ from tests.campaigns.comparison.applications.failures import OUTAGE_SECONDS, sta
 from tests.campaigns.comparison.applications.processes import root_certificates
 from tests.campaigns.comparison.applications.scene import Scene
 from tests.campaigns.comparison.outcomes import CallError
-from tests.interop.clusters.cluster import ClusterMember
-from tests.interop.grpc_client import Client
+from tests.harness.cluster import ClusterMember
+from tests.harness.grpc_client import Client
 
 _HEALTHY: Final = "until dualmode ctl endpoint health; do sleep 1; done"
 _QUOTA_BYTES: Final = 16_000_000

@@ -17,8 +17,8 @@ from tests.campaigns.comparison.applications.processes import Supervised, root_c
 from tests.campaigns.comparison.site import Site
 from tests.embed.environments import ROOT, environment
 from tests.embed.test_projects import PACKAGES
-from tests.interop.grpc_client import Client
-from tests.interop.processes import free_port
+from tests.harness.grpc_client import Client
+from tests.harness.processes import free_port
 
 #: The TTL of the example's registration and leadership.
 TTL_SECONDS: Final = 5

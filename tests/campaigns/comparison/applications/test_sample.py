@@ -9,7 +9,7 @@ import pytest
 from tests.campaigns.comparison.applications.catalog import APPLICATIONS
 from tests.campaigns.comparison.applications.run import run_events
 from tests.campaigns.comparison.programs import CHECKOUT, missing_programs
-from tests.interop.namespaces import unshare_command
+from tests.harness.namespaces import unshare_command
 
 pytestmark = pytest.mark.slow
 

@@ -24,9 +24,9 @@ from google.protobuf.json_format import MessageToDict
 
 from dualmode.api import authpb
 from dualmode.embed.relays import Relays
-from tests.interop.grpc_client import Client
-from tests.interop.processes import ServerProcess, environment, free_port, is_http_ok
-from tests.interop.servers import DEBIAN_ETCD, DUALMODE, ETCD, ETCDCTL, Certificates, Server, make_proxy
+from tests.harness.grpc_client import Client
+from tests.harness.processes import ServerProcess, environment, free_port, is_http_ok
+from tests.harness.servers import DEBIAN_ETCD, DUALMODE, ETCD, ETCDCTL, Certificates, Server, make_proxy
 
 PROGRAMS: dict[str, tuple[str, ...]] = {
     "dualmode": (*DUALMODE, "member"),

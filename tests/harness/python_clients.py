@@ -1,4 +1,4 @@
-"""Run the aetcd and etcd3 clients against a member: `python -m tests.interop.python_clients`.
+"""Run the aetcd and etcd3 clients against a member: `python -m tests.harness.python_clients`.
 
 Each client gets its own virtual environment with its own generated messages and grpcio, as a user would have it. Their
 dependencies also conflict with the project's: etcd3 needs a protobuf release from before 2022.
@@ -15,9 +15,9 @@ from pathlib import Path
 from typing import Final
 
 from dualmode.api import authpb
-from tests.interop.grpc_client import connect
-from tests.interop.server_under_test import start_server_under_test
-from tests.interop.servers import Server, make_certificates
+from tests.harness.grpc_client import connect
+from tests.harness.server_under_test import start_server_under_test
+from tests.harness.servers import Server, make_certificates
 
 _SCRIPTS: Final = Path(__file__).parent / "client_scripts"
 INSTALL_TIMEOUT_SECONDS: Final = 240

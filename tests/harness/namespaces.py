@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.interop.processes import environment
+from tests.harness.processes import environment
 
 UNSHARE = ("unshare", "--map-root-user", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc")
 

@@ -6,8 +6,8 @@ import ssl
 from pathlib import Path
 from typing import Self
 
-from tests.interop.processes import ServerProcess, free_port, is_http_ok
-from tests.interop.servers import DUALMODE
+from tests.harness.processes import ServerProcess, free_port, is_http_ok
+from tests.harness.servers import DUALMODE
 
 
 class ProxyProcess:

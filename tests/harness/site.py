@@ -18,9 +18,9 @@ from dualmode.client.status import CallError
 from dualmode.embed.member import wait_until
 from dualmode.member.replica.epoch_record import read_epoch
 from dualmode.peer.epoch import Epoch
-from tests.interop.clusters.cluster import Cluster
-from tests.interop.processes import is_http_ok
-from tests.interop.servers import Certificates
+from tests.harness.cluster import Cluster
+from tests.harness.processes import is_http_ok
+from tests.harness.servers import Certificates
 
 POLL_SECONDS = 0.1
 

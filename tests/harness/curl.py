@@ -9,7 +9,7 @@ import threading
 from dataclasses import dataclass
 from typing import Any, Final
 
-from tests.interop.servers import Server
+from tests.harness.servers import Server
 
 PROGRAM: Final = shutil.which("curl")
 TIMEOUT_SECONDS: Final = 10.0

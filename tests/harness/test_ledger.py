@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dualmode.api import mvccpb
-from tests.interop.ledger import Ledger
+from tests.harness.ledger import Ledger
 
 
 def stored(key: bytes, value: bytes, revision: int, version: int = 1) -> mvccpb.KeyValue:

@@ -8,7 +8,7 @@ from typing import Any
 
 import httpx
 
-from tests.interop.servers import Server
+from tests.harness.servers import Server
 
 
 def b64(data: str | bytes) -> str:

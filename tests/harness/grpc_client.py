@@ -20,7 +20,7 @@ from google.protobuf.message_factory import GetMessageClass
 
 from dualmode.api import authpb, etcdserverpb
 from dualmode.api.descriptors import POOL
-from tests.interop.servers import Certificates, Server
+from tests.harness.servers import Certificates, Server
 
 _CONCURRENT_PUTS: Final = 100
 

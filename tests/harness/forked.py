@@ -5,7 +5,7 @@ import subprocess
 import sys
 
 from dualmode.embed.launcher import Launcher
-from tests.interop.processes import environment, start_program
+from tests.harness.processes import environment, start_program
 
 _LAUNCHER = Launcher(["member", "proxy"])
 

@@ -6,7 +6,7 @@ from collections.abc import Generator
 
 import pytest
 
-from tests.interop.processes import RUNNING
+from tests.harness.processes import RUNNING
 
 
 @pytest.hookimpl(wrapper=True)

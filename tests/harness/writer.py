@@ -17,9 +17,9 @@ from typing import Any, Final
 
 import grpc
 
-from tests.interop.clusters.cluster import eventually
-from tests.interop.grpc_client import Client
-from tests.interop.ledger import Ledger
+from tests.harness.cluster import eventually
+from tests.harness.grpc_client import Client
+from tests.harness.ledger import Ledger
 
 #: The range of all keys that writers use.
 PREFIX: Final = b"writes/"

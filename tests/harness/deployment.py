@@ -16,14 +16,14 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from benchmarks.costs import cpu_seconds, resident_mib
-from benchmarks.measure import put_all
-from benchmarks.programs import FLAGS, has_http_port_flag, is_etcd, member_command, snapshot_tool
 from dualmode.api import authpb
-from tests.interop.clusters.cluster import Cluster, ClusterMember
-from tests.interop.grpc_client import connect
-from tests.interop.processes import free_port
-from tests.interop.servers import Certificates, Server, make_certificates
+from dualmode.api import etcdserverpb as pb
+from tests.harness.cluster import Cluster, ClusterMember
+from tests.harness.costs import cpu_seconds, resident_mib
+from tests.harness.grpc_client import Client, connect
+from tests.harness.processes import free_port
+from tests.harness.programs import FLAGS, has_http_port_flag, is_etcd, member_command, snapshot_tool
+from tests.harness.servers import Certificates, Server, make_certificates
 
 PREFIX: Final = b"/app/"
 KEYS: Final = 5000
@@ -31,6 +31,14 @@ VALUE_BYTES: Final = 256
 #: The common name of the client certificate.
 _USER: Final = "interop-client"
 _ELECTION_SECONDS: Final = 60.0
+_PUTS_PER_TXN: Final = 100
+
+
+def put_all(client: Client, keys: Sequence[bytes], value: bytes) -> None:
+    """Put `keys` in transactions of 100."""
+    for first in range(0, len(keys), _PUTS_PER_TXN):
+        puts = [pb.PutRequest(key=key, value=value) for key in keys[first : first + _PUTS_PER_TXN]]
+        client.Txn(success=[pb.RequestOp(request_put=put) for put in puts])
 
 
 def key(number: int) -> bytes:
@@ -87,7 +95,7 @@ def deployed(
     client_is_root: bool = False,
     snapshot: Path | None = None,
 ) -> Iterator[Deployment]:
-    """Run the reference deployment with one member for each of `programs`, as `benchmarks.programs` names them."""
+    """Run the reference deployment with one member for each of `programs`, as `tests.harness.programs` names them."""
     with started(programs, directory, flags, make_certificates(directory / "tls"), snapshot) as deployment:
         _prepare(deployment, client_is_root)
         yield deployment

@@ -17,10 +17,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from tests.interop.clusters.cluster import Cluster
-from tests.interop.grpc_client import connect
-from tests.interop.processes import ServerProcess
-from tests.interop.servers import Certificates, Server, start_dualmode, start_etcd, start_proxy
+from tests.harness.cluster import Cluster
+from tests.harness.grpc_client import connect
+from tests.harness.processes import ServerProcess
+from tests.harness.servers import Certificates, Server, start_dualmode, start_etcd, start_proxy
 
 TARGET: Final = os.environ.get("INTEROP_TARGET", "dualmode")
 #: Whether the server under test is a proxy.

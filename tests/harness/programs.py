@@ -8,10 +8,10 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from tests.interop.servers import DUALMODE, ETCD
+from tests.harness.servers import DUALMODE, ETCD
 
 #: Where `make wheel` puts the compiled modules.
-COMPILED: Final = Path(__file__).parents[1] / "build" / "compiled"
+COMPILED: Final = Path(__file__).parents[2] / "build" / "compiled"
 #: The commands of dualmode's builds. -P keeps the plain modules in the current directory off the import path.
 BUILDS: Final = {
     "compiled": ("env", f"PYTHONPATH={COMPILED}", sys.executable, "-P", "-m", "dualmode"),

@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from tests.interop.processes import free_port
+from tests.harness.processes import free_port
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="ports are held on Linux only")

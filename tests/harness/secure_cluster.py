@@ -6,8 +6,8 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.interop.clusters.cluster import Cluster
-from tests.interop.servers import make_certificates
+from tests.harness.cluster import Cluster
+from tests.harness.servers import make_certificates
 
 
 @contextmanager

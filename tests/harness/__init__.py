@@ -1,0 +1,1 @@
+"""Real servers, clusters and clients, shared by the tests, the campaigns and the benchmarks."""
