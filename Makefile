@@ -25,7 +25,7 @@ SEEDS ?= 100
 FIRST ?= 0
 PYTEST = -m pytest -q -n $(JOBS) --dist worksteal
 # pytest recompiles the whole package of each plugin that it finds by itself, in every worker of a first run.
-NAMED_PLUGINS = --disable-plugin-autoload -p xdist.plugin -p pytest_trio.plugin -p hypothesispytest -p dualmode.testing.plugin
+NAMED_PLUGINS = --disable-plugin-autoload -p xdist.plugin -p pytest_timeout -p pytest_trio.plugin -p hypothesispytest -p dualmode.testing.plugin
 
 .PHONY: member cluster proxy wheel image release can-compile compile-if-possible test test-slow test-all test-compiled test-image test-platforms test-platforms-long test-python test-released test-lowest docs lint lint-workflows guard sim sim-planted comparison-programs compare judge fuzz bench bench-workloads bench-proxies bench-networks bench-large bench-sustained bench-all protos clean help
 

@@ -92,7 +92,7 @@ def _import_share_of_modules(config: pytest.Config) -> None:
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Mark slow and extended tests, and skip tests that need plain modules in a compiled build."""
     for item in items:
-        if item.nodeid.startswith(SLOW_DIRECTORIES):
+        if item.nodeid.startswith(SLOW_DIRECTORIES) or item.get_closest_marker("full"):
             item.add_marker(pytest.mark.slow)
         if is_extended(item.nodeid):
             item.add_marker(pytest.mark.extended)
