@@ -18,8 +18,8 @@ import psutil
 import pyrage
 
 import dualmode
-from dualmode.backups.directory import Directory
-from dualmode.backups.past import Past
+from dualmode.backups.locations.directory import Directory
+from dualmode.backups.restoring.past import Past
 from dualmode.embed.member import wait_until
 
 _KEYS = 10_000

@@ -9,15 +9,15 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from dualmode.backups.changes.chains import Chain, group_chains
 from dualmode.backups.errors import LocationError
-from dualmode.backups.histories import Histories
-from dualmode.backups.interface import CHANGES_FOLDER, Location, Progress
-from dualmode.backups.leftovers import late_confirmations, leftover_files
-from dualmode.backups.listing import Backup, Listing, read_listing
-from dualmode.backups.names import Marker, Record, Upload
-from dualmode.backups.placing import acceptance
-from dualmode.backups.selection import select_newest
+from dualmode.backups.format.listing import Backup, Listing, read_listing
+from dualmode.backups.format.names import Marker, Record, Upload
+from dualmode.backups.locations.interface import CHANGES_FOLDER, Location, Progress
+from dualmode.backups.planning.chains import Chain, group_chains
+from dualmode.backups.planning.histories import Histories
+from dualmode.backups.planning.leftovers import late_confirmations, leftover_files
+from dualmode.backups.planning.placing import acceptance
+from dualmode.backups.planning.selection import select_newest
 
 
 def _listing(location: Location) -> Listing:

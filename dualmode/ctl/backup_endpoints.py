@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Final
 
 from dualmode.api import etcdserverpb as pb
-from dualmode.backups.names import SourceHealth
-from dualmode.backups.relations import Origin
+from dualmode.backups.format.names import SourceHealth
+from dualmode.backups.planning.relations import Origin
 from dualmode.client.core.cluster import Cluster
 from dualmode.client.core.link import finish
 from dualmode.client.drivers.blocking import BlockingLink

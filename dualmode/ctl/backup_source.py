@@ -14,15 +14,15 @@ from dualmode.api import mvccpb
 from dualmode.api.key_range import TO_THE_END
 from dualmode.backups.catalogue import newest_backup, read_histories
 from dualmode.backups.errors import AmbiguousBackupsError
-from dualmode.backups.fetching import plaintext
-from dualmode.backups.interface import Location
-from dualmode.backups.listing import Backup
-from dualmode.backups.locations import open_location, single_file
-from dualmode.backups.names import ENCRYPTED_SUFFIX
-from dualmode.backups.past import Past, PastState
-from dualmode.backups.points import AtTime, Point, parse_point
-from dualmode.backups.reporting import stranded_warnings
-from dualmode.backups.verification import check_name, newest_revision_in
+from dualmode.backups.format.listing import Backup
+from dualmode.backups.format.names import ENCRYPTED_SUFFIX
+from dualmode.backups.format.verification import check_name, newest_revision_in
+from dualmode.backups.locations.interface import Location
+from dualmode.backups.locations.opening import open_location, single_file
+from dualmode.backups.planning.points import AtTime, Point, parse_point
+from dualmode.backups.planning.reporting import stranded_warnings
+from dualmode.backups.restoring.fetching import plaintext
+from dualmode.backups.restoring.past import Past, PastState
 from dualmode.ctl.command_line.flags import Flag, UsageError, path, text
 from dualmode.ctl.errors import bad_arguments
 from dualmode.ctl.progress import ProgressPrinter, print_status

@@ -9,8 +9,8 @@ from typing import Any, Final
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from dualmode.api import mvccpb
-from dualmode.backups.changes.following import Reading
 from dualmode.backups.errors import BrokenChainError
+from dualmode.backups.recording.following import Reading
 from dualmode.client.core.cluster import REQUIRE_LEADER
 from dualmode.client.core.link import CallStream, finish
 from dualmode.client.drivers.blocking import BlockingLink

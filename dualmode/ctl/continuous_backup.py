@@ -10,15 +10,15 @@ from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from typing import Any, Final
 
-from dualmode.backups.changes.following import Follower, last_rows
-from dualmode.backups.changes.segments import Contents, Segment, encode
-from dualmode.backups.changes.spool import Spool
 from dualmode.backups.errors import BrokenChainError, LocationError
-from dualmode.backups.folding import Row
-from dualmode.backups.interface import Location
-from dualmode.backups.metrics import write_changes_metric
-from dualmode.backups.names import Record, SourceHealth
-from dualmode.backups.taking import BackupResult
+from dualmode.backups.format.folding import Row
+from dualmode.backups.format.names import Record, SourceHealth
+from dualmode.backups.format.segments import Contents, Segment, encode
+from dualmode.backups.locations.interface import Location
+from dualmode.backups.recording.following import Follower, last_rows
+from dualmode.backups.recording.metrics import write_changes_metric
+from dualmode.backups.recording.spool import Spool
+from dualmode.backups.recording.taking import BackupResult
 from dualmode.client.status import CallError
 from dualmode.ctl.backup_endpoints import examine
 from dualmode.ctl.backup_upstream import ClusterUpstream

@@ -26,16 +26,17 @@ import pyrage
 import pytest
 
 from dualmode.api import mvccpb
-from dualmode.backups import bucket, histories, listing
 from dualmode.backups.catalogue import accept, newest_backup
-from dualmode.backups.changes import chains
 from dualmode.backups.errors import NoBackupsError
-from dualmode.backups.fetching import fetched
-from dualmode.backups.locations import open_location
-from dualmode.backups.names import SourceHealth, parse_name
-from dualmode.backups.relations import Origin
-from dualmode.backups.retention import KeepRule
-from dualmode.backups.taking import BackupPlan, take
+from dualmode.backups.format import listing
+from dualmode.backups.format.names import SourceHealth, parse_name
+from dualmode.backups.locations import bucket
+from dualmode.backups.locations.opening import open_location
+from dualmode.backups.planning import chains, histories
+from dualmode.backups.planning.relations import Origin
+from dualmode.backups.planning.retention import KeepRule
+from dualmode.backups.recording.taking import BackupPlan, take
+from dualmode.backups.restoring.fetching import fetched
 from dualmode.errors import DualmodeError
 from dualmode.storage.bbolt.writer import Writer
 from tests.backups.listing import list_backups

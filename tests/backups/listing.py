@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from dualmode.backups.interface import Location
-from dualmode.backups.listing import Backup, read_listing
+from dualmode.backups.format.listing import Backup, read_listing
+from dualmode.backups.locations.interface import Location
 
 
 def list_backups(location: Location) -> list[Backup]:

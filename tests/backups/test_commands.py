@@ -11,11 +11,11 @@ import time
 import pytest
 
 import dualmode
-from dualmode.backups.directory import Directory
 from dualmode.backups.errors import LocationError
-from dualmode.backups.names import backup_name
-from dualmode.backups.retention import KeepRule
-from dualmode.backups.taking import BackupPlan, take
+from dualmode.backups.format.names import backup_name
+from dualmode.backups.locations.directory import Directory
+from dualmode.backups.planning.retention import KeepRule
+from dualmode.backups.recording.taking import BackupPlan, take
 from dualmode.errors import StorageError
 from tests.backups.commands import run_backup
 from tests.backups.listing import list_backups
@@ -303,7 +303,7 @@ def test_a_signal_leaves_no_decrypted_or_partial_files(member, tmp_path, signal_
     scratch.mkdir()
     program = f"""
 import os, signal, sys
-from dualmode.backups import verification
+from dualmode.backups.format import verification
 from dualmode.member.snapshots import restoring
 from dualmode.main import console
 

@@ -7,12 +7,15 @@ import pytest
 pytest.importorskip("obstore", reason="pip install 'dualmode[object-storage]'")
 pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'")
 
-from dualmode.backups import catalogue, encryption, relations, taking
-from dualmode.backups.changes.chains import Chain
-from dualmode.backups.changes.following import Follower
+from dualmode.backups import catalogue
 from dualmode.backups.errors import NoBackupsError
-from dualmode.backups.histories import Histories
-from dualmode.backups.past import Past
+from dualmode.backups.format import encryption
+from dualmode.backups.planning import relations
+from dualmode.backups.planning.chains import Chain
+from dualmode.backups.planning.histories import Histories
+from dualmode.backups.recording import taking
+from dualmode.backups.recording.following import Follower
+from dualmode.backups.restoring.past import Past
 from tests.backups import rewinds
 from tests.backups.disasters import run
 

@@ -14,12 +14,12 @@ import grpc
 import pytest
 
 import dualmode
-from dualmode.backups.locations import open_location
+from dualmode.backups.locations.opening import open_location
 from dualmode.main import main
 from tests.backups.commands import run_backup
 from tests.backups.conftest import member
+from tests.backups.recording.test_continuous import running_job, wait_for_revision
 from tests.backups.s3_server import S3Server, s3
-from tests.backups.test_continuous import running_job, wait_for_revision
 from tests.campaigns.comparison.programs import LAST_RELEASE, oracle
 from tests.harness.cluster import Cluster, eventually
 from tests.harness.grpc_client import connect

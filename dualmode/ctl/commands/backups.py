@@ -8,20 +8,20 @@ from pathlib import Path
 from typing import Any, Final
 
 from dualmode.backups.catalogue import accept, read_chains, read_histories
-from dualmode.backups.changes.chains import Chain
-from dualmode.backups.changes.segments import verify
 from dualmode.backups.errors import DamagedBackupError
-from dualmode.backups.fetching import fetched, newest_intact, plaintext
-from dualmode.backups.folding import is_folded
-from dualmode.backups.histories import MAX_CLOCK_SKEW_SECONDS, History
-from dualmode.backups.interface import Location
-from dualmode.backups.listing import Backup
-from dualmode.backups.locations import open_location, single_file
-from dualmode.backups.past import Past
-from dualmode.backups.points import format_time
-from dualmode.backups.reporting import intervals_of, notes_of, problems_of, stranded_notes
-from dualmode.backups.selection import fallbacks, select_newest
-from dualmode.backups.verification import check_name, check_not_truncated, newest_revision_in, verify_backup
+from dualmode.backups.format.folding import is_folded
+from dualmode.backups.format.listing import Backup
+from dualmode.backups.format.segments import verify
+from dualmode.backups.format.verification import check_name, check_not_truncated, newest_revision_in, verify_backup
+from dualmode.backups.locations.interface import Location
+from dualmode.backups.locations.opening import open_location, single_file
+from dualmode.backups.planning.chains import Chain
+from dualmode.backups.planning.histories import MAX_CLOCK_SKEW_SECONDS, History
+from dualmode.backups.planning.points import format_time
+from dualmode.backups.planning.reporting import intervals_of, notes_of, problems_of, stranded_notes
+from dualmode.backups.planning.selection import fallbacks, select_newest
+from dualmode.backups.restoring.fetching import fetched, newest_intact, plaintext
+from dualmode.backups.restoring.past import Past
 from dualmode.config.durations import SECOND, format_duration
 from dualmode.ctl.backup_source import IDENTITY, find_state, location_in, require_identity
 from dualmode.ctl.call import Call

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from dualmode.api import mvccpb
-from dualmode.backups.points import format_time
-from dualmode.backups.searching import FoundChange, find_changes
+from dualmode.backups.planning.points import format_time
+from dualmode.backups.restoring.searching import FoundChange, find_changes
 from dualmode.ctl.backup_source import CANDIDATE, IDENTITY, in_range, open_past
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import boolean, number, text

@@ -7,13 +7,13 @@ import time
 from pathlib import Path
 from typing import Final
 
-from dualmode.backups import encryption
-from dualmode.backups.folding import UNKNOWN_TTL_SECONDS
-from dualmode.backups.histories import DOUBTS
-from dualmode.backups.names import ENCRYPTED_SUFFIX
-from dualmode.backups.past import Past, PastState
-from dualmode.backups.points import Point
-from dualmode.backups.preparing import prepare
+from dualmode.backups.format import encryption
+from dualmode.backups.format.folding import UNKNOWN_TTL_SECONDS
+from dualmode.backups.format.names import ENCRYPTED_SUFFIX
+from dualmode.backups.planning.histories import DOUBTS
+from dualmode.backups.planning.points import Point
+from dualmode.backups.restoring.past import Past, PastState
+from dualmode.backups.restoring.preparing import prepare
 from dualmode.ctl.backup_source import CANDIDATE, IDENTITY, TO, find_state, location_in, open_past
 from dualmode.ctl.call import Call
 from dualmode.ctl.command_line.commands import Command

@@ -128,7 +128,7 @@ def restore_snapshot(
     if minimum_revision:
         if not mark_compacted:
             raise bad_arguments("--minimum-revision needs --bump-revision and --mark-compacted")
-        from dualmode.backups.verification import newest_revision_in  # slow to import
+        from dualmode.backups.format.verification import newest_revision_in  # slow to import
 
         plan["bump_revision"] = max(plan["bump_revision"], minimum_revision - newest_revision_in(file))
     try:

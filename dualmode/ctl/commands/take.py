@@ -10,10 +10,10 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from dualmode.backups import encryption
-from dualmode.backups.metrics import CHANGES_FILE_NAME, write_metrics
-from dualmode.backups.retention import KeepRule, parse_rule
-from dualmode.backups.taking import BackupPlan, BackupResult, command_line, take
+from dualmode.backups.format import encryption
+from dualmode.backups.planning.retention import KeepRule, parse_rule
+from dualmode.backups.recording.metrics import CHANGES_FILE_NAME, write_metrics
+from dualmode.backups.recording.taking import BackupPlan, BackupResult, command_line, take
 from dualmode.config.durations import SECOND, format_duration
 from dualmode.ctl.backup_endpoints import save_from_healthiest, wait_for_cluster
 from dualmode.ctl.backup_source import location_in

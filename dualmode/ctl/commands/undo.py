@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from dualmode.api import mvccpb
-from dualmode.backups.points import AtBackup, AtRevision, Point
+from dualmode.backups.planning.points import AtBackup, AtRevision, Point
 from dualmode.ctl.backup_source import (
     CANDIDATE,
     IDENTITY,

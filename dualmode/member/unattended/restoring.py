@@ -14,13 +14,13 @@ from typing import Final
 import trio
 
 from dualmode.backups.errors import AmbiguousBackupsError, NoBackupsError
-from dualmode.backups.fetching import fetched
-from dualmode.backups.locations import open_location, single_file
-from dualmode.backups.names import ENCRYPTED_SUFFIX
-from dualmode.backups.past import Past, PastState
-from dualmode.backups.points import format_time
-from dualmode.backups.reporting import stranded_warnings
-from dualmode.backups.revisions import CLOCK_ERROR_SECONDS, known_revisions, new_revision
+from dualmode.backups.format.names import ENCRYPTED_SUFFIX
+from dualmode.backups.locations.opening import open_location, single_file
+from dualmode.backups.planning.points import format_time
+from dualmode.backups.planning.reporting import stranded_warnings
+from dualmode.backups.planning.revisions import CLOCK_ERROR_SECONDS, known_revisions, new_revision
+from dualmode.backups.restoring.fetching import fetched
+from dualmode.backups.restoring.past import Past, PastState
 from dualmode.config.settings import MemberSettings, UnattendedSettings
 from dualmode.datadir import RESTORING
 from dualmode.errors import StartError

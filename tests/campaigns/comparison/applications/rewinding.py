@@ -9,8 +9,8 @@ from typing import Final
 
 import httpx
 
-from dualmode.backups.directory import Directory
-from dualmode.backups.past import Past
+from dualmode.backups.locations.directory import Directory
+from dualmode.backups.restoring.past import Past
 from tests.campaigns.comparison.applications.kubernetes import ApiServer
 from tests.campaigns.comparison.applications.processes import Supervised, root_certificates
 from tests.campaigns.comparison.applications.recoveries import lose, restart

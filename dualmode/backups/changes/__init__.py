@@ -1,5 +1,0 @@
-"""Continuous backup: the changes after a snapshot, recorded with a watch.
-
-A chain is one backup and the segments after it, which are in a subfolder that earlier releases ignore. Each job writes
-its own chains, without a lock. There is one rule: in doubt, take a snapshot and start a new chain.
-"""

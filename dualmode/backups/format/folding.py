@@ -1,0 +1,156 @@
+"""Write the keys of one revision, without their history, as a snapshot in etcd's format.
+
+No server takes part, so no lease expires meanwhile and no request limit applies. Leaving out the history keeps the
+result within the quota that the cluster had.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from itertools import chain, islice
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from dualmode.backups.locations.interface import Progress
+from dualmode.storage.bbolt.files import open_mapped
+from dualmode.storage.bbolt.load import EtcdMeta
+from dualmode.storage.bbolt.reader import BboltFile
+from dualmode.storage.bbolt.writer import Writer
+from dualmode.storage.leases import LeaseRow, decode_lease, encode_lease
+from dualmode.storage.mvcc.keyvalue import key_of, lease_of
+
+#: An item of etcd's bucket `key`: the encoded revision, and the serialized KeyValue.
+Row = tuple[bytes, bytes]
+
+#: The TTL of a lease that had already ended when it was looked up. Without any, its keys would never expire.
+UNKNOWN_TTL_SECONDS: Final = 60
+_PUT_NAME_BYTES: Final = 17
+_CHUNK_ROWS: Final = 64
+_AFTER_ALL_WRITES: Final = 1 << 32
+_UINT64: Final = (1 << 64) - 1
+
+
+def row_name(revision: int, sub_revision: int = 0, is_deletion: bool = False) -> bytes:
+    """Return the name of a row. Names sort by revision."""
+    return b"%b_%b%b" % (revision.to_bytes(8, "big"), sub_revision.to_bytes(8, "big"), b"t" * is_deletion)
+
+
+def revision_in(name: bytes) -> int:
+    """Return the revision in the name of a row."""
+    return int.from_bytes(name[:8], "big")
+
+
+def sub_revision_in(name: bytes) -> int:
+    """Return the place of a row among those of its revision."""
+    return int.from_bytes(name[9:_PUT_NAME_BYTES], "big")
+
+
+def is_deletion(name: bytes) -> bool:
+    """Return whether the row with this name deletes its key."""
+    return len(name) > _PUT_NAME_BYTES
+
+
+def compacted_revision(file: BboltFile) -> int:
+    """Return the oldest revision whose state a snapshot still has."""
+    meta = EtcdMeta.read(file)
+    return max(1, meta.scheduled_compaction, meta.finished_compaction)
+
+
+def live_rows(file: BboltFile, revision: int, progress: Progress) -> Iterator[Row]:
+    """Yield the rows of the keys that exist at `revision`, oldest first."""
+    end, finished = row_name(revision + 1), row_name(max(0, EtcdMeta.read(file).finished_compaction))
+    # A compacted key has one row, so only the others need memory.
+    latest: dict[bytes, bytes] = {}
+    for count, (name, value) in enumerate(file.items(b"key")):
+        if name >= end:
+            break
+        key = key_of(value)
+        if name >= finished or is_deletion(name) or key in latest:
+            latest[key] = name
+        if not count % _CHUNK_ROWS:
+            progress("records read", count)
+    for name, value in file.items(b"key"):
+        if name >= end:
+            break
+        if value and not is_deletion(name) and latest.get(key_of(value), name) == name:
+            yield name, value
+
+
+class Folded(NamedTuple):
+    """The contents of a snapshot that is to be written."""
+
+    #: The source of the users and roles, and of the leases that are not in `ttls`.
+    base: BboltFile
+    rows: Iterator[Row]
+    #: The TTL in seconds of each lease that changes after `base` have used. It is complete once `rows` has ended.
+    ttls: Mapping[int, int]
+    #: Whether the leases of `base` that have no keys are kept too.
+    keeps_leases: bool
+    revision: int
+    #: Whether `revision` is a new one, above those of the rows.
+    is_bumped: bool
+
+
+class KeyCounts(NamedTuple):
+    """The number of keys in a snapshot that has been written."""
+
+    total: int
+    #: Those whose lease got `UNKNOWN_TTL_SECONDS`.
+    with_unknown_ttl: int
+
+
+def write_folded(folded: Folded, target: Path, progress: Progress) -> KeyCounts:
+    """Write a snapshot that is compacted at its revision, and count its keys. Raises OSError.
+
+    Alarms are left out, because they are about members that no longer exist.
+    """
+    base, rows, revision = folded.base, folded.rows, folded.revision
+    meta = dict.fromkeys((b"finishedCompactRev", b"scheduledCompactRev"), row_name(revision))
+    meta |= {b"consistent_index": bytes(8)} if folded.is_bumped else {}
+    used: Counter[int] = Counter()
+    keys = 0
+    with open(os.open(target, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600), "w+b") as file:
+        writer = Writer(file)
+        for name in sorted({*base.buckets(), b"key", b"lease", b"meta"}):  # `key` comes before `lease`
+            with writer.bucket(name) as bucket:
+                if name == b"key":
+                    while chunk := list(islice(rows, _CHUNK_ROWS)):
+                        bucket.put_all(chunk)
+                        used.update(lease_of(value) for _, value in chunk)
+                        keys += len(chunk)
+                        progress("keys written", keys)
+                    # An empty row carries the revision, as after `etcdutl snapshot restore --bump-revision`.
+                    bucket.put_all([(row_name(revision, 0 if folded.is_bumped else _AFTER_ALL_WRITES), b"")])
+                elif name == b"lease":
+                    bucket.put_all(_lease_rows(folded, set(used) - {0}))
+                elif name == b"meta":
+                    bucket.put_all(sorted((dict(base.items(name)) | meta).items()))
+                elif name != b"alarm":
+                    bucket.put_all(list(base.items(name)))
+        writer.finish()
+        file.seek(0)
+        digest = hashlib.file_digest(file, "sha256").digest()
+        file.seek(0, os.SEEK_END)
+        file.write(digest)
+    known = {0, *folded.ttls, *(decode_lease(value).lease_id for _, value in base.items(b"lease"))}
+    return KeyCounts(keys, sum(count for lease_id, count in used.items() if lease_id not in known))
+
+
+def _lease_rows(folded: Folded, used: set[int]) -> list[Row]:
+    stored = (decode_lease(value) for _, value in folded.base.items(b"lease"))
+    leases = chain(
+        (LeaseRow(lease_id, UNKNOWN_TTL_SECONDS) for lease_id in used),
+        (lease for lease in stored if folded.keeps_leases or lease.lease_id in used),
+        (LeaseRow(lease_id, ttl) for lease_id, ttl in folded.ttls.items() if lease_id in used),
+    )
+    return sorted({(lease.lease_id & _UINT64).to_bytes(8, "big"): encode_lease(lease) for lease in leases}.items())
+
+
+def is_folded(snapshot: Path) -> bool:
+    """Return whether `write_folded` wrote the file at a new revision. A member's snapshot has an applied index."""
+    with open_mapped(snapshot) as mapped:
+        meta = EtcdMeta.read(mapped.bbolt)
+    return not meta.consistent_index and meta.finished_compaction > 0

@@ -1,0 +1,1 @@
+"""The directories and buckets in which backups are stored."""

@@ -1,0 +1,167 @@
+"""Backups in Amazon S3 or a compatible server, Google Cloud Storage or Azure Blob Storage, through obstore."""
+
+from __future__ import annotations
+
+import os
+import re
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from datetime import timedelta
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+from obstore.exceptions import BaseError
+from obstore.store import AzureStore, GCSStore, S3Store
+
+from dualmode.backups.errors import LocationError
+from dualmode.backups.locations.bucket_errors import BULK_DELETION, NOT_AN_OBJECT_STORE, check_variables, explain
+from dualmode.backups.locations.interface import CHANGES_FOLDER, Progress
+from dualmode.errors import StartError
+
+if TYPE_CHECKING:
+    from obstore.store import RetryConfig
+
+_STORES: Final[dict[str, type[S3Store | GCSStore | AzureStore]]] = {"s3": S3Store, "gs": GCSStore, "az": AzureStore}
+#: The size of one part of an upload. S3 requires at least 5 MiB.
+_PART_BYTES: Final = 8 << 20
+#: The most parts that S3 and Google Cloud Storage accept for one object.
+_MAX_PARTS: Final = 10_000
+_CONCURRENT_PARTS: Final = 3
+#: obstore's default is to retry for 3 minutes, in silence.
+_RETRIES: Final[RetryConfig] = {
+    "max_retries": 5,
+    "retry_timeout": timedelta(seconds=60),
+    "backoff": {"init_backoff": timedelta(seconds=0.2), "max_backoff": timedelta(seconds=5), "base": 3},
+}
+_DOWNLOAD_CHUNK_BYTES: Final = 1 << 20
+#: obstore's default is 30 s for a whole request, which no large download meets. These are given as settings of the
+#: store, because `client_options` would replace the client settings in the environment.
+_TIMEOUTS: Final[Any] = {"timeout": "24h", "read_timeout": "60s"}
+#: A server can be silent for minutes while it joins the parts of an upload, and a repeated request would then fail.
+_UPLOAD_TIMEOUTS: Final[Any] = _TIMEOUTS | {"read_timeout": "10min"}
+#: An object that never exists, and the error codes with which the providers refuse a request for it.
+_PROBE: Final = "dualmode-probe"
+_PROBE_REFUSED: Final = re.compile("<Code>(NoSuchKey|BlobNotFound|AccessDenied|AuthorizationPermissionMismatch)</Code>")
+
+
+class Bucket:
+    """A `Location` in an object store. Credentials and endpoints come from the provider's environment variables."""
+
+    def __init__(self, scheme: str, bucket: str, prefix: str) -> None:
+        """Raise StartError if the prefix or the provider's settings are invalid."""
+        self.path: Path | None = None
+        self._scheme = scheme
+        self._url = f"{scheme}://{bucket}/{prefix}".removesuffix("/")
+        if problem := check_variables(scheme, os.environ):
+            raise StartError(f"cannot use {self}: {problem}")
+        try:
+            self._store, self._upload_store = (
+                _STORES[scheme](bucket, prefix=prefix or None, config=timeouts, retry_config=_RETRIES)
+                for timeouts in (_TIMEOUTS, _UPLOAD_TIMEOUTS)
+            )
+        except (BaseError, ValueError) as error:
+            raise StartError(f"cannot use {self}: {explain(scheme, str(error))}") from None
+
+    def __str__(self) -> str:
+        return self._url
+
+    def address_of(self, name: str) -> str:
+        return f"{self}/{name}"
+
+    def sizes(self) -> dict[str, int]:
+        with self._translated(f"list the backups in {self}"):
+            # obstore requests every page of the listing.
+            listed = self._store.list_with_delimiter()
+            sizes = {found["path"]: found["size"] for found in listed["objects"]}
+            if CHANGES_FOLDER in listed["common_prefixes"]:
+                sizes[CHANGES_FOLDER] = 0
+            if not sizes:
+                self._check_is_object_store()
+        return sizes
+
+    def _check_is_object_store(self) -> None:
+        """Raise unless the server responds like an object store. obstore reads any web page as an empty listing."""
+        try:
+            self._store.get(_PROBE)
+        except (BaseError, OSError) as error:
+            if _PROBE_REFUSED.search(str(error)):
+                return
+            if "HttpError" in str(error):
+                raise
+        raise ValueError(NOT_AN_OBJECT_STORE)
+
+    def names_in(self, folder: str) -> list[str]:
+        with self._translated(f"list {self.address_of(folder)}"):
+            return [found["path"].rpartition("/")[2] for found in self._store.list_with_delimiter(folder)["objects"]]
+
+    def size_of(self, name: str) -> int | None:
+        with self._translated(f"list {self.address_of(name)}"):
+            folder = name.rpartition("/")[0]
+            listed = self._store.list_with_delimiter(folder) if folder else self._store.list_with_delimiter()
+            return next((found["size"] for found in listed["objects"] if found["path"] == name), None)
+
+    def read(self, name: str) -> bytes:
+        return b"".join(self._chunks(name))
+
+    def write(self, name: str, data: bytes) -> None:
+        with self._translated(f"upload {self.address_of(name)}"):
+            self._store.put(name, data, use_multipart=False)
+
+    def read_start(self, name: str, size_bytes: int) -> bytes:
+        with self._translated(f"read {self.address_of(name)}"):
+            return bytes(next(self._store.get(name).stream(size_bytes), b""))[:size_bytes]
+
+    @contextmanager
+    def local_file(self, name: str, scratch: Path | None, progress: Progress) -> Iterator[Path]:
+        with tempfile.TemporaryDirectory(prefix="dualmode-", dir=scratch) as directory:
+            path = Path(directory) / name
+            with open(path, "wb") as file:
+                for chunk in self._chunks(name):
+                    file.write(chunk)
+                    progress("bytes downloaded", file.tell())
+            yield path
+
+    def _chunks(self, name: str) -> Iterator[bytes]:
+        with self._translated(f"download {self.address_of(name)}"):
+            # obstore resumes an interrupted response, and fails if it cannot.
+            yield from self._store.get(name).stream(_DOWNLOAD_CHUNK_BYTES)
+
+    def store(self, source: Path, name: str, progress: Progress) -> None:
+        size_bytes = source.stat().st_size
+        part_bytes = max(_PART_BYTES, -(-size_bytes // _MAX_PARTS))
+        with open(source, "rb") as file, self._translated(f"upload {self.address_of(name)}"):
+
+            def parts() -> Iterator[bytes]:
+                while part := file.read(part_bytes):
+                    yield part
+                    progress("bytes uploaded", file.tell())
+
+            self._upload_store.put(name, parts(), chunk_size=part_bytes, max_concurrency=_CONCURRENT_PARTS)
+
+    def mark(self, name: str) -> None:
+        with self._translated(f"upload {self.address_of(name)}"):
+            self._store.put(name, b"")
+
+    def delete(self, name: str) -> None:
+        with self._translated(f"delete {self.address_of(name)}"):
+            try:
+                self._store.delete(name)
+            except FileNotFoundError as error:
+                if re.search(BULK_DELETION, str(error)):  # That request succeeds for a missing object.
+                    raise
+
+    def remove_scratch(self, now: float) -> None:
+        """Do nothing: temporary files are in TMPDIR."""
+
+    @contextmanager
+    def _translated(self, operation: str) -> Iterator[None]:
+        try:
+            yield
+        except (BaseError, OSError, ValueError) as error:
+            raise LocationError(f"cannot {operation}: {explain(self._scheme, str(error))}") from None
+        except BaseException as error:
+            # obstore does not export the class of a Rust panic, which is not an Exception.
+            if type(error).__name__ != "PanicException":
+                raise
+            raise LocationError(f"cannot {operation}: {explain(self._scheme, str(error))}") from None

@@ -1,0 +1,116 @@
+"""Backups in a directory. A file is written under a temporary name, and renamed when it is complete."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import tempfile
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from pathlib import Path
+from typing import Final
+
+from dualmode.backups.errors import LocationError
+from dualmode.backups.format.names import parse_name
+from dualmode.backups.locations.interface import ABANDONED_SECONDS, Progress
+from dualmode.runtime import platform
+from dualmode.runtime.directories import sync_directory
+
+#: The start of the name of a temporary directory in which a backup is being taken.
+SCRATCH_PREFIX: Final = ".taking-"
+#: Small files leave this much of the disk free, or a twentieth if that is less. A member may be using the same disk.
+_RESERVE_BYTES: Final = 1 << 30
+
+
+class Directory:
+    """A `Location` in the file system."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self.path: Path | None = path
+
+    def __str__(self) -> str:
+        return str(self._path)
+
+    def address_of(self, name: str) -> str:
+        return str(self._path / name)
+
+    def sizes(self) -> dict[str, int]:
+        with _translated(f"list the backups in {self}"):
+            sizes = {}
+            for path in self._path.iterdir():
+                try:
+                    sizes[path.name] = path.stat().st_size if parse_name(path.name) else 0
+                except FileNotFoundError:  # Another job may just have pruned it.
+                    if path.is_symlink():
+                        raise
+            return sizes
+
+    def names_in(self, folder: str) -> list[str]:
+        with _translated(f"list {self.address_of(folder)}"), suppress(FileNotFoundError, NotADirectoryError):
+            return os.listdir(self._path / folder)
+        return []
+
+    def size_of(self, name: str) -> int | None:
+        with _translated(f"list {self.address_of(name)}"), suppress(FileNotFoundError):
+            return (self._path / name).stat().st_size
+        return None
+
+    def read(self, name: str) -> bytes:
+        with _translated(f"read {self.address_of(name)}"):
+            return (self._path / name).read_bytes()
+
+    def write(self, name: str, data: bytes) -> None:
+        target = self._path / name
+        with _translated(f"write {target}"):
+            usage = shutil.disk_usage(self._path)
+            if usage.free - len(data) < min(_RESERVE_BYTES, usage.total // 20):
+                raise LocationError(f"cannot write {target}: the disk is nearly full; free some space")
+            if not target.parent.is_dir():
+                target.parent.mkdir(mode=0o700, exist_ok=True)
+                sync_directory(self._path)
+            with tempfile.TemporaryDirectory(prefix=SCRATCH_PREFIX, dir=self._path) as scratch:
+                with open(staged := Path(scratch, target.name), "wb") as file:
+                    os.fchmod(file.fileno(), 0o600)
+                    file.write(data)
+                    file.flush()
+                    platform.sync_file(file.fileno())
+                staged.replace(target)
+            sync_directory(target.parent)
+
+    def read_start(self, name: str, size_bytes: int) -> bytes:
+        with _translated(f"read {self.address_of(name)}"), open(self._path / name, "rb") as file:
+            return file.read(size_bytes)
+
+    def local_file(self, name: str, scratch: Path | None, progress: Progress) -> AbstractContextManager[Path]:
+        return nullcontext(self._path / name)
+
+    def store(self, source: Path, name: str, progress: Progress) -> None:
+        with _translated(f"write {self.address_of(name)}"):
+            with open(source, "rb") as file:
+                platform.sync_file(file.fileno())
+            source.replace(self._path / name)
+            sync_directory(self._path)
+
+    def mark(self, name: str) -> None:
+        with _translated(f"write {self.address_of(name)}"):
+            (self._path / name).write_bytes(b"")
+            sync_directory(self._path)
+
+    def delete(self, name: str) -> None:
+        with _translated(f"delete {self.address_of(name)}"):
+            (self._path / name).unlink(missing_ok=True)
+
+    def remove_scratch(self, now: float) -> None:
+        for path in self._path.glob(f"{SCRATCH_PREFIX}*"):
+            with suppress(OSError):
+                if now - path.stat().st_mtime > ABANDONED_SECONDS:
+                    shutil.rmtree(path)
+
+
+@contextmanager
+def _translated(operation: str) -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        raise LocationError(f"cannot {operation}: {error.strerror}") from error

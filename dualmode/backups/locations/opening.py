@@ -1,0 +1,63 @@
+"""Interpret the path or URL that a user gives for backups."""
+
+from __future__ import annotations
+
+import os
+import re
+from pathlib import Path
+from typing import Final
+
+from dualmode.backups.format.names import ENCRYPTED_SUFFIX
+from dualmode.backups.locations.directory import Directory
+from dualmode.backups.locations.interface import Location
+from dualmode.errors import StartError
+
+_URL: Final = re.compile(r"([A-Za-z][A-Za-z0-9+]*)://([^/]*)/*(.*?)/*", re.DOTALL)
+_SCHEMES: Final = ("s3", "gs", "az")
+#: The start of a URL with a typing error, and rclone's or scp's form of a remote path.
+_MISTYPED: Final = re.compile(r"(?i)\W*(s3a?|gs|gcs|az|azure|https?)(:|\W?//)|[^/]*://")
+_REMOTE: Final = re.compile(r"[A-Za-z][A-Za-z0-9+]*:|[\w.@-]+:/")
+_BUCKET: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
+
+
+def open_location(text: str) -> Location:
+    """Return the directory, or the `s3://`, `gs://` or `az://` location, that `text` names. Raises StartError."""
+    url = _URL.fullmatch(text)
+    if url is None:
+        return Directory(_local_path(text))
+    scheme, bucket, prefix = url[1].lower(), url[2], url[3]
+    if scheme not in _SCHEMES:
+        raise StartError(f"backups cannot be stored at {scheme}:// URLs; use a directory, s3://, gs:// or az://")
+    if not _BUCKET.fullmatch(bucket):  # The text is not repeated, because it may contain a password.
+        raise StartError(f"expected {scheme}://BUCKET/PREFIX; endpoints and credentials belong in the environment")
+    try:
+        from dualmode.backups.locations.bucket import Bucket
+    except ImportError:
+        raise StartError(
+            f"{scheme}:// locations need the package obstore: pip install 'dualmode[object-storage]'"
+        ) from None
+    return Bucket(scheme, bucket, prefix)
+
+
+def _local_path(text: str) -> Path:
+    """Return the path `text`. Raises StartError if it looks like a URL, whose backups would stay on this machine."""
+    if not text.startswith(("/", "./", "../")) and (
+        _MISTYPED.match(text) or (_REMOTE.match(text) and not os.path.exists(text))
+    ):
+        raise StartError(  # The text is not repeated, because it may contain a password.
+            "the location looks like a mistyped URL: expected s3://BUCKET/PREFIX, gs:// or az://. If it is a local "
+            "path, start it with ./"
+        )
+    return Path(text)
+
+
+def single_file(text: str) -> tuple[Location, str] | None:
+    """Return the location and name of the file that `text` names, or None if it names a location. Raises StartError."""
+    url = _URL.fullmatch(text)
+    if url is None:
+        path = _local_path(text)
+        return None if path.is_dir() else (Directory(path.parent), path.name)
+    if not url[3] or not text.endswith((".db", ENCRYPTED_SUFFIX)):
+        return None
+    parent, _, name = text.rpartition("/")
+    return open_location(parent), name

@@ -1,0 +1,85 @@
+"""Decide which chains may be deleted. There is no I/O here.
+
+A backup with a higher revision does not show that a chain is superfluous. Suppose that a chain of an empty backup
+reaches revision 50, the cluster is wiped, and its next backup begins at revision 60 before those segments arrive. That
+backup continues the empty one, but the chain has the only copy of the lost cluster.
+
+So a chain is deleted only once a `Coverage` names its last revision. The job writes one when its next chain has taken
+over (see `Follower.continues`), and `coverages` has the rule for a chain that ended in any other way.
+"""
+
+from __future__ import annotations
+
+from dualmode.backups.format.lineage import Lineage
+from dualmode.backups.format.names import Coverage, Record, SourceHealth
+from dualmode.backups.planning.chains import Chain, group_chains
+from dualmode.backups.planning.histories import Histories, History
+
+
+def coverages(earlier: Histories, record: Record, lineage: Lineage) -> list[Coverage]:
+    """Return a marker for each chain that a new backup continues. `earlier` is from before its snapshot.
+
+    The backup has joined the chain's history, so it contradicts none of its samples. The evidence is that it has the
+    last write. If it has compacted that, it must be the first backup since that write, and the evidence can then be
+    wrong in the same way as that of `relations._evidence`.
+    """
+    history = earlier.by_name.get(record.history)
+    if history is None or record.health is not SourceHealth.SOUND:
+        return []
+
+    def is_continued(chain: Chain) -> bool:
+        samples = [segment.sample for segment in chain.segments if segment.sample]
+        has_last_write = any(sample.revision == chain.last and lineage.has(sample) for sample in samples)
+        return chain.last <= record.revision and (has_last_write or not _is_followed(chain, history))
+
+    chains = (chain for chain in group_chains(earlier, earlier.listing.changes) if chain.is_in(history.name))
+    return [
+        Coverage(chain.segments[0].stem, chain.segments[0].chain_id, chain.last)
+        for chain in chains
+        if not _is_covered(earlier, chain) and is_continued(chain)
+    ]
+
+
+def _is_followed(chain: Chain, history: History) -> bool:
+    """Return whether `history` has a sound backup from after the end of `chain`, by its revision or by its time."""
+    others = (entry for entry in history.entries if entry != chain.base and entry.record.health is SourceHealth.SOUND)
+    return any(
+        record.revision >= chain.last or (record.revision >= chain.start and backup.taken_at > chain.until)
+        for backup, record in others
+    )
+
+
+def _is_covered(histories: Histories, chain: Chain) -> bool:
+    return chain.last == chain.start or histories.is_covered(chain.segments[-1])
+
+
+def uncovered_chains(histories: Histories, history: History) -> list[Chain]:
+    """Return the chains of `history` that precede its tip, but whose writes nothing is known to continue."""
+    chains = (chain for chain in group_chains(histories, histories.listing.changes) if chain.is_in(history.name))
+    return [chain for chain in chains if chain.base != history.tip and not _is_covered(histories, chain)]
+
+
+def stranded_chains(histories: Histories, history: History) -> list[Chain]:
+    """Return the uncovered chains of `history` that only a backup with their last write can still cover."""
+    return [chain for chain in uncovered_chains(histories, history) if _is_followed(chain, history)]
+
+
+def expired_chains(histories: Histories, chains: list[Chain], name: str, before: float, now: float) -> list[Chain]:
+    """Return the chains that ended before the Unix time `before`, now that the backup `name` has been stored.
+
+    The evidence is a `Coverage`, and a sound backup in the chain's history that has its last revision. So the last
+    chain of a lost cluster stays. A chain without its backup cannot be restored, and needs no `Coverage`.
+    A clock that is far ahead can only shorten the period to which a restore can return.
+    """
+    own = histories.history_of(name)
+    if own.tip.record.health is not SourceHealth.SOUND or histories.dated_ahead(own, now):
+        return []
+
+    def is_expired(chain: Chain) -> bool:
+        if chain.base and not _is_covered(histories, chain):
+            return False
+        history = histories.by_name[chain.base.record.history] if chain.base else own
+        is_replaced = any(one.health is SourceHealth.SOUND and one.revision >= chain.last for _, one in history.entries)
+        return is_replaced and max(chain.until, chain.base.backup.taken_at if chain.base else 0) < before
+
+    return list(filter(is_expired, chains))

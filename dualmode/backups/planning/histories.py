@@ -1,0 +1,211 @@
+"""Group the backups of a location into histories. There is no I/O here.
+
+A history is a series of backups in which each continues the one before it. Its tip is the one with the highest
+revision, since clocks can be wrong. A history is current until another one supersedes its tip, and it is current again
+if it gets a new tip. One that an operator superseded is also current again once its chains go beyond the revision that
+they had then. A location is unambiguous if exactly one history is current.
+
+A history never spans two epochs, so backups are pruned only within one, and the newest of each stays. A new epoch
+supersedes the history from which it was forced or restored. Samples of writes are compared within an epoch too, because
+a manual cluster that lost its data, or volumes that were rolled back, begin no new one.
+
+Only markers that are present count, so a replica that misses deletions, or a bucket that refuses them, has the same
+newest backup.
+
+`relations.py` compares a new snapshot with the histories, and `placing.py` turns the result into markers. `pruning.py`
+and `selection.py` decide what to delete and what to restore.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from typing import Final, NamedTuple
+
+from dualmode.backups.errors import NoBackupsError
+from dualmode.backups.format.listing import Backup, Listing, time_order
+from dualmode.backups.format.names import (
+    Merger,
+    Record,
+    Sample,
+    SourceHealth,
+    parse_stem,
+)
+from dualmode.backups.format.segments import Segment, parse_segment
+
+#: Clocks may differ by this much. A backup dated further ahead shows that one of them is or was wrong.
+MAX_CLOCK_SKEW_SECONDS: Final = 3600.0
+#: What an operator needs to know about a backup that is not sound.
+DOUBTS: Final = {
+    SourceHealth.ISOLATED: "its member had no quorum, so it may lack recent writes",
+    SourceHealth.CORRUPT: "its member had the CORRUPT alarm",
+}
+
+
+class RecordedBackup(NamedTuple):
+    """A backup with its record."""
+
+    backup: Backup
+    record: Record
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class History:
+    """The backups of one history, sorted by time."""
+
+    name: str
+    entries: list[RecordedBackup]
+    tip: RecordedBackup
+    #: Empty for etcd, and for a cluster that was never forced or restored.
+    epoch_id: str
+    #: The segments of its chains that go beyond the tip.
+    later_segments: list[Segment]
+    #: The other segments whose writes no backup is known to continue, because they arrived after the tip had begun.
+    uncovered_segments: list[Segment]
+
+    @property
+    def last_revision(self) -> int:
+        """The revision of its tip, or of its chains if they go further."""
+        return max((segment.last for segment in self.later_segments), default=self.tip.record.revision)
+
+    @property
+    def later_samples(self) -> list[Sample]:
+        """The samples of the writes that only its chains are known to have."""
+        return [segment.sample for segment in (*self.later_segments, *self.uncovered_segments) if segment.sample]
+
+    @property
+    def evidence(self) -> Record | None:
+        """The most advanced record that describes the cluster, or None if all are from an earlier release."""
+        if self.tip.record.health is not SourceHealth.UNKNOWN:
+            return self.tip.record
+        records = [record for _, record in self.entries if record.health in (SourceHealth.SOUND, SourceHealth.ISOLATED)]
+        return max(records, key=lambda record: record.revision, default=None)
+
+
+def _with_records(listing: Listing) -> Iterator[RecordedBackup]:
+    """Yield each backup with its record. One without a record joins the previous one, unless the revision went back."""
+    records = {record.stem: record for record in listing.records}
+    # A lifecycle rule can expire the oldest record before its backup, so the start of each history counts too.
+    starts = filter(None, map(parse_stem, {record.history for record in listing.records}))
+    pending = sorted(starts, key=lambda start: (start.taken_at, start.revision), reverse=True)
+    history, revision = "", 0
+    for backup in listing.backups:
+        while pending and (pending[-1].taken_at, pending[-1].revision) <= time_order(backup):
+            history, _, revision, _ = pending.pop()
+        if (record := records.get(backup.stem)) is None:
+            joined = history if history and backup.revision >= revision else backup.stem
+            record = Record(backup.stem, joined, SourceHealth.UNKNOWN, 0, backup.revision)
+        history, revision = record.history, backup.revision
+        yield RecordedBackup(backup, record)
+
+
+def _merged_names(mergers: Sequence[Merger]) -> dict[str, str]:
+    """Return, for the name of each merged history, the earliest name of those that it is merged with."""
+    groups: dict[str, set[str]] = {}
+    for merger in mergers:
+        group = set(merger).union(*(groups.get(name, ()) for name in merger))
+        groups |= dict.fromkeys(group, group)
+    return {name: min(group) for name, group in groups.items()}
+
+
+class Histories:
+    """The histories in one listing of a location."""
+
+    def __init__(self, listing: Listing) -> None:
+        self.listing = listing
+        self._recorded = list(_with_records(listing))
+        names = self._names = _merged_names(listing.mergers)
+        #: Every backup, sorted by time.
+        self.entries = [
+            RecordedBackup(backup, record._replace(history=names.get(record.history, record.history)))
+            for backup, record in self._recorded
+        ]
+        self._supersessions = [one._replace(by=names.get(one.by, one.by)) for one in listing.supersessions]
+        #: The backups whose date in the future an operator has accepted, each with its history.
+        self._misdated = {(marker.stem, marker.by) for marker in self._supersessions}
+        grouped: dict[str, list[RecordedBackup]] = {}
+        for entry in self.entries:
+            grouped.setdefault(entry.record.history, []).append(entry)
+        epochs = {marker.stem: marker.epoch_id for marker in listing.epochs}
+        segments = list(filter(None, map(parse_segment, listing.changes)))
+        self._covered = {(one.stem, one.chain_id): one.revision for one in sorted(listing.coverages)}
+        self.by_name: dict[str, History] = {}
+        for name, entries in grouped.items():
+            tip, stems = max(entries, key=self.rank), {record.stem for _, record in entries}
+            own = [one for one in segments if one.stem in stems]
+            later = [one for one in own if one.last > tip.record.revision]
+            uncovered = [one for one in own if one.last <= tip.record.revision and not self.is_covered(one)]
+            epoch_id = max(epochs.get(stem, "") for stem in stems)
+            self.by_name[name] = History(name, entries, tip, epoch_id, later, uncovered)
+        self.current = [history for history in self.by_name.values() if not self._is_superseded(history)]
+
+    def rank(self, entry: RecordedBackup) -> tuple[bool, int, bool, float]:
+        """Return the key by which the best backup of a history, its tip, sorts last.
+
+        A backup that is not corrupt wins, then the higher revision, then one with a trusted date, then the later one.
+        """
+        backup, record = entry
+        return record.health is not SourceHealth.CORRUPT, record.revision, not self.is_excused(entry), backup.taken_at
+
+    def is_excused(self, entry: RecordedBackup) -> bool:
+        """Return whether an operator has accepted the backup in spite of its date."""
+        return (entry.record.stem, entry.record.history) in self._misdated
+
+    def is_covered(self, segment: Segment) -> bool:
+        """Return whether a later backup or chain is known to continue the chain of `segment` up to its end."""
+        return self._covered.get((segment.stem, segment.chain_id), 0) >= segment.last
+
+    def _is_superseded(self, history: History) -> bool:
+        """Return whether a `Supersession` of the history's tip still applies.
+
+        It does not if the history that superseded it has no backup here, if this one has superseded another since, or
+        if its chains have passed every revision that was seen with that marker.
+        """
+        markers = self._supersessions
+        accepted = max((marker.number for marker in markers if marker.by == history.name), default=0)
+        stem = history.tip.record.stem
+        seen = [marker for marker in self.listing.seen_revisions if marker.stem == stem]
+        lapsed = {one.number for one in seen} - {one.number for one in seen if one.revision >= history.last_revision}
+        return any(
+            marker.stem == stem
+            and marker.by in self.by_name
+            and marker.number > accepted
+            and marker.number not in lapsed
+            for marker in markers
+        )
+
+    def name_of(self, record: Record) -> str:
+        """Return the name of the history of a stored `record`, which a merger may have changed."""
+        return self._names.get(record.history, record.history)
+
+    def history_of(self, name: str) -> History:
+        """Return the history of the backup `name`. Raises NoBackupsError if there is no such backup."""
+        for backup, record in self.entries:
+            if backup.name == name:
+                return self.by_name[record.history]
+        raise NoBackupsError(f"{self.listing.location} has no backup {name}; `dualmode backup list` shows the names")
+
+    def timestamp(self, now: float) -> float:
+        """Return the time for a new backup: `now`, or just after that of a backup from a slightly faster clock."""
+        stems = {backup.stem for backup in self.listing.backups} | {record.stem for record in self.listing.records}
+        after = (parsed.taken_at + 1 for parsed in filter(None, map(parse_stem, stems)))
+        return max([now, *(time for time in after if time <= now + MAX_CLOCK_SKEW_SECONDS)])
+
+    def samples(self) -> set[Sample]:
+        """Return the samples for which a new snapshot must be searched."""
+        later = {sample for history in self.by_name.values() for sample in history.later_samples}
+        return later | {sample for _, record in self.entries for sample in record.samples}
+
+    def missing_records(self) -> list[Record]:
+        """Return the records that backups lack. Once stored, they keep their history whatever is added or deleted."""
+        stored = set(self.listing.records)
+        return list(dict.fromkeys(record for _, record in self._recorded if record not in stored))
+
+    def merged(self, mergers: Sequence[Merger]) -> Histories:
+        """Return these histories as they are once `mergers` are stored."""
+        return Histories(replace(self.listing, mergers=[*self.listing.mergers, *mergers]))
+
+    def dated_ahead(self, history: History, now: float) -> list[RecordedBackup]:
+        """Return the backups of `history` that are dated well after `now`, unless an operator has accepted that."""
+        ahead = (entry for entry in history.entries if entry.backup.taken_at > now + MAX_CLOCK_SKEW_SECONDS)
+        return [entry for entry in ahead if not self.is_excused(entry)]

@@ -1,0 +1,51 @@
+"""Decide which backups may be deleted. There is no I/O here."""
+
+from __future__ import annotations
+
+from dualmode.backups.format.listing import Backup, time_order
+from dualmode.backups.format.names import Record, SourceHealth
+from dualmode.backups.locations.interface import ABANDONED_SECONDS
+from dualmode.backups.planning.histories import DOUBTS, Histories, History, RecordedBackup
+from dualmode.backups.planning.retention import KeepRule
+
+
+def is_replaced(histories: Histories, record: Record) -> bool:
+    """Return whether another job has already pruned the backup that was stored with `record`."""
+    history = histories.by_name.get(histories.name_of(record))
+    stems = [one.stem for _, one in history.entries] if history else []
+    return record.stem not in stems and any(stem > record.stem for stem in stems)
+
+
+def prunable(histories: Histories, name: str, rule: KeepRule, now: float) -> list[Backup]:
+    """Return the backups that may be deleted, now that the backup `name` has been verified and stored.
+
+    Each has a newer sound backup in its own history. Other current histories are left alone, and superseded ones
+    keep their tip for ever.
+    """
+    own = histories.history_of(name)
+    new = next(entry for entry in own.entries if entry.backup.name == name)
+    if rule == KeepRule() or new.record.health is not SourceHealth.SOUND or histories.dated_ahead(own, now):
+        return []
+    affected = list(histories.by_name.values()) if histories.current == [own] else [own]
+    usable = (entry for history in affected for entry in history.entries if entry.record.health not in DOUBTS)
+    kept = rule.kept(backup.taken_at for backup, _ in usable if backup.taken_at <= new.backup.taken_at)
+    prunable = []
+    for history in affected:
+        sound = [entry for entry in history.entries if entry.record.health is SourceHealth.SOUND]
+        if (proof := new if history is own else max(sound, key=histories.rank, default=None)) is None:
+            continue
+        prunable += [
+            backup
+            for backup, record in [*history.entries, *_abandoned_in(histories, history, now)]
+            if backup.taken_at < proof.backup.taken_at
+            and record.revision <= proof.record.revision
+            and backup.taken_at not in kept
+            and backup != history.tip.backup
+        ]
+    return sorted(prunable, key=time_order)
+
+
+def _abandoned_in(histories: Histories, history: History, now: float) -> list[RecordedBackup]:
+    records = {record.stem: record for record in histories.listing.records if record.history == history.name}
+    old = (backup for backup in histories.listing.unconfirmed if now - backup.taken_at > ABANDONED_SECONDS)
+    return [RecordedBackup(backup, records[backup.stem]) for backup in old if backup.stem in records]

@@ -1,0 +1,140 @@
+"""Describe the backups of a location, and its problems, for an operator. There is no I/O here."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from dualmode.backups.format.listing import Backup
+from dualmode.backups.format.names import SourceHealth
+from dualmode.backups.locations.interface import CHANGES_FOLDER
+from dualmode.backups.planning.chains import Chain
+from dualmode.backups.planning.expiry import stranded_chains
+from dualmode.backups.planning.histories import DOUBTS, MAX_CLOCK_SKEW_SECONDS, Histories, History, RecordedBackup
+from dualmode.backups.planning.points import format_time
+
+
+def describe_doubt(name: str, health: SourceHealth) -> str:
+    """Return the problem with the backup `name`, whose member was isolated or corrupt."""
+    return f"{name} replaces no older backup, because {DOUBTS[health]}. Repair the cluster, or add a healthy endpoint"
+
+
+def describe(entry: RecordedBackup) -> str:
+    """Return the revision and the cluster of a backup, and any doubt about it."""
+    record = entry.record
+    cluster = f" of cluster {record.cluster_id:x}" if record.cluster_id else ""
+    return ", ".join(filter(None, (f"revision {record.revision}{cluster}", DOUBTS.get(record.health))))
+
+
+def describe_end(history: History) -> str:
+    """Describe the tip of a history, and how far its chains go beyond that."""
+    changes = f", with changes up to revision {history.last_revision}" if history.later_segments else ""
+    return describe(history.tip) + changes
+
+
+def describe_chain(chain: Chain) -> str:
+    """Return the words that name a chain whose backup is present."""
+    assert chain.base is not None, "the chain is in a history"
+    return f"the changes after {chain.base.backup.name} up to revision {chain.last}"
+
+
+def command_for(chain: Chain, revision: int) -> str:
+    """Return the command that chooses `revision` of `chain`, or its last one before a gap, whatever others have."""
+    assert chain.base is not None, "the chain is in a history"
+    backup = chain.base.backup
+    return f"`dualmode backup prepare {backup.location} --to {min(revision, chain.reach)} --candidate {backup.name}`"
+
+
+def stranded_warnings(histories: Histories) -> list[str]:
+    """Return a sentence for each chain that may have the only copy of a current history's lost data."""
+    return [
+        f"No backup is known to continue {describe_chain(chain)}; {command_for(chain, chain.last)} returns to them"
+        for history in histories.current
+        for chain in stranded_chains(histories, history)
+    ]
+
+
+def stranded_hints(histories: Histories) -> str:
+    """Return the `stranded_warnings` as text to append to an error message."""
+    return "".join(f". {warning}" for warning in stranded_warnings(histories))
+
+
+def stranded_notes(histories: Histories) -> list[str]:
+    """Return a line for each chain that pruning may keep for ever, with the ways to use it and to remove it."""
+    lines = []
+    for chain in (chain for history in histories.by_name.values() for chain in stranded_chains(histories, history)):
+        first = chain.segments[0]
+        files = histories.listing.location.address_of(f"{CHANGES_FOLDER}/{first.stem}_{first.chain_id}_*")
+        if any(chain.is_in(history.name) for history in histories.current):
+            advice = (
+                f"If the cluster has lost them, run {command_for(chain, chain.last)}. If it has not, and this remains "
+                "after the next backup"
+            )
+        else:
+            advice = "Their history is superseded. If you no longer need them"
+        lines.append(f"Not pruned: no backup is known to continue {describe_chain(chain)}. {advice}, delete {files}")
+    return lines
+
+
+def problems_of(histories: Histories, now: float, name: str = "") -> list[str]:
+    """Return what needs an operator. `name` is the backup that was just taken, by default the latest by time."""
+    location, problems = histories.listing.location, []
+    accept = f"`dualmode backup accept {location} NAME`"
+    if len(histories.current) > 1:
+        tips = " and ".join(f"{one.tip.backup.name} ({describe_end(one)})" for one in histories.current)
+        problems.append(
+            f"{location} has {len(histories.current)} histories that do not continue each other, ending at {tips}. If "
+            f"the cluster has lost its data, restore it. Otherwise, choose the history to continue with {accept}"
+            + stranded_hints(histories)
+        )
+    if ahead := [entry.backup.name for history in histories.current for entry in histories.dated_ahead(history, now)]:
+        problems.append(
+            f"{ahead[-1]} is dated ahead of this machine's clock, so no backups are deleted. Correct the clock. "
+            f"If it is right, run {accept} with that name"
+        )
+    past = [entry for entry in histories.entries if entry.backup.taken_at <= now + MAX_CLOCK_SKEW_SECONDS]
+    for backup, record in [entry for entry in past if name in ("", entry.backup.name)][-1:]:
+        if record.health in DOUBTS:
+            problems.append(describe_doubt(backup.name, record.health))
+    return problems
+
+
+def notes_of(histories: Histories) -> dict[Backup, str]:
+    """Return every backup, sorted by time, with a remark that may be empty."""
+    numbers = {name: number for number, name in enumerate(histories.by_name, 1)}
+    notes = {}
+    for backup, record in histories.entries:
+        state = "" if histories.by_name[record.history] in histories.current else " (superseded)"
+        history = f"history {numbers[record.history]}{state}" if len(numbers) > 1 else ""
+        notes[backup] = ", ".join(filter(None, (history, DOUBTS.get(record.health))))
+    return notes
+
+
+def intervals_of(histories: Histories, chains: Sequence[Chain]) -> list[str]:
+    """Return a line for each unbroken run of revisions that the chains have, and for each chain that is damaged."""
+    lines = []
+    for number, history in enumerate(histories.by_name.values(), 1):
+        #: The first revision and time, and the last revision and time.
+        runs: list[tuple[int, float, int, float]] = []
+        for chain in sorted((chain for chain in chains if chain.is_in(history.name)), key=lambda chain: chain.start):
+            since = chain.since
+            first, last, until = chain.start, chain.reach, max([since, *(one.until for one in chain.unbroken)])
+            if runs and first <= runs[-1][2]:
+                earlier = runs.pop()
+                first, since, last, until = (
+                    earlier[0],
+                    min(since, earlier[1]),
+                    max(last, earlier[2]),
+                    max(until, earlier[3]),
+                )
+            runs.append((first, since, last, until))
+        note = f" (history {number})" * (len(histories.by_name) > 1)
+        lines += [
+            f"Restorable: every revision from {first} to {last}, {format_time(since)} to {format_time(until)}{note}"
+            for first, since, last, until in runs
+        ]
+    for chain in chains:
+        if chain.last > (reach := chain.reach if chain.base else chain.start):
+            lines.append(
+                f"Damaged: the changes after {chain.segments[0].stem} cannot be restored beyond revision {reach}"
+            )
+    return lines

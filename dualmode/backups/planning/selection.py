@@ -1,0 +1,73 @@
+"""Decide which backup is the newest. There is no I/O here."""
+
+from __future__ import annotations
+
+from dualmode.backups.errors import AmbiguousBackupsError, DamagedBackupError, NoBackupsError
+from dualmode.backups.format.listing import Backup, time_order
+from dualmode.backups.format.names import SourceHealth
+from dualmode.backups.planning.histories import Histories
+from dualmode.backups.planning.reporting import describe, describe_end, stranded_hints
+
+
+def select_newest(histories: Histories, candidate: str = "") -> Backup:
+    """Return the newest backup. `candidate` names one of those that could be it.
+
+    Raises NoBackupsError only if nothing shows that there ever was a backup, AmbiguousBackupsError if an operator
+    must choose, and DamagedBackupError if the newest is incomplete.
+    """
+    listing, candidates = histories.listing, _candidates(histories)
+    # Only a candidate can be chosen, so that an option which is left in place cannot restore stale data later.
+    if chosen := next((backup for backup in candidates if backup.name == candidate), None):
+        return chosen
+    if candidate or any(candidates.values()):
+        listed = "; ".join(f"{backup.name} ({note or 'the newest'})" for backup, note in candidates.items())
+        problem = f"{candidate} is not a candidate for" if candidate else "it is unclear which is"
+        raise AmbiguousBackupsError(
+            f"{problem} the newest backup in {listing.location}. The candidates are: {listed or 'none'}"
+            + stranded_hints(histories)
+        )
+    newest = next(iter(candidates), None)
+    if listing.renamed and (newest is None or time_order(listing.renamed[-1]) > time_order(listing.backups[-1])):
+        other = f", or restore {newest} by name" if newest else ""
+        raise DamagedBackupError(
+            f"{listing.renamed[-1]} is the newest backup, but it is compressed or incomplete: decompress it, or "
+            f"wait for the copy to finish{other}"
+        )
+    if newest is not None:
+        return newest
+    if markers := [marker.file_name for marker in listing.uploads] + [one.file_name for one in listing.records]:
+        raise DamagedBackupError(
+            f"{listing.location} has no complete backup, but {markers[0]} shows that one was taken. Wait for it "
+            "to arrive, or delete all files there, including hidden ones, to start without it"
+        )
+    raise NoBackupsError(f"{listing.location} has no backups")
+
+
+def fallbacks(histories: Histories, damaged: Backup) -> list[Backup]:
+    """Return the backups that could be restored instead of `damaged`: those of its history, best first."""
+    names = {record.history for backup, record in histories.entries if backup == damaged}
+    entries = [entry for entry in histories.entries if entry.record.history in names and entry.backup != damaged]
+    usable = [entry for entry in entries if entry.record.health is not SourceHealth.CORRUPT]
+    return [entry.backup for entry in sorted(usable, key=histories.rank, reverse=True)]
+
+
+def _candidates(histories: Histories) -> dict[Backup, str]:
+    """Return the backups that could be the newest, each with the reason why it is not chosen automatically."""
+    listing, candidates = histories.listing, {}
+    for history in histories.current:
+        is_doubtful = len(histories.current) > 1 or history.tip.record.health is SourceHealth.CORRUPT
+        candidates[history.tip.backup] = describe_end(history) if is_doubtful else ""
+        latest = history.entries[-1]
+        if latest.record.health is SourceHealth.CORRUPT and not histories.is_excused(latest):
+            candidates[latest.backup] = describe(latest)
+    # Release 0.2.0 confirmed an upload by deleting its marker, which a replica of the bucket does not receive.
+    recorded = {record.stem for record in listing.records}
+    later = [
+        backup
+        for backup in listing.unconfirmed
+        if listing.has_declared_size(backup)
+        and (not listing.backups or (backup.stem not in recorded and backup.taken_at > listing.backups[-1].taken_at))
+    ]
+    if len(later) > bool(listing.backups):
+        candidates[later[-1]] = "its upload is not confirmed"
+    return candidates

@@ -1,0 +1,71 @@
+"""The file `backup.prom`, for the textfile collector of Prometheus' node exporter."""
+
+from __future__ import annotations
+
+import tempfile
+from pathlib import Path
+from typing import Final
+
+from dualmode.backups.locations.directory import SCRATCH_PREFIX
+from dualmode.backups.recording.taking import BackupResult
+from dualmode.runtime.directories import write_durably
+
+_FILE_NAME: Final = "backup.prom"
+#: A continuous backup writes this one far more often, from another thread.
+CHANGES_FILE_NAME: Final = "backup-changes.prom"
+#: The exporter runs as another user, and the file holds nothing secret.
+_MODE: Final = 0o644
+_FAILED: Final = "last_run_failed"
+
+
+def _gauge(name: str, text: str, value: float) -> str:
+    return (
+        f"# HELP dualmode_backup_{name} {text}\n# TYPE dualmode_backup_{name} gauge\ndualmode_backup_{name} {value}\n"
+    )
+
+
+def _failure(has_failed: bool) -> str:
+    return _gauge(_FAILED, "Whether the last run failed or needs an operator.", int(has_failed))
+
+
+def metrics_text(taken: BackupResult, at: float) -> str:
+    """Return the metrics of a backup that succeeded at the Unix time `at`."""
+    seconds = round(taken.took_seconds, 3)
+    return (
+        _gauge("last_success_timestamp_seconds", "Unix time of the last successful backup.", round(at, 3))
+        + _gauge("last_revision", "Revision of the last successful backup.", taken.revision)
+        + _gauge("last_size_bytes", "Size of the last successful backup.", taken.size_bytes)
+        + _gauge("last_duration_seconds", "Time spent taking and verifying the last successful backup.", seconds)
+        + _failure(bool(taken.pruning_error))
+    )
+
+
+def write_metrics(directory: Path, taken: BackupResult | None, at: float) -> None:
+    """Report a run, which stored nothing if `taken` is None. Raises OSError.
+
+    After a failure the metrics of the last success stay, so that an alert on its age fires.
+    """
+    path = directory / _FILE_NAME
+    if taken is not None and not taken.problems:
+        text = metrics_text(taken, at)
+    else:
+        lines = path.read_text(encoding="ascii", errors="ignore").splitlines(keepends=True) if path.exists() else []
+        text = "".join(line for line in lines if _FAILED not in line) + _failure(True)
+    _replace(path, text)
+
+
+def changes_text(until: float) -> str:
+    """Return the metric which says that every write up to the Unix time `until` is stored."""
+    text = "Unix time up to which the continuous backup has stored every write."
+    return _gauge("changes_timestamp_seconds", text, until)
+
+
+def write_changes_metric(directory: Path, until: float) -> None:
+    """Report the progress of a continuous backup. Raises OSError."""
+    _replace(directory / CHANGES_FILE_NAME, changes_text(until))
+
+
+def _replace(path: Path, text: str) -> None:
+    with tempfile.TemporaryDirectory(prefix=SCRATCH_PREFIX, dir=path.parent) as scratch:  # Other jobs may write too.
+        write_durably(staged := Path(scratch, path.name), text, _MODE)
+        staged.replace(path)

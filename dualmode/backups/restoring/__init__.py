@@ -1,0 +1,1 @@
+"""Read past states from a location."""

@@ -1,0 +1,57 @@
+"""Provide a backup as a local, unencrypted snapshot file."""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from dualmode.backups.errors import DamagedBackupError, WrongKeyError
+from dualmode.backups.format.encryption import decrypt
+from dualmode.backups.format.listing import Backup
+from dualmode.backups.format.names import ENCRYPTED_SUFFIX
+from dualmode.backups.format.verification import verify_backup
+from dualmode.backups.locations.interface import Location, Progress, no_progress
+
+
+@contextmanager
+def plaintext(
+    location: Location, name: str, identity: Path | None, scratch: Path | None = None, progress: Progress = no_progress
+) -> Iterator[Path]:
+    """Yield the path of the file `name`, downloaded and decrypted if necessary, but not verified.
+
+    `identity` is a file of age secret keys. Temporary files are kept in the directory `scratch`, by default TMPDIR,
+    until the block ends. Raises LocationError, WrongKeyError, DamagedBackupError, and StartError for an invalid key.
+    """
+    if not name.endswith(ENCRYPTED_SUFFIX):
+        with location.local_file(name, scratch, progress) as path:
+            yield path
+        return
+    if identity is None:
+        raise WrongKeyError(f"{location.address_of(name)} is encrypted, and no secret key file was given")
+    with tempfile.TemporaryDirectory(prefix="dualmode-", dir=scratch) as directory:
+        decrypted = Path(directory) / name.removesuffix(ENCRYPTED_SUFFIX)
+        with location.local_file(name, scratch, progress) as path:
+            decrypt(path, decrypted, identity, location.address_of(name))
+        yield decrypted
+
+
+@contextmanager
+def fetched(
+    backup: Backup, identity: Path | None = None, scratch: Path | None = None, progress: Progress = no_progress
+) -> Iterator[Path]:
+    """Yield the path of the verified snapshot in `backup`. The arguments and errors are those of `plaintext`."""
+    with plaintext(backup.location, backup.name, identity, scratch, progress) as snapshot:
+        verify_backup(backup, snapshot, progress)
+        yield snapshot
+
+
+def newest_intact(backups: Iterable[Backup], identity: Path | None, progress: Progress) -> Backup | None:
+    """Return the first of `backups` that is intact, or that cannot be checked without `identity`."""
+    for backup in backups:
+        if backup.is_encrypted and identity is None:
+            return backup
+        with suppress(DamagedBackupError), fetched(backup, identity, progress=progress):
+            return backup
+    return None

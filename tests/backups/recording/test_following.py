@@ -1,0 +1,117 @@
+"""The traps of recording a cluster with a watch, each against a model cluster."""
+
+from __future__ import annotations
+
+from itertools import count
+
+import pytest
+
+pytest.importorskip("obstore", reason="pip install 'dualmode[object-storage]'")
+pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'")
+
+from dualmode.api import mvccpb
+from dualmode.backups.errors import BrokenChainError
+from dualmode.backups.format.segments import Segment
+from dualmode.backups.recording.following import Follower
+from dualmode.backups.restoring.past import Past
+from dualmode.storage.bbolt.files import open_mapped
+from dualmode.storage.leases import decode_lease
+from tests.backups.disasters import Cluster
+from tests.backups.rewinds import ModelUpstream, RewindWorld
+
+
+def following(clusters):
+    follower = Follower(ModelUpstream(lambda: clusters[0]), Segment("", "", 0, 1, 1), 7, [], count(1000).__next__)
+    follower.connect()
+    return follower
+
+
+def cluster_with(*writes):
+    cluster = Cluster(0, 7, 0)
+    for key, serial in writes:
+        cluster.write(key, serial)
+    return cluster
+
+
+def test_another_past_is_noticed_although_its_id_revision_and_last_write_are_the_same():
+    clusters = [cluster_with((b"a", 1), (b"b", 2))]
+    follower = following(clusters)
+    follower.receive(0)
+    follower.confirm()
+    follower.connect()
+    clusters[0] = cluster_with((b"a", 3), (b"b", 2), (b"c", 5))
+    with pytest.raises(BrokenChainError, match="other data"):
+        follower.connect()
+
+
+def test_events_from_exactly_the_compacted_revision_are_not_stored():
+    clusters = [cluster_with((b"a", 1))]
+    follower = following(clusters)
+    clusters[0].compact()
+    assert follower.receive(0)
+    with pytest.raises(BrokenChainError):
+        follower.confirm()
+    assert follower.seal()[1].rows == []
+
+
+def test_a_mark_waits_until_the_watch_has_caught_up():
+    follower = following([cluster_with((b"a", 1))])
+    follower.confirm()
+    assert follower.seal()[1].marks == []
+    follower.receive(0)
+    follower.confirm()
+    assert follower.seal()[1].marks == [(1000, 2), (1001, 2)]
+
+
+@pytest.mark.parametrize("case", ["same past", "not yet", "other past", "compacted"])
+def test_a_chain_continues_another_only_if_it_has_passed_the_same_writes(case):
+    ended = following([cluster_with((b"a", 1), (b"b", 2))])
+    ended.receive(0)
+    ended.confirm()
+    cluster = cluster_with((b"a", 3 if case == "other past" else 1), (b"b", 2), (b"c", 5))
+    successor = following([cluster])
+    if case != "not yet":
+        successor.receive(0)
+        successor.confirm()
+    if case == "compacted":
+        cluster.compact()
+    assert successor.continues(ended) == (case == "same past")
+
+
+@pytest.fixture
+def world(tmp_path, monkeypatch):
+    world = RewindWorld(0, tmp_path, monkeypatch)
+    world.snapshot(0)
+    world.snapshot(1)
+    return world
+
+
+def restored(world, bucket):
+    with Past(world.main, world.identity) as past, past.file(past.find(None)) as path, open_mapped(path) as mapped:
+        return [value for _, value in mapped.bbolt.items(bucket) if value]
+
+
+def test_a_compaction_during_a_pause_begins_a_new_chain(world):
+    for serial in (1, 2, 3):
+        world.clusters[0].write(b"key%d" % serial, serial)
+    world.compact()
+    world.follow(delay_chance=0)
+    assert world.counts["broken chains"] == 1
+    assert len(restored(world, b"key")) == 3
+
+
+def test_history_is_left_out_so_that_a_restore_fits_the_quota(world):
+    for serial in range(1, 200, 2):
+        world.clusters[0].write(b"key", serial)
+    world.follow(delay_chance=0)
+    assert [mvccpb.KeyValue.FromString(value).version for value in restored(world, b"key")] == [100]
+
+
+@pytest.mark.parametrize(("granted_seconds", "restored_seconds"), [(900, 900), (0, 60)])
+def test_a_key_is_restored_with_its_lease(world, monkeypatch, granted_seconds, restored_seconds):
+    monkeypatch.setattr(ModelUpstream, "lease_seconds", lambda *_: (granted_seconds, 5), raising=False)
+    world.clusters[0].write(b"lock", 1)
+    world.clusters[0].records[-1][1].lease = -5
+    world.follow(delay_chance=0)
+    (lease,) = map(decode_lease, restored(world, b"lease"))
+    assert (lease.lease_id, lease.ttl_seconds) == (-5, restored_seconds)
