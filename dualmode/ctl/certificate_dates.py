@@ -15,11 +15,11 @@ from typing import Final
 
 import trio
 
+from dualmode.diagnosis.findings import Finding, RemedyKind
+from dualmode.diagnosis.problems import finding
 from dualmode.edge.tls import ClientTls, ClientTlsOptions
 from dualmode.edge.tls.certificates import read_certificates
 from dualmode.runtime.frozen import frozen
-from dualmode.status.findings import Finding, RemedyKind
-from dualmode.status.problems import finding
 from dualmode.urls import Url, parse_address
 
 #: A member that accepts the certificate sends nothing, so the second handshake then lasts this long.

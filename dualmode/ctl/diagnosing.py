@@ -22,16 +22,16 @@ from dualmode.ctl.certificate_dates import is_rejected
 from dualmode.ctl.concurrent_session import ConcurrentSession
 from dualmode.ctl.errors import is_login_failure
 from dualmode.ctl.global_flags import GlobalOptions
+from dualmode.diagnosis.checks import diagnose
+from dualmode.diagnosis.findings import DIAGNOSIS_PATH, LEADERLESS, WAITING, Diagnosis, ListedMember
+from dualmode.diagnosis.observation import Observation, ObservedPeer
+from dualmode.diagnosis.problems import finding
+from dualmode.diagnosis.waits import WaitKind
 from dualmode.edge.tls import ClientTls
 from dualmode.errors import Code
 from dualmode.http.httpx_clients import new_client
 from dualmode.peer.failures import Failure, FailureKind, failure_of
 from dualmode.runtime.frozen import frozen
-from dualmode.status.diagnosis import diagnose
-from dualmode.status.findings import DIAGNOSIS_PATH, LEADERLESS, WAITING, Diagnosis, ListedMember
-from dualmode.status.observation import Observation, ObservedPeer
-from dualmode.status.problems import finding
-from dualmode.status.waits import WaitKind
 from dualmode.urls import parse_address
 
 #: How long a failed command waits for an endpoint to explain the failure.

@@ -20,12 +20,12 @@ from typing import Final
 
 import trio
 
+from dualmode.diagnosis.findings import Finding
+from dualmode.diagnosis.problems import finding
 from dualmode.edge.options import connection_limit
 from dualmode.errors import StartError
 from dualmode.runtime.conditions import Problem
 from dualmode.runtime.frozen import frozen
-from dualmode.status.findings import Finding
-from dualmode.status.problems import finding
 from dualmode.urls import parse_address
 
 _PROC: Final = Path("/proc")

@@ -9,6 +9,7 @@ from typing import Any
 
 from dualmode import limits
 from dualmode.config.settings import MemberSettings
+from dualmode.diagnosis.findings import DIAGNOSIS_PATH
 from dualmode.edge.mux import NOT_FOUND, Guard, MuxBuilder
 from dualmode.http.routing import Mux, PeerIdentity
 from dualmode.member.auth.call_access import Access
@@ -37,7 +38,6 @@ from dualmode.rpc.method_table import MethodTable, Shared
 from dualmode.rpc.reflection import ReflectionService
 from dualmode.runtime.frozen import frozen
 from dualmode.status.browser_page import BrowserPageRoute
-from dualmode.status.findings import DIAGNOSIS_PATH
 from dualmode.status.metrics import Bindings, process_page, rpc_bindings
 from dualmode.status.routes import CallerPageRoute, StatusRoutes
 from dualmode.throttling.clients import Clients

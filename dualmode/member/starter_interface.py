@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
 from typing import Protocol
 
+from dualmode.diagnosis.observation import Explanation
 from dualmode.http.interface import RequestHead
 from dualmode.member.cluster.opening import Opened
 from dualmode.member.peering import Peering
@@ -15,7 +16,6 @@ from dualmode.peer.client import PeerClient
 from dualmode.raft import Message
 from dualmode.serving import Serving
 from dualmode.status.metrics import Bindings
-from dualmode.status.observation import Explanation
 from dualmode.urls import Url
 
 

@@ -6,7 +6,7 @@ A log line scrolls away. A component that logs a warning which can last or repea
     conditions.recur(Problem.CONNECTION_LIMIT, "a connection was refused", "Raise the limit.")  # until it stops
 
 It then appears as a finding in `ctl diagnose`, the log, the status page and systemd's status. To add a condition, add a
-`Problem`, with a row in `status/problems.py` and in docs/diagnosis.md. Every user of the cluster may read the texts.
+`Problem`, with a row in `diagnosis/problems.py` and in docs/diagnosis.md. Every user of the cluster may read the texts.
 
 Like a log line, a report needs no argument for its destination. It goes to the `Conditions` of the member in whose task
 or thread it is made, so members that share a process stay apart. Elsewhere, as in a proxy, it is discarded.

@@ -5,9 +5,9 @@ import pytest
 from dualmode.ctl.commands import diagnose
 from dualmode.ctl.local_listeners import exhaustion
 from dualmode.ctl.program import main
+from dualmode.diagnosis.findings import Diagnosis, ListedMember, RemedyKind
+from dualmode.diagnosis.problems import finding
 from dualmode.peer.failures import Failure, FailureKind
-from dualmode.status.findings import Diagnosis, ListedMember, RemedyKind
-from dualmode.status.problems import finding
 
 
 @pytest.mark.parametrize(("urls", "asks"), [((), False), (("http://m1:1",), True)])

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from dualmode.status.problems import PROBLEMS, finding
+from dualmode.diagnosis.problems import PROBLEMS, finding
 from tests.campaigns.runbooks.page import PAGES, ROOT, runbooks
 from tests.docs.reader import open_reader, shows
 from tests.docs.test_links import anchors

@@ -3,9 +3,9 @@
 import pytest
 import trio
 
+from dualmode.diagnosis.problems import PROBLEMS
 from dualmode.runtime import conditions
 from dualmode.runtime.conditions import Conditions, Problem
-from dualmode.status.problems import PROBLEMS
 
 #: The times at which a gRPC client reconnects.
 BACKOFF = (0, 1, 3, 5, 9, 16, 26, 43, 70, 113, 182, 291)

@@ -17,13 +17,13 @@ from dualmode.ctl.diagnosing import diagnose_members, usable_credentials
 from dualmode.ctl.errors import CommandError, Exit, bad_arguments, check_count
 from dualmode.ctl.local_listeners import exhausted_descriptors
 from dualmode.ctl.recent_writes import describe_recent_writes
+from dualmode.diagnosis.checks import TLS_REMEDY
+from dualmode.diagnosis.comparison import combine, local_url_at
+from dualmode.diagnosis.findings import CRITICAL, WAITING, Diagnosis, Finding, RemedyKind
+from dualmode.diagnosis.problems import by_urgency, finding
 from dualmode.edge.tls import ClientTlsOptions
 from dualmode.peer.failures import Failure, FailureKind
 from dualmode.runtime.conditions import Problem
-from dualmode.status.comparison import combine, local_url_at
-from dualmode.status.diagnosis import TLS_REMEDY
-from dualmode.status.findings import CRITICAL, WAITING, Diagnosis, Finding, RemedyKind
-from dualmode.status.problems import by_urgency, finding
 
 #: The exit codes, which are those of monitoring plugins.
 _HEALTHY, _WARNINGS, _CRITICAL = 0, 1, 2

@@ -1,1 +1,1 @@
-"""Collecting what a member observes for `status/diagnosis.py`, and displaying the findings."""
+"""Collecting what a member observes for `diagnosis/checks.py`, and displaying the findings."""

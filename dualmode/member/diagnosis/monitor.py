@@ -7,9 +7,9 @@ from typing import Final
 
 import trio
 
+from dualmode.diagnosis.findings import CRITICAL, LEADERLESS, WARNING, Diagnosis, Finding
 from dualmode.runtime import log
 from dualmode.runtime.waking import next_multiple
-from dualmode.status.findings import CRITICAL, LEADERLESS, WARNING, Diagnosis, Finding
 
 #: A finding is displayed once this many checks in a row have had it. An election takes one or two.
 LASTING_CHECKS: Final = 4

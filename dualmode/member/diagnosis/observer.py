@@ -11,6 +11,9 @@ from typing import Any, Final
 import trio
 
 from dualmode.config.settings import MemberSettings
+from dualmode.diagnosis.checks import diagnose
+from dualmode.diagnosis.findings import LEADERLESS, WAITING, Diagnosis, ListedMember
+from dualmode.diagnosis.observation import Explanation, Observation
 from dualmode.edge.tls.monitor import CertificateMonitor
 from dualmode.errors import RpcError
 from dualmode.member.diagnosis.options import compare_with_members
@@ -19,10 +22,7 @@ from dualmode.member.peering import Peering
 from dualmode.member.server import MemberServer
 from dualmode.rpc.calls import ClientCall
 from dualmode.runtime.conditions import Conditions
-from dualmode.status.diagnosis import diagnose
-from dualmode.status.findings import LEADERLESS, WAITING, Diagnosis, ListedMember
 from dualmode.status.metrics import Bindings
-from dualmode.status.observation import Explanation, Observation
 from dualmode.version import __version__
 
 #: The interval at which syncs, compactions and certificates are sampled. Syncs count for two of them.

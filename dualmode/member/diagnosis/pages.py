@@ -10,6 +10,7 @@ from typing import Final
 import trio
 
 from dualmode.config.settings import ServingSettings
+from dualmode.diagnosis.findings import DIAGNOSIS_PATH, WAITING
 from dualmode.edge.mux import MuxBuilder
 from dualmode.http.error_codes import ErrorCode
 from dualmode.http.interface import RequestHead
@@ -20,7 +21,6 @@ from dualmode.rpc.gateway.request import json_metadata
 from dualmode.rpc.gateway.routes import upgraded
 from dualmode.rpc.http_access import AccessRules
 from dualmode.serving import Serving
-from dualmode.status.findings import DIAGNOSIS_PATH, WAITING
 from dualmode.status.responses import JSON, HttpResponse, http_error, not_allowed
 from dualmode.status.routes import PageCall
 

@@ -11,6 +11,9 @@ from typing import Any, Final
 
 import trio
 
+from dualmode.diagnosis.checks import SLOW_SYNC_SECONDS
+from dualmode.diagnosis.lasting import LEARNER_SECONDS, STALLED_SYNC_SECONDS, WINDOW_SECONDS
+from dualmode.diagnosis.observation import Observation, ObservedPeer
 from dualmode.member.cluster.reconfiguration import is_caught_up
 from dualmode.member.diagnosis.trends import Durations, Recent, Streak
 from dualmode.member.maintenance.facts import alarm_name
@@ -22,9 +25,6 @@ from dualmode.peer.member import Member
 from dualmode.peer.member_state import MemberState
 from dualmode.rpc.loop_monitor import LOOP_MONITOR
 from dualmode.runtime.conditions import QUIET_SECONDS, Condition
-from dualmode.status.diagnosis import SLOW_SYNC_SECONDS
-from dualmode.status.lasting import LEARNER_SECONDS, STALLED_SYNC_SECONDS, WINDOW_SECONDS
-from dualmode.status.observation import Observation, ObservedPeer
 
 #: A client, such as kube-apiserver, is taken to compact regularly for this long after each compaction.
 _COMPACTION_SECONDS: Final = 86_400.0

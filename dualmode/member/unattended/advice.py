@@ -5,6 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Final
 
+from dualmode.diagnosis.checks import TLS_REMEDY
+from dualmode.diagnosis.findings import LOST_FOR_GOOD, RemedyKind
+from dualmode.diagnosis.waits import WaitKind
 from dualmode.member.cluster.admission import name_order
 from dualmode.member.unattended.overrides import Override
 from dualmode.member.unattended.relations import have_other_logs, is_outcast, share_cluster
@@ -13,9 +16,6 @@ from dualmode.member.unattended.survey import Survey
 from dualmode.raft.log_end import LogEnd
 from dualmode.raft.quorum import quorum_of
 from dualmode.runtime.frozen import frozen
-from dualmode.status.diagnosis import TLS_REMEDY
-from dualmode.status.findings import LOST_FOR_GOOD, RemedyKind
-from dualmode.status.waits import WaitKind
 
 _EXPORT: Final = "To save them, run `dualmode snapshot export DATA-DIR FILE` on this member's machine."
 _JOIN: Final = f"To join without them, create the file {Override.JOIN} in this member's data directory"

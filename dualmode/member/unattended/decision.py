@@ -15,6 +15,8 @@ import re
 from collections.abc import Collection, Sequence, Set
 from typing import Final
 
+from dualmode.diagnosis.findings import RemedyKind
+from dualmode.diagnosis.waits import WaitKind
 from dualmode.member.cluster.admission import name_order, rank_of
 from dualmode.member.replica.term_starts import excludes
 from dualmode.member.unattended import advice
@@ -27,8 +29,6 @@ from dualmode.peer.member import Member
 from dualmode.raft.log_end import LogEnd
 from dualmode.raft.quorum import quorum_of
 from dualmode.runtime.frozen import frozen
-from dualmode.status.findings import RemedyKind
-from dualmode.status.waits import WaitKind
 from dualmode.urls import Url, parse_url
 
 

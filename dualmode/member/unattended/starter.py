@@ -15,6 +15,7 @@ import trio
 
 from dualmode import datadir
 from dualmode.config.settings import MemberSettings, UnattendedSettings
+from dualmode.diagnosis.waits import WaitKind
 from dualmode.errors import (
     CorruptionError,
     DivergedError,
@@ -63,7 +64,6 @@ from dualmode.runtime.backoff import Backoff
 from dualmode.runtime.directories import make_private_directory
 from dualmode.runtime.garbage_collection import collect_all_garbage
 from dualmode.serving import Serving
-from dualmode.status.waits import WaitKind
 from dualmode.storage.directory_lock import lock_if_exists
 from dualmode.storage.failures import classify
 from dualmode.storage.wal.files import list_segments

@@ -11,6 +11,7 @@ import trio
 
 from dualmode.api import etcdserverpb
 from dualmode.config.settings import MemberSettings
+from dualmode.diagnosis.waits import WaitKind
 from dualmode.errors import OtherHistoryError, RpcError
 from dualmode.member.cluster.opening import Opened
 from dualmode.member.peering import Peering
@@ -40,7 +41,6 @@ from dualmode.raft import Message
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.runtime import log
 from dualmode.status.metrics import Bindings
-from dualmode.status.waits import WaitKind
 from dualmode.urls import parse_url
 
 #: The pause between two surveys while a member or the leader is missing, and at other times.

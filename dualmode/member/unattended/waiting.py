@@ -8,6 +8,9 @@ from typing import Final
 
 import trio
 
+from dualmode.diagnosis.checks import diagnose
+from dualmode.diagnosis.observation import Explanation, Observation
+from dualmode.diagnosis.waits import WaitKind
 from dualmode.edge.mux import MuxBuilder, text_route
 from dualmode.http.routing import Mux
 from dualmode.member.unattended.advice import Advice, describe_logs
@@ -15,12 +18,9 @@ from dualmode.member.unattended.reports import Report
 from dualmode.member.unattended.survey import Survey
 from dualmode.raft.log_end import LogEnd
 from dualmode.runtime import log
-from dualmode.status.diagnosis import diagnose
 from dualmode.status.metrics import Bindings, process_page
-from dualmode.status.observation import Explanation, Observation
 from dualmode.status.responses import HttpResponse, http_error
 from dualmode.status.routes import AwaitedPageRoute, PageRoute
-from dualmode.status.waits import WaitKind
 
 #: How often an unchanged reason is logged again.
 REPEAT_SECONDS: Final = 60.0

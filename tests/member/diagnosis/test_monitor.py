@@ -3,9 +3,9 @@
 import trio
 from structlog.testing import capture_logs
 
+from dualmode.diagnosis.findings import Diagnosis
+from dualmode.diagnosis.problems import finding
 from dualmode.member.diagnosis.monitor import Monitor
-from dualmode.status.findings import Diagnosis
-from dualmode.status.problems import finding
 
 HEALTHY = Diagnosis("", "leader")
 LEADERLESS = Diagnosis("", "no leader", (finding("no-leader", "", "Two are\ndown.", "Start them."),))

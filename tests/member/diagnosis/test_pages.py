@@ -6,10 +6,10 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from dualmode.diagnosis.observation import Explanation
 from dualmode.edge.tls.monitor import CertificateMonitor
 from dualmode.member.diagnosis.observer import Observer
 from dualmode.member.diagnosis.pages import respond_while_waiting
-from dualmode.status.observation import Explanation
 
 
 @pytest.mark.parametrize(

@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from dualmode.diagnosis.findings import Finding
+from dualmode.diagnosis.observation import Observation
+from dualmode.diagnosis.problems import PROBLEMS, finding, sentences
 from dualmode.runtime.conditions import Condition
-from dualmode.status.findings import Finding
-from dualmode.status.observation import Observation
-from dualmode.status.problems import PROBLEMS, finding, sentences
 
 #: Elections and lost connections are counted over this period.
 WINDOW_SECONDS: Final = 600.0

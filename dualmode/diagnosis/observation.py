@@ -1,13 +1,13 @@
-"""The facts from which `diagnosis.py` and `lasting.py` draw their findings. The defaults are a healthy member's."""
+"""The facts from which `checks.py` and `lasting.py` draw their findings. The defaults are a healthy member's."""
 
 from __future__ import annotations
 
+from dualmode.diagnosis.findings import RemedyKind
+from dualmode.diagnosis.waits import WaitKind
 from dualmode.peer.exit_notice import ExitNotice
 from dualmode.peer.failures import FailureKind
 from dualmode.runtime.conditions import Condition
 from dualmode.runtime.frozen import frozen
-from dualmode.status.findings import RemedyKind
-from dualmode.status.waits import WaitKind
 
 
 @frozen
@@ -91,7 +91,7 @@ class Observation:
     uncompacted_revisions: int = 0
     is_disk_full: bool = False
     is_disk_hung: bool = False
-    #: The number of recent WAL syncs, and of those that took over `diagnosis.SLOW_SYNC_SECONDS`.
+    #: The number of recent WAL syncs, and of those that took over `checks.SLOW_SYNC_SECONDS`.
     syncs: int = 0
     slow_syncs: int = 0
     #: Each certificate file, with the seconds until it expires.

@@ -4,11 +4,11 @@ import json
 
 import pytest
 
+from dualmode.diagnosis.checks import diagnose
+from dualmode.diagnosis.comparison import combine
+from dualmode.diagnosis.findings import Diagnosis, ListedMember, RemedyKind
+from dualmode.diagnosis.observation import Explanation, Observation, ObservedPeer
 from dualmode.peer.failures import FailureKind
-from dualmode.status.comparison import combine
-from dualmode.status.diagnosis import diagnose
-from dualmode.status.findings import Diagnosis, ListedMember, RemedyKind
-from dualmode.status.observation import Explanation, Observation, ObservedPeer
 
 UP, DOWN, ALSO_DOWN = (
     ObservedPeer("m2"),

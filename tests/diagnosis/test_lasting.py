@@ -6,13 +6,13 @@ from dataclasses import replace
 import pytest
 
 from dualmode.ctl.diagnosing import usable_credentials
+from dualmode.diagnosis.comparison import combine
+from dualmode.diagnosis.findings import WAITING, Diagnosis, ListedMember, RemedyKind
+from dualmode.diagnosis.observation import Explanation, ObservedPeer
+from dualmode.diagnosis.waits import WaitKind
 from dualmode.peer.failures import FailureKind
 from dualmode.runtime.conditions import Condition
-from dualmode.status.comparison import combine
-from dualmode.status.findings import WAITING, Diagnosis, ListedMember, RemedyKind
-from dualmode.status.observation import Explanation, ObservedPeer
-from dualmode.status.waits import WaitKind
-from tests.status.test_diagnosis import ALSO_DOWN, DOWN, LEARNER, UP, findings, member
+from tests.diagnosis.test_checks import ALSO_DOWN, DOWN, LEARNER, UP, findings, member
 
 THIRD, READY = ObservedPeer("m3"), (("m4", "ab"),)
 

@@ -18,9 +18,9 @@ from itertools import combinations
 from typing import Final
 from urllib.parse import urlsplit
 
+from dualmode.diagnosis.findings import WAITING, Diagnosis, Finding, RemedyKind
+from dualmode.diagnosis.problems import PROBLEMS, by_urgency, finding
 from dualmode.runtime.conditions import Problem
-from dualmode.status.findings import WAITING, Diagnosis, Finding, RemedyKind
-from dualmode.status.problems import PROBLEMS, by_urgency, finding
 from dualmode.urls import is_loopback
 
 _CHECK_NETWORK: Final = (

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
+from dualmode.diagnosis.findings import CRITICAL, WAITING, WARNING, Finding, RemedyKind
 from dualmode.runtime.conditions import Problem
-from dualmode.status.findings import CRITICAL, WAITING, WARNING, Finding, RemedyKind
 
 #: The severity, the summary and the recovery page of each problem. Any caller may see these.
 PROBLEMS: Final[dict[str, tuple[str, str, str]]] = {

@@ -10,12 +10,12 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
+from dualmode.diagnosis.findings import LOST_FOR_GOOD, Finding, RemedyKind
+from dualmode.diagnosis.lasting import lasting_findings
+from dualmode.diagnosis.observation import Explanation, Observation, ObservedPeer
+from dualmode.diagnosis.problems import by_urgency, finding, sentences
+from dualmode.diagnosis.waits import WaitKind
 from dualmode.peer.failures import FailureKind
-from dualmode.status.findings import LOST_FOR_GOOD, Finding, RemedyKind
-from dualmode.status.lasting import lasting_findings
-from dualmode.status.observation import Explanation, Observation, ObservedPeer
-from dualmode.status.problems import by_urgency, finding, sentences
-from dualmode.status.waits import WaitKind
 
 #: A bound of the histogram of WAL syncs. The disk is slow if that many syncs, and that share of them, exceed it.
 SLOW_SYNC_SECONDS: Final = 0.128

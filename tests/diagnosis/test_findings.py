@@ -4,13 +4,13 @@ import json
 
 import pytest
 
+from dualmode.diagnosis.checks import diagnose
+from dualmode.diagnosis.comparison import combine
+from dualmode.diagnosis.findings import Diagnosis, RemedyKind
+from dualmode.diagnosis.observation import Observation, ObservedPeer
 from dualmode.member.unattended import advice
 from dualmode.member.unattended.reports import State
 from dualmode.member.unattended.survey import Survey
-from dualmode.status.comparison import combine
-from dualmode.status.diagnosis import diagnose
-from dualmode.status.findings import Diagnosis, RemedyKind
-from dualmode.status.observation import Observation, ObservedPeer
 from tests.member.unattended.reports import empty_report, restarting_report
 
 FORCE = (

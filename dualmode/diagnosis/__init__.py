@@ -1,0 +1,1 @@
+"""Name a cluster's problems and their remedies."""
