@@ -100,46 +100,69 @@ def load(
     `command` is `member`, `proxy`, `grpc-proxy`, `gateway` or empty, and `extra` holds additional flags of that
     command. Invalid values are not raised here but by `Loaded.settings`.
     """
-    extra = extra or {}
-    flags = parse_flags([*ETCD_COMMANDS.get(command, ()), *arguments], {**BY_NAME, **extra})
-    environment = read_environment(environ)
-    is_etcd_command = command in ETCD_COMMANDS
-    if is_etcd_command:
-        command = Mode.PROXY
-        flags.given = join_repeated(flags.given)
-        environment = without_member_variables(environment)
-    elif sum(raw.option.name == "endpoints" for raw in flags.given) > 1:
-        flags.notices.append("--endpoints is repeated and only the last value is used; separate endpoints with commas")
-    defaults = {} if command == Mode.PROXY else packaged.read_defaults(environ)
+    extra_options = extra or {}
+    flags = _read_flags(command, arguments, extra_options)
+    environment = _read_variables(command, environ)
+    defaults = {} if _own_name(command) == Mode.PROXY else packaged.read_defaults(environ)
     default_file = [defaults["config-file"]] if "config-file" in defaults else []
     file = _read_file([*default_file, *environment.given, *flags.given])
-    option_flags = [raw for raw in flags.given if raw.option.name not in extra]
-    extra_values = Values(command, [raw for raw in flags.given if raw.option.name in extra], tuple(extra.values()))
+
+    extra_flags = [raw for raw in flags.given if raw.option.name in extra_options]
+    extra_values = Values(_own_name(command), extra_flags, tuple(extra_options.values()))
+    option_flags = [raw for raw in flags.given if raw.option.name not in extra_options]
     given = [*default_file, *file.given, *environment.given, *option_flags]
-    values = _values(command, given, is_etcd_command)
-    if not command and values["proxy"] != "off":
-        defaults = {}
-    if default_urls := packaged.default_urls(defaults, values):
-        given = [*default_urls, *given]
-        values = _values(command, given, is_etcd_command)
-    others = [raw for raw in given if not is_etcd_variable(raw.source)]
+    configured = _parse(command, given)
+
+    # The other defaults depend on the mode and the TLS that the user has configured.
+    is_v2_proxy = not command and configured["proxy"] != "off"
+    member_defaults = {} if is_v2_proxy else defaults
+    default_urls = packaged.default_urls(member_defaults, configured)
+    values = _parse(command, [*default_urls, *given]) if default_urls else configured
+
+    if values["config-file"]:
+        others = [raw for raw in given if not is_etcd_variable(raw.source)]
+        without_etcd_variables = _parse(command, [*default_urls, *others])
+    else:
+        without_etcd_variables = values
     return Loaded(
-        command,
+        values.command,
         values,
         errors=[*flags.errors, *environment.errors, *file.errors, *values.errors, *extra_values.errors],
         notices=[*flags.notices, *environment.notices, *file.notices, *hidden_settings(given)],
         extra=extra_values,
-        without_etcd_variables=_values(command, others, is_etcd_command) if values["config-file"] else values,
-        packaged_data_dir=defaults.get("data-dir"),
+        without_etcd_variables=without_etcd_variables,
+        packaged_data_dir=member_defaults.get("data-dir"),
         misspelt=tuple(environment.ineffective),
     )
 
 
-def _values(command: str, given: Sequence[RawValue], is_etcd_command: bool) -> Values:
+def _own_name(command: str) -> str:
+    """Return dualmode's name for `command`, which is `proxy` for etcd's `grpc-proxy` and `gateway`."""
+    return Mode.PROXY if command in ETCD_COMMANDS else command
+
+
+def _read_flags(command: str, arguments: Sequence[str], extra: Mapping[str, Option]) -> ReadResult:
+    """Read the flags. etcd's proxy commands imply some, and join the values of a repeated list."""
+    flags = parse_flags([*ETCD_COMMANDS.get(command, ()), *arguments], {**BY_NAME, **extra})
+    if command in ETCD_COMMANDS:
+        flags.given = join_repeated(flags.given)
+    elif sum(raw.option.name == "endpoints" for raw in flags.given) > 1:
+        flags.notices.append("--endpoints is repeated and only the last value is used; separate endpoints with commas")
+    return flags
+
+
+def _read_variables(command: str, environ: Mapping[str, str]) -> ReadResult:
+    """Read the environment. etcd's proxy commands ignore a member's variables."""
+    environment = read_environment(environ)
+    return without_member_variables(environment) if command in ETCD_COMMANDS else environment
+
+
+def _parse(command: str, given: Sequence[RawValue]) -> Values:
     """Parse `given`, after adding a scheme to the addresses that have none."""
-    values = Values(command, given, is_etcd_command=is_etcd_command)
+    name, is_etcd_command = _own_name(command), command in ETCD_COMMANDS
+    values = Values(name, given, is_etcd_command=is_etcd_command)
     completed = addresses_with_scheme(values)
-    return Values(command, [*given, *completed], is_etcd_command=is_etcd_command) if completed else values
+    return Values(name, [*given, *completed], is_etcd_command=is_etcd_command) if completed else values
 
 
 def _read_file(given: Sequence[RawValue]) -> ReadResult:
