@@ -46,6 +46,9 @@ def parse_url(text: str) -> Url:
     """Parse a URL. Raises `ValueError` with etcd's message if it is invalid."""
     scheme, separator, rest = text.strip().partition("://")
     scheme = scheme.lower()
+    if "@" in text and scheme not in ("unix", "unixs"):  # The other errors would repeat the password.
+        address = text.rpartition("@")[2]
+        raise ValueError(f'URL address does not have the form "host:port": remove the credentials before @{address}')
     if not separator or scheme not in SCHEMES:
         raise ValueError(f"URL scheme must be http, https, unix, or unixs: {text}")
     if scheme in ("unix", "unixs"):
@@ -86,7 +89,7 @@ def is_loopback(host: str) -> bool:
 
 
 def _split_authority(text: str, authority: str) -> tuple[str, int]:
-    if any(character in authority for character in "@?#\\") or not authority.isprintable() or " " in authority:
+    if any(character in authority for character in "?#\\") or not authority.isprintable() or " " in authority:
         raise ValueError(f'URL address does not have the form "host:port": {text}')
     if authority.startswith("["):
         host, bracket, port_text = authority[1:].partition("]:")

@@ -88,6 +88,13 @@ def check(values: Values, mode: Mode) -> list[str]:
     return errors
 
 
+@_register("config", modes=BOTH)
+def _(values: Values) -> Errors:
+    # Scripts may keep the path for --config-file in a variable named ETCD_CONFIG.
+    if values.source("config").kind == "flag":
+        yield "this flag reads no file; use --config-file"
+
+
 # Listen and advertise URLs
 
 

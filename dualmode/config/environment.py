@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from dualmode.config import packaged
 from dualmode.config.given import RawValue, ReadResult, Source, hint
 from dualmode.config.options import OPTIONS
+from dualmode.config.redaction import redacted
 from dualmode.config.wrapping import trim, unquote
 
 PREFIXES = ("ETCD_", "DUALMODE_")
@@ -29,7 +30,7 @@ def _problem(text: str) -> str:
     if "\r" in text:
         return "contains a carriage return; save the environment file with Unix line endings"
     if re.search(r"\s#", text):
-        return f"{text} contains a comment; in an environment file, put comments on their own line"
+        return f"{redacted(text)} contains a comment; in an environment file, put comments on their own line"
     return ""
 
 
@@ -54,7 +55,8 @@ def read_environment(environ: Mapping[str, str]) -> ReadResult:
     for variable in sorted(environ):
         if variable.startswith(PREFIXES) and ": " in variable:
             name, _, text = variable.partition(": ")
-            result.notices.append(f"{variable}: invalid variable name; in a Compose list, write {name}={text}")
+            corrected = redacted(f"{name}={text}")
+            result.notices.append(f"{redacted(variable)}: invalid variable name; in a Compose list, write {corrected}")
             result.ineffective.append(f"{name} is ignored: in a Compose list, write {name}=VALUE")
         elif variable.startswith(PREFIXES) and variable not in known:
             prefix, name = variable.partition("_")[0] + "_", variable.partition("_")[2]

@@ -12,32 +12,42 @@ from typing import Final
 
 from dualmode.config.given import RawValue, ReadResult, Source, hint
 from dualmode.config.option import Option
+from dualmode.config.redaction import is_secret_flag, redacted
 
 
 def parse_flags(arguments: Sequence[str], options: Mapping[str, Option]) -> ReadResult:
     """Parse `arguments`, collecting errors in the result. `options` maps every name and alias to its option."""
     result = ReadResult()
     remaining = list(reversed(arguments))
+    # The previous flag, if its value is secret. An unexpected word after it may be the rest of that value.
+    secret_flag = ""
     while remaining:
         argument = remaining.pop()
         if argument == "--":
-            result.errors += [_positional(word, None) for word in reversed(remaining)]
+            result.errors += [_positional(redacted(word), None) for word in reversed(remaining)]
             break
-        if len(argument) < 2 or not argument.startswith("-"):
-            result.errors.append(_positional(argument, result.given[-1] if result.given else None))
-            continue
+        is_flag = len(argument) > 1 and argument.startswith("-")
         name, equals, text = argument.removeprefix("-").removeprefix("-").partition("=")
-        if not name or name.startswith("-"):
-            result.errors.append(f"bad flag syntax: {argument}")
+        option = options.get(name) if is_flag else None
+        if secret_flag and option is None and not argument.startswith("--"):
+            result.errors.append(f"a word after the value of {secret_flag} is not a valid flag; check the quotes")
             continue
-        option = options.get(name)
+        spelling = argument.partition("=")[0]
+        secret_flag = spelling if is_secret_flag(spelling) else ""
+        is_followed_by_value = bool(remaining) and not remaining[-1].startswith("-")
+        if not is_flag:
+            result.errors.append(_positional(redacted(argument), result.given[-1] if result.given else None))
+            continue
+        if not name or name.startswith("-"):
+            result.errors.append(f"bad flag syntax: {redacted(argument)}")
+            continue
         if option is None:
-            result.errors.append(f"flag provided but not defined: --{name}{hint(name, list(options), '--')}")
-            if not equals and remaining and not remaining[-1].startswith("-"):
-                remaining.pop()  # probably the unknown flag's value
+            result.errors.append(f"flag provided but not defined: --{redacted(name)}{hint(name, list(options), '--')}")
+            if not equals and is_followed_by_value:
+                remaining.pop()
             continue
         if not equals:
-            if option.kind.is_bool:
+            if option.kind.is_bool or (option.is_obsolete and not is_followed_by_value):
                 text = "true"
             elif remaining:
                 text = remaining.pop()

@@ -8,6 +8,7 @@ from decimal import Decimal
 from typing import Any, Final
 
 from dualmode.config.durations import format_duration, parse_duration
+from dualmode.config.redaction import check_is_no_key
 from dualmode.config.urls import parse_hosts, parse_initial_cluster, parse_origins, parse_urls
 from dualmode.runtime.frozen import frozen
 from dualmode.urls import Url, parse_endpoint
@@ -76,7 +77,8 @@ def _parse_count(text: str) -> int:
 
 
 def _parse_path(text: str) -> str:
-    """Return the path unchanged. Raises ValueError if it starts with an unexpanded `~`."""
+    """Return the path unchanged. Raises ValueError if it is a private key, or starts with an unexpanded `~`."""
+    check_is_no_key(text)
     if text == "~" or text.startswith("~/"):
         raise ValueError(f"{text} starts with ~, which shells do not expand after an equals sign; use an absolute path")
     return text

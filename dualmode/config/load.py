@@ -175,6 +175,9 @@ def _read_file(given: Sequence[RawValue]) -> ReadResult:
     source = paths[-1].source
     try:
         path = paths[-1].option.parse(paths[-1].text)
+    except ValueError:  # `Values` reports it.
+        return ReadResult()
+    try:
         with open(path, "rb") as file:
             data = file.read(CONFIG_FILE_BYTES + 1)
         if len(data) > CONFIG_FILE_BYTES:

@@ -49,6 +49,8 @@ class Option:
     yaml_path: tuple[str, ...] | None = None
     #: If not empty, the reason why this etcd option is accepted but has no effect.
     ignored: str = ""
+    #: Whether etcd ignores this flag too. It then needs no value.
+    is_obsolete: bool = False
     #: The default for `dualmode proxy`, if it differs.
     proxy_default: str | None = None
     #: etcd's default, for the reference page, if it differs from `default`.

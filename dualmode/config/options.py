@@ -623,13 +623,17 @@ GROUPS: Final = (
     ),
     Group(
         "Obsolete etcd flags",
-        tuple(Option(name, TEXT, "", "", BOTH, ignored=_OBSOLETE) for name in (
-            "cluster-active-size", "cluster-remove-delay", "cluster-sync-interval", "config", "max-result-buffer",
-            "max-retry-attempts", "peer-heartbeat-interval", "peer-election-timeout", "retry-interval",
-            "test.coverprofile", "test.outputdir",
-        ))
-        + tuple(Option(name, BOOL, "false", "", BOTH, ignored=_OBSOLETE)
-                for name in ("force", "snapshot", "v", "vv")),
+        (
+            Option("config", TEXT, "", "", BOTH, ignored="use --config-file; as a flag, --config is refused",
+                   is_obsolete=True),
+            *(Option(name, TEXT, "", "", BOTH, ignored=_OBSOLETE, is_obsolete=True) for name in (
+                "cluster-active-size", "cluster-remove-delay", "cluster-sync-interval", "max-result-buffer",
+                "max-retry-attempts", "peer-heartbeat-interval", "peer-election-timeout", "retry-interval",
+                "test.coverprofile", "test.outputdir",
+            )),
+            *(Option(name, BOOL, "false", "", BOTH, ignored=_OBSOLETE, is_obsolete=True)
+              for name in ("force", "snapshot", "v", "vv")),
+        ),
     ),
 )  # fmt: skip
 

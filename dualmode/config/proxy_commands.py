@@ -80,13 +80,15 @@ def addresses_with_scheme(values: Values) -> list[RawValue]:
 
 
 def _completed(values: Values, name: str, complete: Callable[[str], str]) -> list[RawValue]:
+    if not values.are_valid(name):
+        return []
     text = unwrap(values.as_given(name))
     if not values.is_given(name) and values.is_etcd_command:
         text = ",".join(url.address for url in values[name])  # etcd's defaults have no scheme either
     parts = [part.strip() for part in text.split(",") if part.strip()]
     bare = [part for part in parts if "://" not in part]
     # In a list of listeners that names any scheme, a bare address has always meant http.
-    if not bare or not values.are_valid(name) or (name == "listen-client-urls" and bare != parts):
+    if not bare or (name == "listen-client-urls" and bare != parts):
         return []
     return [
         RawValue(

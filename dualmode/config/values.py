@@ -8,6 +8,7 @@ from typing import Any
 from dualmode.config.given import DEFAULT, RawValue, Source
 from dualmode.config.option import Option
 from dualmode.config.options import OPTIONS
+from dualmode.config.redaction import HIDDEN, reason_for
 
 
 class Values:
@@ -48,7 +49,7 @@ class Values:
         try:
             self._values[name] = raw.option.parse(raw.text)
         except ValueError as error:
-            self.errors.append(f"{raw.source}: {error}")
+            self.errors.append(f"{raw.source}: {reason_for(raw.text, error)}")
             self.invalid.add(name)
 
     def __getitem__(self, name: str) -> Any:
@@ -76,7 +77,7 @@ class Values:
     def show(self, option: Option) -> str:
         """Format the option's value as text, hiding secrets."""
         value = self._values[option.name]
-        return "(hidden)" if option.is_secret and value else option.kind.show(value)
+        return HIDDEN if option.is_secret and value else option.kind.show(value)
 
     def given_options(self) -> list[Option]:
         """Return the options that were set, in the order of the options table."""

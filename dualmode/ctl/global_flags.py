@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
+from dualmode.config.redaction import reason_for
 from dualmode.config.wrapping import unwrap
 from dualmode.ctl.command_line.flags import Flag, UsageError, boolean, duration, number, text
 from dualmode.ctl.errors import CommandError, Exit
@@ -95,6 +96,9 @@ _FLAG_OPTIONS: Final[dict[str, dict[str, Any]]] = {
     "endpoints": {"is_list": True},
     "write_out": {"short": "w", "choices": FORMS},
     "print_as": {"choices": RELEASES},
+    "cert": {"role": "input"},
+    "key": {"role": "input"},
+    "cacert": {"role": "input"},
     "discovery_srv": {"short": "d"},
 }
 
@@ -134,4 +138,5 @@ def _unquoted(flag: Flag, value: str) -> str:
     try:
         return unwrap(value)
     except ValueError as error:
-        raise UsageError(f"invalid value for {flag.label}: {error}") from None
+        reason = "it has an unmatched quote" if flag.name == "auth-jwt-token" else reason_for(value, error)
+        raise UsageError(f"invalid value for {flag.label}: {reason}") from None

@@ -44,8 +44,8 @@ def main(
         failure = as_command_error(error)
         _print_error(f"Error: {failure}{permission_advice(error)}")
         return usage_code if usage_code and failure.is_usage_error else failure.code
-    except UnicodeEncodeError as error:
-        _print_error(f"Error: {error.object!r} is not valid UTF-8; only keys and values may contain arbitrary bytes")
+    except UnicodeEncodeError:  # The text may be a password.
+        _print_error("Error: an argument is not valid UTF-8; only keys and values may contain arbitrary bytes")
         return Exit.BAD_ARGUMENTS
     except BrokenPipeError:
         raise

@@ -178,3 +178,9 @@ def test_an_address_without_a_scheme_is_https_with_a_certificate(flags: list[str
     assert [str(one) for one in settings.serving.client_urls] == [url]
     given = load("proxy", ["--listen-client-urls=http://127.0.0.1:1", *flags], {}).settings(Mode.PROXY)
     assert [str(one) for one in given.serving.client_urls] == ["http://127.0.0.1:1"]
+
+
+@pytest.mark.parametrize("flag", ["--config-file=~/member.yml", '--listen-client-urls="http://127.0.0.1:2379'])
+def test_an_invalid_value_that_loading_itself_needs_is_one_error(flag: str) -> None:
+    [error] = load("member", [flag], {}).errors
+    assert error.startswith(flag.partition("=")[0])

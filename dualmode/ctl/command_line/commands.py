@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final
 
+from dualmode.config.redaction import is_secret_flag, redacted
 from dualmode.ctl.command_line.flags import Flag, Flags, Parsed, PathRole, UsageError, boolean
 
 HELP: Final = boolean("help", "Print help and exit.", "h")
@@ -87,7 +88,7 @@ class Invocation:
             found = self.command.named(word)
             if found is None:
                 suggestions = _suggestions(word, self.command.commands)
-                raise UsageError(f'unknown command "{word}" for "{self.path}"{suggestions}')
+                raise UsageError(f'unknown command {self._shown(position)} for "{self.path}"{suggestions}')
             del self.rest[position]
             self.command = found
             self.path += f" {found.name}"
@@ -104,6 +105,14 @@ class Invocation:
         if missing:
             raise UsageError(f"required flag(s) {', '.join(missing)} not set")
         return {name: parsed.given.get(name, flag.default) for name, flag in flags.items()}
+
+    def _shown(self, position: int) -> str:
+        """Return the word at `position` for an error, or only its place if it may be a part of a secret value."""
+        for earlier in self.rest[max(0, position - 2) : position]:
+            flag = earlier.partition("=")[0]
+            if is_secret_flag(flag):
+                return f"after the value of {flag}"
+        return f'"{redacted(self.rest[position])}"'
 
     def _next_word(self) -> int | None:
         """Return the index of the first word that is neither a flag nor a flag's value, or None."""

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, Literal
 
 from dualmode.config.durations import SECOND, parse_duration
+from dualmode.config.redaction import HIDDEN, check_is_no_key, reason_for, redacted
 from dualmode.ctl.command_line.numbers import HIGHEST, LOWEST, parse_int
 from dualmode.ctl.output.go_strings import quoted
 
@@ -89,10 +90,12 @@ class Flag:
     def value_of(self, text: str) -> Any:
         """Parse `text` as this flag's value. Raises UsageError with pflag's wording."""
         try:
+            if self.role:
+                check_is_no_key(text)
             return self.read(text)
         except ValueError as error:
-            given = quoted(text.encode("utf-8", "surrogateescape"))
-            raise UsageError(f'invalid argument {given} for "{self.label}" flag: {error}') from None
+            given = quoted(redacted(text).encode("utf-8", "surrogateescape"))
+            raise UsageError(f'invalid argument {given} for "{self.label}" flag: {reason_for(text, error)}') from None
 
 
 def boolean(name: str, help: str, short: str = "", *, default: bool = False) -> Flag:  # noqa: A002
@@ -199,10 +202,10 @@ class Flags:
     def _parse_long(self, word: str, rest: Iterator[str], parsed: Parsed) -> None:
         name, equals, value = word.partition("=")
         if name[2:3] in ("", "-"):
-            raise UsageError(f"bad flag syntax: {word}")
+            raise UsageError(f"bad flag syntax: {redacted(word)}")
         flag = self._known.get(name)
         if flag is None:
-            raise UsageError(f"unknown flag: {name}")
+            raise UsageError(f"unknown flag: {redacted(name)}")
         if equals:
             parsed.record(flag, flag.value_of(value))
         elif flag.implicit_value is not None:
@@ -216,7 +219,7 @@ class Flags:
         while letters:
             flag = self._known.get(f"-{letters[0]}")
             if flag is None:
-                raise UsageError(f"unknown shorthand flag: '{letters[0]}' in -{letters}")
+                raise UsageError(f"unknown shorthand flag: '{letters[0]}' in -{self._shown(letters)}")
             remainder = letters[1:]
             if len(remainder) > 1 and remainder[0] == "=":
                 parsed.record(flag, flag.value_of(remainder[1:]))
@@ -226,6 +229,12 @@ class Flags:
                 return
             parsed.record(flag, flag.implicit_value)
             letters = remainder
+
+    def _shown(self, letters: str) -> str:
+        """Return unknown short flags for an error. Unless they spell a long flag, they may be a password or a value."""
+        if len(letters) == 1 or f"--{letters.partition('=')[0]}" in self._known:
+            return redacted(letters)
+        return letters[0] + HIDDEN
 
 
 def _next(rest: Iterator[str], name: str) -> str:

@@ -129,7 +129,7 @@ def _run(words: Sequence[str], response: pb.WatchResponse, event: mvccpb.Event) 
     except OSError as error:
         raise CommandError(f"cannot run {words[0]}: {error.strerror}") from None
     if code:
-        raise CommandError(f"the command {' '.join(words)} exited with status {code}")
+        raise CommandError(f"the command {words[0]} exited with status {code}")
 
 
 async def _run_interactive(session: ConcurrentSession, cluster: Cluster) -> None:
