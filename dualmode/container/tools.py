@@ -41,13 +41,14 @@ def named_paths(command: str, arguments: Sequence[str], environ: Mapping[str, st
         options, values = options_of(parsed.given, environ), invocation.values(parsed)
     except (UsageError, DualmodeError):  # The tool reports these.
         return {}
-    named = list(zip(parsed.words, invocation.command.roles, strict=False))
-    named += [(name, "input") for name in (options.cacert, options.cert, options.key)]
-    if invocation.command.name == "restore":
-        values["data_dir"] = values["data_dir"] or f"{values['name']}.etcd"
-    named += [(str(values[flag.variable] or ""), flag.role) for flag in invocation.own_flags if flag.role]
+    named = invocation.paths(parsed.words, vars(options) | values)
     named.sort(key=lambda one: one[1] == "output")  # A path that has both roles is an output.
     return {Path(os.path.realpath(name)): role for name, role in named if name and "://" not in name}
+
+
+def unmounted_outputs(paths: Mapping[Path, PathRole]) -> dict[Path, PathRole]:
+    """Return the outputs among `paths` that are on no volume."""
+    return {path: role for path, role in paths.items() if role == "output" and not volumes_of(path)}
 
 
 def needs_root(paths: Mapping[Path, PathRole], user_id: int, group_id: int) -> bool:
@@ -56,9 +57,7 @@ def needs_root(paths: Mapping[Path, PathRole], user_id: int, group_id: int) -> b
     The result is False if the user cannot write an output that is outside the volumes. After a forgotten `-v` or a
     typo, root's backup would seem to succeed, and be lost with the container.
     """
-    unmounted: dict[Path, PathRole] = {
-        path: role for path, role in paths.items() if role == "output" and not volumes_of(path)
-    }
+    unmounted = unmounted_outputs(paths)
     return _is_denied(paths, user_id, group_id) and not _is_denied(unmounted, user_id, group_id) and _are_usable(paths)
 
 

@@ -6,6 +6,15 @@ import os
 import stat
 import sys
 from contextlib import suppress
+from pathlib import Path
+
+from dualmode.runtime.ownership import nearest_visible
+
+
+def owner_of(path: Path) -> tuple[int, int]:
+    """Return the user and group of `path`, or of the directory in which it would be created."""
+    status = nearest_visible(path).stat()
+    return status.st_uid, status.st_gid
 
 
 def change_user(user_id: int, group_id: int) -> None:

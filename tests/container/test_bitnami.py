@@ -8,7 +8,7 @@ import pytest
 
 from dualmode import start
 from dualmode.config.load import load
-from dualmode.container import bitnami, entry_point, volumes
+from dualmode.container import bitnami, data_dir, volumes
 from dualmode.errors import StartError
 from tests.config.test_overrides import add_data
 
@@ -29,7 +29,7 @@ def _container(tmp_path, monkeypatch):
 
 
 def chosen_directory():
-    return entry_point._member_data_dir(load("", [], os.environ))
+    return data_dir.select(load("", [], os.environ)).path
 
 
 def settings():

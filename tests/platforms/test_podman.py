@@ -38,6 +38,7 @@ ETCD_SERVICES = {
     "shell": {"command": ["/bin/sh", "-c", f"exec etcd {URL_FLAGS} --data-dir /data"], "volumes": ["data:/data"]},
     "variables": {"environment": [*URL_VARIABLES, "ETCD_DATA_DIR=/etcd-data"], "volumes": ["./data:/etcd-data"]},
     "working-directory": {"environment": URL_VARIABLES, "volumes": ["data:/var/lib/etcd"]},
+    "nonroot": {"image": "dualmode:nonroot", "volumes": ["data:/var/lib/etcd"]},
     "own-working-directory": {"working_dir": "/etcd-data", "volumes": ["data:/etcd-data"]},
     "file": {"environment": ["ETCD_CONFIG_FILE=/etcd.yml"], "volumes": ["./etcd.yml:/etcd.yml:ro", "data:/var/etcd"]},
     "bitnami": {"environment": [*URL_VARIABLES, "ALLOW_NONE_AUTHENTICATION=yes"], "volumes": ["data:/bitnami/etcd"]},
@@ -168,6 +169,21 @@ def test_the_tools_restore_and_defragment_a_volume_that_only_root_can_read(host)
     host.run(f"{run} dualmode ctl defrag --data-dir /etcd/data")
     host.run(f"{run} -d dualmode etcd --data-dir /etcd/data")
     assert host.wait_for("etcdctl get hello") == "hello\nworld"
+
+
+def test_the_nonroot_image_does_not_start_beside_a_volume_that_only_root_can_write(host):
+    refusal = host.attempt("podman run -v $(mktemp -d):/var/lib/etcd dualmode:nonroot")
+    assert refusal.returncode == 1
+    assert re.search("/var/lib/etcd.*Permission denied.*chown -R 999:999", refusal.stderr)
+
+
+def test_a_backup_outside_the_volumes_fails_or_warns(host):
+    host.run("podman run -d --network host dualmode")
+    host.wait_for("etcdctl put hello world")
+    for location, is_stored in (("/opt", False), ("/var/tmp/backups", True)):
+        result = host.attempt(f"podman run --network host dualmode backup take {location}")
+        assert (result.returncode == 0) == is_stored
+        assert f"{location} is not on a volume" in result.stderr
 
 
 def test_a_member_warns_if_its_data_is_on_no_volume(host):

@@ -106,6 +106,16 @@ class Invocation:
             raise UsageError(f"required flag(s) {', '.join(missing)} not set")
         return {name: parsed.given.get(name, flag.default) for name, flag in flags.items()}
 
+    def paths(self, words: Sequence[str], values: Mapping[str, Any]) -> list[tuple[str, PathRole]]:
+        """Return the paths and URLs that the command declares, given its positional arguments and its flags' values."""
+        named = list(zip(words, self.command.roles, strict=False))
+        for flag in self.flags.all:
+            if flag.role:
+                text = str(values.get(flag.variable) or flag.default_path.format_map(values))
+                names = text.split(",") if flag.is_list else [text]
+                named += [(name, flag.role) for name in names]
+        return named
+
     def _shown(self, position: int) -> str:
         """Return the word at `position` for an error, or only its place if it may be a part of a secret value."""
         for earlier in self.rest[max(0, position - 2) : position]:

@@ -31,6 +31,7 @@ class Flag:
     __slots__ = (
         "choices",
         "default",
+        "default_path",
         "help",
         "implicit_value",
         "is_hidden",
@@ -56,6 +57,7 @@ class Flag:
         is_hidden: bool = False,
         is_list: bool = False,
         role: PathRole | None = None,
+        default_path: str = "",
     ) -> None:
         self.name = name
         self.read = read
@@ -71,6 +73,8 @@ class Flag:
         self.is_list = is_list
         #: None unless the value can name a file or directory.
         self.role = role
+        #: The path that the command uses without this flag. It can name other flags, as in `{name}.etcd`.
+        self.default_path = default_path
 
     @property
     def variable(self) -> str:

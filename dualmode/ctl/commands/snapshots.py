@@ -32,6 +32,7 @@ _JSON: Final = ("hash", "revision", "totalKey", "totalSize", "version")
 
 #: A larger bump would leave too few 64-bit revisions for later writes.
 _MAX_BUMP: Final = 1 << 62
+_DEFAULT_DATA_DIR: Final = "{name}.etcd"
 
 
 def format_summary(found: Summary, with_new_columns: bool) -> CommandResult:
@@ -136,7 +137,7 @@ def restore_snapshot(
         urls = parse_urls(initial_advertise_peer_urls)
     except ValueError as error:
         raise UsageError(str(error)) from None
-    directory = data_dir or Path(f"{name}.etcd")
+    directory = data_dir or Path(_DEFAULT_DATA_DIR.format(name=name))
     loaded = data_dirs.restore(
         file,
         ProgressPrinter(),
@@ -202,7 +203,13 @@ def restore_command(needs_data_dir: bool = False) -> Command:
         "FILE",
         roles=["input"],
         flags=[
-            path("data-dir", "Data dir to create (default NAME.etcd).", "output", is_required=needs_data_dir),
+            path(
+                "data-dir",
+                "Data dir to create (default NAME.etcd).",
+                "output",
+                is_required=needs_data_dir,
+                default_path=_DEFAULT_DATA_DIR,
+            ),
             path("wal-dir", "WAL directory to create, if it should not be in the data dir.", "output"),
             text("name", "Name of the restored member.", "default"),
             text(
