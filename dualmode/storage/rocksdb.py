@@ -56,6 +56,8 @@ STORE_DELETION_WINDOW_ROWS: Final = 1024
 #: The free space that RocksDB waits for before it retries a flush that failed on a full disk.
 STORE_RESUME_SPACE_BYTES: Final = 1024 * 1024
 
+#: RocksDB's default rises with its version, and an older RocksDB calls a newer table corrupt.
+_TABLE_FORMAT: Final = 5
 #: The size of a level of the records family relative to the one above it.
 _RECORD_LEVEL_RATIO: Final = 3.0
 _BLOOM_BITS: Final = 10  # 1% false positives
@@ -130,13 +132,19 @@ def _options_of_records(read_only: bool, cache: Cache) -> Options:
     return options
 
 
+def _table_options() -> BlockBasedOptions:
+    """Return the options from which every writer of table files must start."""
+    blocks = BlockBasedOptions()
+    blocks.set_format_version(_TABLE_FORMAT)
+    return blocks
+
+
 def _options_of_data(read_only: bool, cache: Cache | None, pins_new_files: bool) -> Options:
     """Return the options of both data families, tuned for low memory use, then for point reads and short scans."""
-    blocks = BlockBasedOptions()
+    blocks = _table_options()
     blocks.set_block_cache(cache or Cache(STORE_CACHE_BYTES))
     blocks.set_block_size(STORE_BLOCK_BYTES)
     blocks.set_bloom_filter(_BLOOM_BITS, False)
-    blocks.set_format_version(5)
     blocks.set_data_block_index_type(DataBlockIndexType.binary_and_hash())
     # Indexes and filters are kept in the cache, so that memory does not grow with the number of keys. They are
     # partitioned because whole ones (hundreds of KiB) evict each other, which makes a point read ten times slower.
@@ -176,6 +184,7 @@ def _options_of_data(read_only: bool, cache: Cache | None, pins_new_files: bool)
 
 def _options_of_marks() -> Options:
     options = Options(raw_mode=True)
+    options.set_block_based_table_factory(_table_options())
     options.set_write_buffer_size(MARKS_MEMTABLE_BYTES)
     options.set_max_write_buffer_number(_MAX_QUEUED_FLUSHES)
     return options

@@ -128,3 +128,19 @@ def test_families_are_written_together_and_scanned_separately(
     assert [backend.get_once(key) for key, _ in before] == [dict(remaining).get(key) for key, _ in before]
     view.close()
     backend.close()
+
+
+def test_every_table_file_has_the_format_that_all_releases_read(tmp_path: Path) -> None:
+    """RocksDB's default rises with its version, and an older RocksDB calls a newer table corrupt."""
+    backend = Backend.open(tmp_path / "store")
+    batch = backend.new_batch()
+    batch.put(b"K", b"")
+    batch.put(b"R", b"")
+    backend.write(batch)
+    backend.close()
+    table = TableFiles(tmp_path, "own")
+    table.put_all([(b"L", b"")])
+    table.finish()
+    files = [*(tmp_path / "store").glob("*.sst"), *map(Path, table.paths)]
+    # A table ends with its format version and a magic number of 8 bytes.
+    assert [int.from_bytes(file.read_bytes()[-12:-8], "little") for file in files] == [5, 5, 5, 5]
