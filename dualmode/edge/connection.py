@@ -17,7 +17,6 @@ There is no timer per connection or per read. The server calls `tick` every seco
 
 from __future__ import annotations
 
-import ssl
 from collections.abc import Awaitable, Callable
 from functools import partial
 from time import perf_counter
@@ -36,6 +35,7 @@ from dualmode.edge.polling import Polling
 from dualmode.edge.sniff import WireProtocol
 from dualmode.edge.socket_stream import SocketStream
 from dualmode.edge.streams import Streams
+from dualmode.edge.tls.errors import is_hang_up
 from dualmode.edge.work_queue import SLICE_SECONDS, WorkQueue
 from dualmode.errors import PeerError
 from dualmode.http.intake import Intake
@@ -322,7 +322,7 @@ class Connection(FlusherMember):
                 self._wait_in_task(self._pause)
         except PeerError as error:
             if self._handshake is not None:
-                self._handshake.log_rejection(str(error), isinstance(error.__cause__, ssl.SSLEOFError))
+                self._handshake.log_rejection(str(error), is_hang_up(error.__cause__))
             else:
                 _log.debug("closed connection after a protocol error", peer=self.peer.address, error=str(error))
             self._socket_stream.finish()

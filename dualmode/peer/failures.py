@@ -7,6 +7,7 @@ import ssl
 from collections.abc import Iterator
 from enum import Enum, auto
 
+from dualmode.edge.tls.errors import is_hang_up
 from dualmode.errors import NoResponseError, TlsError, reason_of
 from dualmode.runtime.frozen import frozen
 
@@ -76,6 +77,4 @@ def _causes(error: BaseException | None) -> Iterator[BaseException]:
 
 def _is_interrupted(error: ssl.SSLError) -> bool:
     """Return whether the connection merely ended, as it does at a TCP forwarder whose member is down."""
-    is_closed = isinstance(error, ssl.SSLEOFError | ssl.SSLZeroReturnError | ssl.SSLSyscallError)
-    is_incomplete = isinstance(error, ssl.SSLWantReadError | ssl.SSLWantWriteError)
-    return is_closed or is_incomplete or getattr(error, "reason", "") == "UNEXPECTED_EOF_WHILE_READING"
+    return is_hang_up(error) or isinstance(error, ssl.SSLWantReadError | ssl.SSLWantWriteError)

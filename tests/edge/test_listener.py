@@ -73,7 +73,7 @@ def test_connections_have_the_options_of_their_listener(host: str) -> None:
 def test_non_local_and_unresolvable_addresses_are_refused() -> None:
     with pytest.raises(StartError, match="no such address"):
         bind(listen_socket_of("http://192.0.2.1:0"))
-    with pytest.raises(StartError, match="not known"):
+    with pytest.raises(StartError, match="cannot be resolved"):
         bind(listen_socket_of("http://name.invalid:0"))
 
 

@@ -7,6 +7,7 @@ from typing import Final
 
 from dualmode.errors import PeerError
 
+_HANG_UP: Final = "UNEXPECTED_EOF_WHILE_READING"
 _UNTRUSTED: Final = "no trusted CA signed it"
 _WEAK_KEY: Final = "OpenSSL requires RSA keys of at least 2048 bits; reissue the certificate with a stronger key"
 _INSPECT: Final = "`dualmode certs show --ca CA_FILE FILE` names the cause and the fix"
@@ -29,7 +30,7 @@ _VERIFY_CODES: Final = {
 }
 #: Explanations by OpenSSL's reason. An alert from the peer is listed under the part of its name after `ALERT_`.
 _REASONS: Final = {
-    "UNEXPECTED_EOF_WHILE_READING": "the peer closed the connection; it timed out or rejected the handshake",
+    _HANG_UP: "the peer closed the connection; it timed out or rejected the handshake",
     "WRONG_VERSION_NUMBER": "the peer does not use TLS",
     "UNKNOWN_CA": "the peer does not trust the CA of the certificate sent to it",
     "BAD_CERTIFICATE": "the peer rejected the certificate sent to it; its log has the reason",
@@ -42,12 +43,19 @@ _REASONS: Final = {
 }
 
 
+def is_hang_up(error: BaseException | None) -> bool:
+    """Return whether `error` means that the peer closed the connection. Its type depends on Python and OpenSSL."""
+    if isinstance(error, ssl.SSLEOFError | ssl.SSLZeroReturnError | ssl.SSLSyscallError):
+        return True
+    return getattr(error, "reason", "") == _HANG_UP
+
+
 def describe_error(error: ssl.SSLError) -> str:
     """Return OpenSSL's reason without its source location, followed by an explanation if one is known."""
     if isinstance(error, ssl.SSLCertVerificationError):
         meaning = _VERIFY_CODES.get(error.verify_code, "")
         return f"certificate verify failed: {error.verify_message}{f' ({meaning})' if meaning else ''}"
-    name = error.reason or str(error)
+    name = _HANG_UP if is_hang_up(error) else error.reason or str(error)
     meaning = _REASONS.get(name.partition("ALERT_")[2] or name, "")
     return name.replace("_", " ").lower() + (f" ({meaning})" if meaning else "")
 

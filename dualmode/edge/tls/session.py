@@ -11,7 +11,7 @@ import contextlib
 import ssl
 from typing import Any, Final
 
-from dualmode.edge.tls.errors import as_peer_error
+from dualmode.edge.tls.errors import as_peer_error, is_hang_up
 from dualmode.edge.tls.peer_chain import PeerChain
 from dualmode.errors import PeerError, TlsError
 
@@ -167,11 +167,11 @@ class TlsSession:
             data: bytes = self._records.read(_RECORD_BYTES)
         except ssl.SSLWantReadError:
             return b""
-        except (ssl.SSLZeroReturnError, ssl.SSLEOFError):
+        except ssl.SSLError as error:
+            if not is_hang_up(error):
+                raise as_peer_error("TLS", error) from error
             # A missing close_notify is harmless, because both HTTP versions mark the end of a message.
             data = b""
-        except ssl.SSLError as error:
-            raise as_peer_error("TLS", error) from error
         self.is_closed_by_peer = not data
         return data
 

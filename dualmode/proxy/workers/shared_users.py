@@ -46,10 +46,12 @@ class SharedUsers:
     def read(self, token: str) -> str | None:
         """Return the user of `token`, if it is known."""
         digest, bucket = self._locate(token)
-        offset = self._records.find(digest, bucket * self._bucket_bytes, (bucket + 1) * self._bucket_bytes)
+        # `mmap.find` can read past the end of the mapping in Python 3.11.2 (python/cpython#105235).
+        records = self._records[bucket * self._bucket_bytes : (bucket + 1) * self._bucket_bytes]
+        offset = records.find(digest)
         if offset < 0:
             return None
-        _, checksum, name = _RECORD.unpack_from(self._records, offset)
+        _, checksum, name = _RECORD.unpack_from(records, offset)
         return str(name, "utf-8") if zlib.crc32(digest + name) == checksum else None
 
     def _locate(self, token: str) -> tuple[bytes, int]:
