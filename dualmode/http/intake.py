@@ -7,6 +7,10 @@ When a body does not fit, it waits, and the connection is *narrowed*: a SETTINGS
 stream to a few hundred bytes (RFC 9113 section 6.9.2). Admitted bodies and small messages get their credit back, so
 only the waiting bodies stop. What these have already sent is charged to the `arrivals` pool.
 
+Narrowing leaves a negative window to a stream with data in transit. gRPC's libraries allow for that, but httpx fails
+the request. Other clients therefore first use up the connection window that they already have. Nothing is in transit
+then, and the engine can stop each stream at exactly zero.
+
 A connection whose waiting bodies block its admitted ones (see `blockage.py`) queues for the overdraft, with which all
 its bodies are admitted together.
 """
@@ -71,11 +75,15 @@ class IncomingStream(Protocol):
     is_charged: bool
 
 
+def _is_grpc(head: RequestHead) -> bool:
+    return (head.get(b"content-type") or b"").startswith(b"application/grpc")
+
+
 def _declared_bytes(head: RequestHead | None, content_length: int, start: bytes) -> int:
     """Return the length that a request declares for its body or first message, or -1. `start` begins the body."""
     if content_length >= 0 or head is None or len(start) < _GRPC_PREFIX_BYTES:
         return content_length
-    if not (head.get(b"content-type") or b"").startswith(b"application/grpc"):
+    if not _is_grpc(head):
         return -1
     return _GRPC_PREFIX_BYTES + int.from_bytes(start[1:_GRPC_PREFIX_BYTES], "big")
 
@@ -113,6 +121,10 @@ class Intake:
         #: `connection_credit` is worth calling once the connection's window is below this.
         self.low_window_bytes = FIRST_WINDOW_BYTES * 3 // 4
         self._is_narrow = False
+        #: Whether narrowing waits until the connection window is used up. Never set together with `_is_narrow`.
+        self._is_draining = False
+        #: The head of the HTTP/2 request that was charged last, which shows the kind of client.
+        self._last_head: RequestHead | None = None
         #: Whether any body has progressed since the last tick.
         self._has_received = False
         self._blockage = BlockageDetector()
@@ -122,7 +134,7 @@ class Intake:
     @property
     def is_active(self) -> bool:
         """Whether `tick` should be called as often as possible."""
-        return self._is_narrow or bool(self._bodies)
+        return self._is_narrow or self._is_draining or bool(self._bodies)
 
     def is_waiting(self, stream_id: int) -> bool:
         """Return whether a stream's body waits to be admitted."""
@@ -141,9 +153,16 @@ class Intake:
 
         This does not depend on the bodies that wait, so they never use up what the others need.
         """
+        if self._is_draining:
+            return 0
         window_bytes = min(_WINDOW_BYTES + self.due_bytes, _MAX_WINDOW_BYTES, most_bytes)
         self.low_window_bytes = window_bytes - window_bytes // 8
         return window_bytes - left_bytes if left_bytes < self.low_window_bytes else 0
+
+    def on_read(self, left_bytes: int) -> None:
+        """Record that all frames of a read have been handled, and have left a connection window of `left_bytes`."""
+        if self._is_draining and not left_bytes:
+            self._narrow_now()
 
     def on_frame(self, stream: IncomingStream, payload: bytes) -> bool:
         """Charge an HTTP/2 stream for a DATA frame that it has counted. Return False if it must be refused."""
@@ -151,14 +170,14 @@ class Intake:
             size_bytes = stream.unacknowledged + len(payload)
             if size_bytes < SMALL_REQUEST_BYTES:
                 return True
-            stream.is_charged = True
+            stream.is_charged, self._last_head = True, stream.head
             return self.on_backlog(stream.stream_id, size_bytes)
         length_bytes = stream.content_length
         if stream.received == len(payload):
             length_bytes = _declared_bytes(stream.head, length_bytes, payload)
         if not stream.is_charged and max(length_bytes, stream.received) < SMALL_REQUEST_BYTES:
             return True
-        stream.is_charged = True
+        stream.is_charged, self._last_head = True, stream.head
         return self.on_data(stream.stream_id, stream.received, length_bytes, stream.body_limit)
 
     def on_end(self, stream: IncomingStream) -> bool:
@@ -166,7 +185,7 @@ class Intake:
         head = stream.head
         if head is None or stream.head_sent:
             return True
-        stream.is_charged = True
+        stream.is_charged, self._last_head = True, stream.head
         return self.on_complete(stream.stream_id, stream.received, head.path)
 
     def on_data(self, stream_id: int, received_bytes: int, length_bytes: int, limit_bytes: int) -> bool:
@@ -281,9 +300,11 @@ class Intake:
         if share.must_yield(admitted_bytes, now):
             self._refuse(receiver, self._waiting())
             self._refuse(receiver, list(self._bodies))
-        if self._is_narrow and not (share.waiting or share.pool.is_full or self._backlog_bytes > _BACKLOG_BYTES):
-            self._is_narrow = False
-            receiver.set_narrow(False)
+        if not (share.waiting or share.pool.is_full or self._backlog_bytes > _BACKLOG_BYTES):
+            self._is_draining = False
+            if self._is_narrow:
+                self._is_narrow = False
+                receiver.set_narrow(False)
         return has_received and bool(self._bodies)
 
     def _set_slow_bodies_aside(self, now: float) -> None:
@@ -321,8 +342,17 @@ class Intake:
             self._account.wake()
 
     def _narrow(self) -> None:
-        if not self._is_narrow and self._receiver is not None:
-            self._is_narrow = True
+        if self._is_narrow:
+            return
+        head = self._last_head
+        if head is None or _is_grpc(head):
+            self._narrow_now()
+        else:
+            self._is_draining = True
+
+    def _narrow_now(self) -> None:
+        if self._receiver is not None:
+            self._is_narrow, self._is_draining = True, False
             self._receiver.set_narrow(True)
 
     def _remove_body(self, stream_id: int) -> None:

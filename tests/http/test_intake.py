@@ -38,18 +38,21 @@ pytestmark = pytest.mark.parametrize("engine", sorted(ENGINES))
 class Uploader:
     """A gRPC client that sends a frame of each body in turn. If it `blocks`, it stops at a stream without credit."""
 
+    content_type = b"application/grpc"
+
     def __init__(self, engine, budget, count, *, limit=32 << 20, blocks=False, **options):
         self.account = Account(budget, f"host:{id(self)}")
         self.wire = Wire(engine, limit, auto_respond=False, handshake=False, account=self.account, **options)
         self.blocks, self.initial, self.credit = blocks, 0, Counter({0: 65_535})
         self.unsent, self.complete, self.refused = {}, [], []
+        self.has_negative_window = False
         self.wire.feed(PREFACE, settings())
         self.read()
         for number in range(count):
             self.open(2 * number + 1, BODY_BYTES)
 
     def open(self, stream_id, size_bytes):
-        self.wire.feed(headers(stream_id, (b"content-type", b"application/grpc"), end=False))
+        self.wire.feed(headers(stream_id, (b"content-type", self.content_type), end=False))
         self.unsent[stream_id] = (size_bytes - 5).to_bytes(5, "big").ljust(size_bytes)
 
     def read(self):
@@ -58,6 +61,7 @@ class Uploader:
                 self.credit[sent.stream_id] += int.from_bytes(sent.payload, "big")
             elif sent.kind == SETTINGS and not sent.flags:
                 self.initial = dict(struct.iter_unpack(">HI", sent.payload))[4]
+                self.has_negative_window |= any(self.initial + self.credit[one] < 0 for one in self.unsent)
                 self.wire.feed(frame(SETTINGS, ACK, 0))
             elif sent.kind == PING:
                 self.wire.feed(frame(PING, ACK, 0, sent.payload))
@@ -95,6 +99,10 @@ class Uploader:
             self.wire.server.respond(self.complete.pop(), HEAD, b"ok", TRAILERS)
 
 
+class JsonUploader(Uploader):
+    content_type = b"application/json"
+
+
 def test_below_the_budget_bodies_need_no_credit_and_are_charged_by_their_length(engine):
     budget = small_budget(10 * BODY_BYTES)
     client = Uploader(engine, budget, 2)
@@ -120,6 +128,23 @@ def test_interleaved_bodies_of_several_connections_all_arrive_within_bounded_mem
     assert not any(client.unsent or client.refused for client in clients)
     assert is_unused(budget)
     assert all(client.initial > BODY_BYTES for client in clients), "the windows are restored"
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_json_clients_are_slowed_without_a_negative_window(engine, seed):
+    """httpx fails a request whose window is below zero."""
+    chance, budget = random.Random(seed), small_budget(2 * BODY_BYTES, 100 * BODY_BYTES)
+    clients = [JsonUploader(engine, budget, 20, limit=BODY_BYTES) for _ in range(3)]
+    narrowed = set()
+    for _ in range(10_000):
+        client = chance.choice(clients)
+        chance.choice([client.read, client.send_round, client.respond, partial(client.wire.tick, 0.0)])()
+        if client.initial < BODY_BYTES:
+            narrowed.add(client)
+        assert budget.requests.used_bytes <= 2 * BODY_BYTES
+    assert narrowed == set(clients)
+    assert not any(client.has_negative_window or client.unsent or client.refused for client in clients)
+    assert is_unused(budget)
 
 
 def test_small_requests_pass_the_waiting_bodies_of_their_connection(engine):

@@ -185,6 +185,9 @@ class H2EngineConnection:
         window_bytes = min(HTTP2_NARROW_WINDOW_BYTES, full_bytes) if is_narrow else full_bytes
         self._stream_window = window_bytes
         self._unacknowledged_settings += 1
+        if not self._is_client and not self._h2.inbound_flow_control_window:  # As in `native`.
+            for stream in self._streams.values():
+                self._raise_window(stream, stream.window_used - window_bytes)
         # h2 keeps enforcing the full window, so data that was sent before the change is still accepted.
         self._write_raw(build(SETTINGS, 0, 0, settings.initial_window(window_bytes)))
         for stream in self._streams.values():
@@ -213,11 +216,15 @@ class H2EngineConnection:
         if self._intake is not None:
             window_bytes = self._intake.stream_window(stream.stream_id, window_bytes)
         spent = window_bytes - self._stream_window + stream.window_used - stream.unacknowledged
-        if window_bytes and spent > window_bytes // 2 and not stream.peer_ended:
-            stream.window_used -= spent
+        if window_bytes and spent > window_bytes // 2:
+            self._raise_window(stream, spent)
+
+    def _raise_window(self, stream: Stream, increment: int) -> None:
+        if increment > 0 and not stream.peer_ended:
+            stream.window_used -= increment
             known = self._h2.streams.get(stream.stream_id)  # a later frame of the same read may have closed it
             if known is not None and not known.closed:
-                self._h2.increment_flow_control_window(spent, stream.stream_id)
+                self._h2.increment_flow_control_window(increment, stream.stream_id)
 
     # --- Closing -------------------------------------------------------------------------------------------------
 
@@ -389,6 +396,8 @@ class H2EngineConnection:
             for event in self._h2.receive_data(data):
                 self._on_event(event)
             if self._intake is None or self._h2.inbound_flow_control_window < self._intake.low_window_bytes:
+                if self._intake is not None:
+                    self._intake.on_read(self._h2.inbound_flow_control_window)
                 self._credit_connection()
             if self._has_opened:
                 self._has_opened = False

@@ -281,6 +281,9 @@ class NativeConnection:
         change, self._stream_window = window_bytes - self._stream_window, window_bytes
         self._unacknowledged_settings += 1
         self._window_slack = full_bytes
+        if not self._is_client and not self._incoming.left:  # Nothing is in transit, so no window need be negative.
+            for stream in self._streams.values():
+                self._raise_window(stream, -(stream.window_left + change))
         self._outgoing.parts.append(build(SETTINGS, 0, 0, settings.initial_window(window_bytes)))
         for stream in self._streams.values():
             stream.window_left += change
@@ -309,9 +312,13 @@ class NativeConnection:
         if self._intake is not None:
             window_bytes = self._intake.stream_window(stream.stream_id, window_bytes)
         spent = window_bytes - stream.window_left - stream.unacknowledged
-        if window_bytes and spent > window_bytes // 2 and stream.state <= HALF_CLOSED_LOCAL:
-            stream.window_left += spent
-            self._outgoing.parts.append(build_window_update(stream.stream_id, spent))
+        if window_bytes and spent > window_bytes // 2:
+            self._raise_window(stream, spent)
+
+    def _raise_window(self, stream: Stream, increment: int) -> None:
+        if increment > 0 and stream.state <= HALF_CLOSED_LOCAL:
+            stream.window_left += increment
+            self._outgoing.parts.append(build_window_update(stream.stream_id, increment))
 
     # --- Removing streams ----------------------------------------------------------------------------------------
 
@@ -607,7 +614,10 @@ class NativeConnection:
             return self._take_events()
         try:
             self._read_frames(data)
-            if self._intake is None or self._incoming.left < self._intake.low_window_bytes:
+            if self._intake is None:
+                self._credit_connection()
+            elif self._incoming.left < self._intake.low_window_bytes:
+                self._intake.on_read(self._incoming.left)
                 self._credit_connection()
         except Http2ConnectionError as error:
             self._fail(error)
