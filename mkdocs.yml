@@ -8,7 +8,7 @@ use_directory_urls: false
 theme:
   font: false  # The site loads nothing from other hosts.
   icon: {logo: material/database}
-  features: [content.code.copy, navigation.footer, navigation.tabs, search.highlight]
+  features: [content.code.copy, navigation.footer, navigation.sections, navigation.tabs, search.highlight]
   palette:
     - {media: "(prefers-color-scheme: light)", scheme: default}
     - {media: "(prefers-color-scheme: dark)", scheme: slate}
@@ -24,38 +24,37 @@ markdown_extensions:
           format: !!python/name:pymdownx.superfences.fence_code_format
 
 nav:
-  - Start: [index.md, installation.md, tutorial.md, concepts.md]
-  - Use: [clients.md, keys.md, watches.md, leases.md, json.md, go.md, java.md, status-page.md, patroni.md, control-plane.md]
-  - Deploy: [deploying.md, sizing.md, systemd.md, containers.md, kubernetes.md, proxy.md, migrating.md]
-  - Secure: [tls.md, authentication.md, limits.md, security.md]
-  - Operate: [operations.md, clusters.md, monitoring.md, backup.md, continuous-backup.md, two-sites.md, upgrading.md]
-  - Recover:
-      - troubleshooting.md
-      - recover/member-down.md
-      - recover/member-waiting.md
-      - recover/no-leader.md
-      - recover/lost-writes.md
-      - recover/everything-lost.md
-      - recover/manual-clusters.md
-      - recover/keys-deleted.md
-      - rewinding.md
-      - recover/quota.md
-      - recover/disk-full.md
-      - recover/slow.md
-      - recover/corruption.md
-      - recover/certificates.md
-      - recover/connections.md
-      - recover/membership.md
-      - recover/settings.md
-      - recover/backup-check.md
-  - Python: [python.md, python-other-clients.md, python-api.md]
-  - Reference:
-      - configuration.md
-      - ctl.md
-      - diagnosis.md
-      - metrics.md
-      - differences.md
-      - failover.md
-      - storage.md
-      - repository/CHANGELOG.md
-  - Internals: [architecture.md, self-repair.md, testing.md, benchmarks.md, repository/CONTRIBUTING.md]
+  - Home: index.md
+  - Guide:
+      - Start: [installation.md, tutorial.md, concepts.md]
+      - Use: [keys.md, watches.md, leases.md, clients.md, python.md]
+      - Deploy: [deploying.md, systemd.md, containers.md, kubernetes.md]
+      - Secure: [tls.md, authentication.md]
+      - Operate: [operations.md, clusters.md, monitoring.md, backup.md, continuous-backup.md, recover/everything-lost.md, rewinding.md]
+  - Look-up:
+      - Problems:
+          - faq.md
+          - troubleshooting.md
+          - diagnosis.md
+          - tls-rules.md
+          - Recovery:
+              - recover/member-down.md
+              - recover/member-waiting.md
+              - recover/no-leader.md
+              - recover/lost-writes.md
+              - recover/manual-clusters.md
+              - recover/keys-deleted.md
+              - recover/quota.md
+              - recover/disk-full.md
+              - recover/slow.md
+              - recover/corruption.md
+              - recover/certificates.md
+              - recover/connections.md
+              - recover/membership.md
+              - recover/settings.md
+              - recover/backup-check.md
+      - Set-ups: [proxy.md, patroni.md, control-plane.md, libraries.md, python-other-clients.md, two-sites.md]
+      - Interfaces: [configuration.md, ctl.md, api.md, json.md, python-api.md, status-page.md, metrics.md]
+      - Behaviour: [security.md, limits.md, failover.md, self-repair.md, storage.md, benchmarks.md]
+      - Versions: [migrating.md, differences.md, upgrading.md, repository/CHANGELOG.md]
+      - Development: [architecture.md, testing.md, repository/CONTRIBUTING.md]

@@ -6,6 +6,7 @@ import re
 from pathlib import Path
 
 import pytest
+import yaml
 
 ROOT = Path(__file__).parents[2]
 PAGES = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])
@@ -41,6 +42,19 @@ def test_referenced_source_files_exist(page: Path) -> None:
 def test_the_sites_navigation_lists_every_page() -> None:
     listed = set(re.findall(r"[\w/-]+\.md", (ROOT / "mkdocs.yml").read_text()))
     assert {str(page.relative_to(ROOT / "docs")) for page in (ROOT / "docs").rglob("*.md")} <= listed
+
+
+@pytest.mark.parametrize("page", [ROOT / "README.md", ROOT / "docs" / "index.md"], ids=lambda page: page.name)
+def test_a_table_of_contents_has_the_groups_of_the_sites_navigation(page: Path) -> None:
+    """The tables omit the nested group of recovery pages, which Troubleshooting lists."""
+    _home, guide, look_up = yaml.load((ROOT / "mkdocs.yml").read_text(), yaml.BaseLoader)["nav"]
+    navigation = []
+    for group in guide["Guide"] + look_up["Look-up"]:
+        [(name, entries)] = group.items()
+        navigation.append((name, [Path(entry).name for entry in entries if isinstance(entry, str)]))
+
+    rows = re.findall(r"^\| ([\w-]+) \| (\[.*\)) \|$", page.read_text(encoding="utf-8"), re.MULTILINE)
+    assert [(name, re.findall(r"[\w-]+\.md", links)) for name, links in rows] == navigation
 
 
 #: For each row of the README's table, the benchmark's row and, for a latency, its column.

@@ -14,7 +14,7 @@ _RELEASE_FACTOR: Final = 2
 _CPU_MARGIN_SECONDS: Final = 0.15
 _MEMORY_MARGIN_MIB: Final = 128
 _WAITING_MARGIN_SECONDS: Final = 2
-#: The memory that docs/sizing.md recommends for a process. etcd often needs more, so it cannot be the oracle.
+#: The memory that docs/deploying.md recommends for a process. etcd often needs more, so it cannot be the oracle.
 RECOMMENDED_MIB: Final = 512
 
 
