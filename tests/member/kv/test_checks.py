@@ -1,5 +1,6 @@
 """Tables of invalid KV requests and the errors that etcd returns for them."""
 
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -8,7 +9,9 @@ from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from dualmode.member.kv import checks
 from dualmode.member.state.kv.transaction import parse_transaction
+from tests.member.harness import running_member
 from tests.member.kv.operations import delete, get, nested, put
+from tests.rpc.calling import call_unary
 
 
 @pytest.mark.parametrize(
@@ -126,3 +129,15 @@ def test_transactions_are_classified_as_read_only_and_serializable(
     transaction = parse_transaction(pb.TxnRequest(failure=operations))
     assert checks.is_read_only(transaction) is read_only
     assert checks.is_serializable(transaction) is serializable
+
+
+@pytest.mark.slow
+async def test_nested_transactions_cannot_multiply_operations_without_limit(tmp_path: Path) -> None:
+    """Each level nests the previous one in both branches, so 13 levels hold about 16,000 operations."""
+    request = pb.TxnRequest()
+    for _ in range(13):
+        request = pb.TxnRequest(success=[{"request_txn": request}], failure=[{"request_txn": request}])
+    async with running_member(tmp_path) as member:
+        with pytest.raises(errors.RpcError) as caught:
+            await call_unary(member.kv.txn, request.SerializeToString())
+        assert caught.value == errors.TOO_MANY_OPERATIONS

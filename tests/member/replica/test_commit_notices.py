@@ -1,4 +1,8 @@
-"""A leader's commit notices are held back only while another append is likely and no follower is waiting."""
+"""A leader's commit notices are held back only while another append is likely and no follower is waiting.
+
+A commit notice is an append without entries, which only advances a follower's commit index.
+`CommitNotices.filter` returns the messages to send now, and `release` the notices that it has held back.
+"""
 
 import math
 from collections.abc import AsyncIterator
@@ -19,76 +23,65 @@ from tests.member.harness import submit
 PUT = pb.PutRequest(key=b"a")
 
 
-def append(to: int, commit: int, entries: int = 0) -> Message:
+def append(*, to: int, commit: int, entries: int = 0) -> Message:
     return Message(MessageType.APPEND, to=to, commit=commit, entries=[Entry()] * entries)
 
 
 def after_two_writes(gap_seconds: float = 0.5) -> CommitNotices:
     """Return the notices of a leader whose second write was sent at time 10, `gap_seconds` after the first commit."""
     notices = CommitNotices(delay_seconds=1)
-    assert notices.filter([append(2, 1)], True, 10 - gap_seconds) == [append(2, 1)]
-    assert notices.filter([append(2, 1, entries=1)], False, 10) == [append(2, 1, entries=1)]
+    assert notices.filter([append(to=2, commit=1)], may_hold=True, now=10 - gap_seconds) == [append(to=2, commit=1)]
+    second_write = append(to=2, commit=1, entries=1)
+    assert notices.filter([second_write], may_hold=False, now=10) == [append(to=2, commit=1, entries=1)]
     return notices
 
 
 def test_a_new_commit_index_is_sent_immediately_if_writes_are_infrequent():
-    """An append without entries may be delayed only if the last write came within 1 s of the previous commit.
-
-    `append` takes (follower, commit index). `filter(messages, may_delay, now)` returns the messages to send now.
-    """
+    """A notice is held only if the last write followed the previous commit within the delay, which is 1 s."""
     notices = after_two_writes(gap_seconds=1.5)
-    assert notices.filter([append(2, 2)], True, 10) == [append(2, 2)]
+    assert notices.filter([append(to=2, commit=2)], may_hold=True, now=10) == [append(to=2, commit=2)]
     assert notices.deadline == math.inf
 
 
 def test_an_append_with_entries_replaces_a_delayed_commit_notice():
-    """A commit notice is an append without entries that only advances a follower's commit index.
-
-    `append` takes (follower, commit index). `filter(messages, may_delay, now)` returns the messages to send now.
-    """
     notices = after_two_writes()
-    assert notices.filter([append(2, 2)], True, 10) == []
-    assert notices.filter([append(2, 2, entries=1)], False, 10.5) == [append(2, 2, entries=1)]
+    assert notices.filter([append(to=2, commit=2)], may_hold=True, now=10) == []
+    third_write = append(to=2, commit=2, entries=1)
+    assert notices.filter([third_write], may_hold=False, now=10.5) == [append(to=2, commit=2, entries=1)]
     assert (notices.deadline, notices.release()) == (math.inf, [])
 
 
 def test_a_later_commit_notice_replaces_a_delayed_one_without_extending_the_delay():
-    """A commit notice, `append(follower, commit)`, has no entries and is delayed by up to 1 s under write load.
-
-    `filter(messages, may_delay, now)` returns the messages to send now, and `release` the delayed ones.
-    """
     notices = after_two_writes()
-    assert notices.filter([append(2, 2)], True, 10) + notices.filter([append(2, 3)], True, 10.9) == []
-    assert (notices.deadline, notices.release()) == (11, [append(2, 3)])
-    assert notices.filter([append(2, 4)], True, 11) == [append(2, 4)]  # The expected append did not come.
+    assert notices.filter([append(to=2, commit=2)], may_hold=True, now=10) == []
+    assert notices.filter([append(to=2, commit=3)], may_hold=True, now=10.9) == []
+    assert (notices.deadline, notices.release()) == (11, [append(to=2, commit=3)])
+    # The expected append did not come, so the next notice is not held.
+    assert notices.filter([append(to=2, commit=4)], may_hold=True, now=11) == [append(to=2, commit=4)]
 
 
 @pytest.mark.parametrize("kind", [MessageType.READ_INDEX_RESPONSE, MessageType.HEARTBEAT, MessageType.TIMEOUT_NOW])
 def test_a_delayed_commit_notice_is_sent_before_any_other_message_to_its_follower(kind):
-    """A commit notice, `append(follower, commit)`, has no entries and only advances the commit index.
-
-    `filter(messages, may_delay, now)` returns the messages to send now, and `release` the delayed ones.
-    """
     notices = after_two_writes()
-    notices.filter([append(2, 2), append(3, 2)], True, 10)
-    assert notices.filter([Message(kind, to=2)], False, 10) == [append(2, 2), Message(kind, to=2)]
-    assert notices.release() == [append(3, 2)]
+    notices.filter([append(to=2, commit=2), append(to=3, commit=2)], may_hold=True, now=10)
+    sent = notices.filter([Message(kind, to=2)], may_hold=False, now=10)
+    assert sent == [append(to=2, commit=2), Message(kind, to=2)]
+    assert notices.release() == [append(to=3, commit=2)]
 
 
 def test_commit_notices_are_not_delayed_while_a_follower_waits_for_its_forwarded_write():
-    """Follower 2 has forwarded the write at index 3; follower 3 is not waiting for anything.
-
-    A commit notice is `append(follower, commit)`. `filter(messages, may_delay, now)` returns those sent now.
-    """
+    """Follower 3 is not waiting for anything, so all its notices are held."""
     notices = after_two_writes()
-    notices.note_forwarded(2, 3)
-    sent = [notices.filter([append(2, commit), append(3, commit)], True, 10) for commit in (2, 3, 4)]
-    assert sent == [[append(2, 2)], [append(2, 3)], []]
+    notices.note_forwarded(member_id=2, index=3)
+    sent = []
+    for commit in (2, 3, 4):
+        to_both = [append(to=2, commit=commit), append(to=3, commit=commit)]
+        sent.append(notices.filter(to_both, may_hold=True, now=10))
+    assert sent == [[append(to=2, commit=2)], [append(to=2, commit=3)], []]
 
 
 def test_an_empty_append_without_a_new_commit_index_is_sent_immediately():
-    """`append` takes (follower, commit index). `filter(messages, may_delay, now)` returns the messages to send now."""
-    assert after_two_writes().filter([append(2, 1)], False, 10) == [append(2, 1)]
+    assert after_two_writes().filter([append(to=2, commit=1)], may_hold=False, now=10) == [append(to=2, commit=1)]
 
 
 @asynccontextmanager
@@ -116,7 +109,7 @@ async def without_heartbeats(directory: Path, delay_seconds: float) -> AsyncIter
 
 
 async def test_clients_of_a_follower_never_wait_for_a_delayed_commit_notice(tmp_path):
-    """A commit notice is an empty append with a new commit index. The one for the last write is delayed by 1000 s."""
+    """The notice for the last write is delayed by 1000 s."""
     async with without_heartbeats(tmp_path, delay_seconds=1000) as (group, leader):
         reader, writer = (member for member in group.members.values() if member is not leader)
         # No notice is held for a write that both followers have synced before the leader.
@@ -132,13 +125,13 @@ async def test_clients_of_a_follower_never_wait_for_a_delayed_commit_notice(tmp_
 
 
 async def test_followers_apply_the_last_write_after_the_commit_notice_delay_without_heartbeats(tmp_path):
-    """A commit notice is an empty append with a new commit index. The helper has made three writes."""
+    """The helper has made three writes."""
     async with without_heartbeats(tmp_path, delay_seconds=0.1) as (group, _):
         await group.assert_converged()
 
 
 async def test_the_commit_notice_of_a_lease_grant_is_not_delayed(tmp_path):
-    """A commit notice is an empty append with a new commit index. Delaying it by 1000 s would prevent convergence."""
+    """Delaying the notice by 1000 s would prevent convergence."""
     async with without_heartbeats(tmp_path, delay_seconds=1000) as (group, leader):
         await submit(leader, pb.LeaseGrantRequest(ID=7, TTL=60))
         await group.assert_converged()

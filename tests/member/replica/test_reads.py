@@ -5,8 +5,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dualmode import errors
-from dualmode.errors import RpcError
+from dualmode.errors import Code, RpcError
 from dualmode.member.replica.reads import READ_INDEX_RETRY_SECONDS, LinearizableReads, Read
+from dualmode.rpc.local_calls import AwaitableReply
 
 
 class Client:
@@ -193,3 +194,11 @@ def test_every_read_is_served_once_and_only_after_a_later_read_index_is_applied(
             for one in rounds.applied(applied):
                 assert waiting.pop(id(one)) <= applied
     assert len(rounds) == len(waiting)
+
+
+async def test_an_exception_in_a_waiting_read_fails_only_that_read() -> None:
+    reply = AwaitableReply()
+    Read(lambda: {}["key"], reply, 0.0).serve()
+    with pytest.raises(RpcError) as caught:
+        await reply.result()
+    assert caught.value.code is Code.INTERNAL
