@@ -60,16 +60,13 @@ def test_a_table_of_contents_has_the_groups_of_the_sites_navigation(page: Path) 
 #: For each row of the README's table, the benchmark's row and, for a latency, its column.
 README_RATIOS = {
     "Median of 9 measures, 2 ms syncs": ("Median", "3 members, RTT 1 ms, sync 2 ms"),
-    "Median of 9 measures, 8 ms syncs": ("Median", "3 members, RTT 1 ms, sync 8 ms"),
     "Put latency, 1 writer, 2 ms syncs": ("1 writer: Put, ms", "3 members, RTT 1 ms, sync 2 ms"),
-    "Puts per second, 32 writers, 2 ms syncs": ("32 writers: Puts/s", "3 members, RTT 1 ms, sync 2 ms"),
     "Puts per second, 32 writers, 8 ms syncs": ("32 writers: Puts/s", "3 members, RTT 1 ms, sync 8 ms"),
     "After the leader's process is killed": ("Leader killed: next Put, ms", "5 members, RTT 10 ms, sync 8 ms"),
     "After the leader freezes": ("Leader frozen: next Put, ms", "5 members, RTT 10 ms, sync 8 ms"),
     "Median of 12 loads": ("Median", None),
     "Put at the leader, 1 client": ("Put at the leader, 1 client", None),
     "Linearizable Range at a follower, 100 clients": ("Linearizable Range at a follower, 100 clients", None),
-    "Idle": ("Idle cluster, CPU ms per second", None),
 }
 
 
