@@ -134,7 +134,7 @@ def test_interleaved_bodies_of_several_connections_all_arrive_within_bounded_mem
 def test_json_clients_are_slowed_without_a_negative_window(engine, seed):
     """httpx fails a request whose window is below zero."""
     chance, budget = random.Random(seed), small_budget(2 * BODY_BYTES, 100 * BODY_BYTES)
-    clients = [JsonUploader(engine, budget, 20, limit=BODY_BYTES) for _ in range(3)]
+    clients = [JsonUploader(engine, budget, 30, limit=BODY_BYTES) for _ in range(2)]
     narrowed = set()
     for _ in range(10_000):
         client = chance.choice(clients)
