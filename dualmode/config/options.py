@@ -450,6 +450,10 @@ GROUPS: Final = (
             Option("endpoint-policy", choice("stay", "round-robin", "least-in-flight", "leader-first"), "stay",
                    "How the proxy chooses an endpoint for each call. stay uses one endpoint until it fails; "
                    "leader-first sends writes to the leader.", PROXY, DUALMODE),
+            Option("follow-new-cluster", BOOL, "true",
+                   "Switch to a restored or replaced cluster when the previous one is unreachable and most configured "
+                   "endpoints report the new one. If false, the proxy switches only when it is restarted.", PROXY,
+                   DUALMODE),
             Option("share-watches", BOOL, "true",
                    "Serve identical watches of several clients from one upstream watch.", PROXY, DUALMODE),
             Option("cache-bytes", COUNT, "0",

@@ -46,8 +46,9 @@ def test_an_advertised_address_of_another_cluster_is_not_used(tmp_path: Path) ->
             client.close()
 
 
-def test_a_different_cluster_at_the_same_address_is_served_only_after_a_proxy_restart(tmp_path: Path) -> None:
-    with start_etcd(tmp_path) as configured, start_proxy(tmp_path, configured.url) as proxy:
+def test_a_proxy_that_does_not_follow_serves_another_cluster_only_after_a_restart(tmp_path: Path) -> None:
+    flags = ("--follow-new-cluster=false",)
+    with start_etcd(tmp_path) as configured, start_proxy(tmp_path, configured.url, flags=flags) as proxy:
         client = Client(proxy.target)
         assert try_put(client, "mine")
         configured.stop()

@@ -140,8 +140,6 @@ class Operator:
             self._ids.clear()
             world.excuse_all()
             await (self._start_from_backup(history) if self._backed_up else self._start_afresh())
-            if world.proxy is not None and self._plan.proxy_command[0] == "proxy":
-                world.proxy.terminate()  # Only `grpc-proxy start` switches to another cluster without a restart.
         return True
 
     async def _run(self, procedure: str) -> None:
