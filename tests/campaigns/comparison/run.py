@@ -18,6 +18,7 @@ from tests.campaigns.comparison.activities import ACTIVITIES
 from tests.campaigns.comparison.bridge import open_bridge
 from tests.campaigns.comparison.days import Day, Settings
 from tests.campaigns.comparison.events import EVENTS, FINAL_EVENTS
+from tests.campaigns.comparison.false_alarms import check_diagnosis
 from tests.campaigns.comparison.loads import LOADS
 from tests.campaigns.comparison.meter import IdleClock
 from tests.campaigns.comparison.outcomes import Outcome
@@ -88,6 +89,8 @@ async def _run_steps(day: Day, program: Program, etcd: Path, directory: Path) ->
             outcomes.append(site.outcome)
             if not can_continue:
                 break
+            if number and all(step.name in ACTIVITIES for step in day.steps[:number]):
+                await check_diagnosis(site)
             await idle_clock.settle()
     for name in logged_bugs(directory):
         outcomes[-1].check(False, "a server has logged a bug", name)

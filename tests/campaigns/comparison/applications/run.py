@@ -15,6 +15,7 @@ from tests.campaigns.comparison.applications.operators import Operator, arrange_
 from tests.campaigns.comparison.applications.recoveries import restart
 from tests.campaigns.comparison.applications.scene import Result, Scene
 from tests.campaigns.comparison.days import Settings
+from tests.campaigns.comparison.false_alarms import check_diagnosis
 from tests.campaigns.comparison.meter import IdleClock
 from tests.campaigns.comparison.outcomes import CallError
 from tests.campaigns.comparison.programs import ETCD, Program
@@ -95,6 +96,8 @@ async def _run_event(
             if is_first:
                 await site.start()
             await scene.use()
+            if is_first:
+                await check_diagnosis(site)
             await event.function(scene)
         watching.cancel()
     for log in logged_bugs(site.cluster.directory, "m?.log"):
