@@ -1,4 +1,4 @@
-"""The build hook that compiles the hot path to C when `DUALMODE_COMPILED` is set.
+"""The build hook that adds the recovery pages to a wheel, and compiles the hot path when `DUALMODE_COMPILED` is set.
 
 `DUALMODE_COMPILED=1` builds for this machine with the compiler that built Python, and with `CFLAGS`. `x86_64` and
 `aarch64` cross-compile a wheel for any Linux on that architecture, using zig's compiler and the symbols of glibc 2.17.
@@ -59,8 +59,11 @@ class CompiledHotPath(BuildHookInterface):
         return [*locked(Path(self.root), [*TOOLS, *project.dependencies, *optional]), *zig]
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
-        """Compile the modules and add them to the wheel."""
-        if not self.wanted or version == "editable":
+        """Add the recovery pages and any compiled modules to the wheel. An editable one uses the checkout's files."""
+        if version == "editable":
+            return
+        build_data["force_include"]["docs/recover"] = "dualmode/diagnosis/recover"
+        if not self.wanted:
             return
         toolchain = Portable(self.wanted) if self.wanted in MACHINES else Toolchain()
         self._work = tempfile.TemporaryDirectory()

@@ -139,8 +139,17 @@ def _help(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
     if arguments and arguments[0] in TOOLS.keys() - {"config", "help", "version"}:
         return TOOLS[arguments[0]]([*arguments[1:], "--help"], environ)
     from dualmode.config.help import help_text
+    from dualmode.diagnosis.pages import page_text, topics_text
 
-    print(help_text(next(iter(arguments), "")))
+    topic = next(iter(arguments), "")
+    if topic == "problems":
+        print(topics_text())
+    elif page := page_text(topic):
+        print(page, end="")
+    else:
+        print(help_text(topic))
+        if topic and not topic.startswith("-") and topic not in (*_MODES, *TOOLS):
+            print("dualmode: no such help topic; `dualmode help problems` lists the problems", file=sys.stderr)
     return EXIT_SUCCESS
 
 

@@ -8,6 +8,7 @@ from typing import Final
 
 from dualmode.config.features import IGNORED_GATES, parse_gates
 from dualmode.config.given import RawValue, hint
+from dualmode.config.ineffective import HarmlessNotice, graded
 from dualmode.config.kinds import DURATION
 from dualmode.config.option import Mode
 from dualmode.config.resolve import bcrypt_cost
@@ -72,10 +73,10 @@ def ineffective(values: Values) -> Iterator[str]:
     for option in values.given_options():
         source = values.source(option.name)
         if not option.ignored and Mode.MEMBER not in option.modes and source.kind != "environment":
-            yield f"{source} has no effect on a member"
-    yield from _unitless_durations(values)
-    yield from _log_rotation_warnings(values)
-    yield from _access_warnings(values)
+            yield graded(f"{source} has no effect on a member", option.name)
+    # An origin or a host that matches nothing admits fewer callers, never more.
+    for check in (_unitless_durations, _log_rotation_warnings, _access_warnings):
+        yield from map(HarmlessNotice, check(values))
     client_listeners = ("listen-client-urls", "listen-client-http-urls")
     if not any(url.is_tls for name in (*client_listeners, "listen-metrics-urls") for url in values[name]):
         yield from _without_tls(values, client_listeners, _CLIENT_TLS)

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 
 from dualmode.config import packaged
 from dualmode.config.given import RawValue, ReadResult, Source, hint
+from dualmode.config.ineffective import graded
 from dualmode.config.options import OPTIONS
 from dualmode.config.redaction import redacted
 from dualmode.config.wrapping import trim, unquote
@@ -16,11 +17,11 @@ PREFIXES = ("ETCD_", "DUALMODE_")
 _KNOWN_ELSEWHERE = frozenset({"ETCD_UNSUPPORTED_ARCH"})
 
 
-def _is_misspelt(name: str, known: set[str]) -> bool:
-    """Return whether a variable is nearly an option's, unlike those that Kubernetes and container images set."""
+def _intended_name(name: str, known: set[str]) -> str:
+    """Return the name that a variable misspells, or "" as for those that Kubernetes and container images set."""
     import difflib  # slow to import, and rarely needed
 
-    return bool(difflib.get_close_matches(name, [other.partition("_")[2] for other in known], n=1, cutoff=0.9))
+    return "".join(difflib.get_close_matches(name, [other.partition("_")[2] for other in known], n=1, cutoff=0.9))
 
 
 def _problem(text: str) -> str:
@@ -57,11 +58,11 @@ def read_environment(environ: Mapping[str, str]) -> ReadResult:
             name, _, text = variable.partition(": ")
             corrected = redacted(f"{name}={text}")
             result.notices.append(f"{redacted(variable)}: invalid variable name; in a Compose list, write {corrected}")
-            result.ineffective.append(f"{name} is ignored: in a Compose list, write {name}=VALUE")
+            result.ineffective.append(graded(f"{name} is ignored: in a Compose list, write {name}=VALUE", name))
         elif variable.startswith(PREFIXES) and variable not in known:
             prefix, name = variable.partition("_")[0] + "_", variable.partition("_")[2]
             suggestion = hint(name, sorted(other.partition("_")[2] for other in known), prefix)
             result.notices.append(f"{variable}: unrecognized environment variable{suggestion}")
-            if _is_misspelt(name, known):
-                result.ineffective.append(result.notices[-1])
+            if intended := _intended_name(name, known):
+                result.ineffective.append(graded(result.notices[-1], intended))
     return result

@@ -29,6 +29,8 @@ Usage:
   dualmode ctl diagnose      explain what is wrong with a cluster, and what to do
   dualmode backup take|list|check|accept|restore LOCATION
                              manage verified backups in a directory, S3, Google Cloud Storage or Azure
+  dualmode backup prepare LOCATION
+                             choose the point that members restore with --restore-from
   dualmode snapshot save|status|restore FILE
                              manage snapshots in etcd's format
   dualmode snapshot import DATA-DIR NEW-DATA-DIR
@@ -38,6 +40,7 @@ Usage:
   dualmode link-etcd         provide the commands etcd, etcdctl and etcdutl
   dualmode version           print dualmode's version and the etcd version it reports
   dualmode help member       list a member's options (or: help proxy, help backup, help ctl, ...)
+  dualmode help PROBLEM      print the recovery page for a finding (help problems lists them)
 
 Examples:
   dualmode                                        one member on localhost:2379, data in default.etcd

@@ -15,8 +15,8 @@ from typing import Final
 
 import trio
 
-from dualmode.diagnosis.findings import Finding, RemedyKind
-from dualmode.diagnosis.problems import finding
+from dualmode.diagnosis.findings import Finding, RemedyKind, finding
+from dualmode.diagnosis.problems import Problem
 from dualmode.edge.tls import ClientTls, ClientTlsOptions
 from dualmode.edge.tls.certificates import read_certificates
 from dualmode.runtime.frozen import frozen
@@ -62,7 +62,7 @@ def _outside_validity(periods: Sequence[_Validity], now: datetime) -> Finding | 
     clock = f"If it is not {now:{_TIME_FORMAT}}, correct this machine's clock instead."
     if expired := [f"{one.name} expired at {one.ends:{_TIME_FORMAT}}." for one in periods if one.ends < now]:
         remedy = f"Replace the files with renewed certificates, and restart no member before that. {clock}"
-        return finding("certificate-expired", "", " ".join(expired), remedy, RemedyKind.FIX_TLS)
+        return finding(Problem.CERTIFICATE_EXPIRED, "", " ".join(expired), remedy, RemedyKind.FIX_TLS)
     if early := [f"{one.name} is valid only from {one.begins:{_TIME_FORMAT}}." for one in periods if now < one.begins]:
         evidence = f"{' '.join(early)} This machine's clock is behind, or that of the issuer was ahead."
         return _clock_finding(evidence, f"{_SYNCHRONISE} If the issuer's was wrong, issue the certificates again.")
@@ -89,7 +89,7 @@ def _rejected_while_valid(url: str, own: _Validity, alert: str) -> Finding | Non
 
 
 def _clock_finding(evidence: str, remedy: str) -> Finding:
-    found = finding("endpoint-down", "", evidence, f"{remedy} Keep the member's data.", RemedyKind.FIX_TLS)
+    found = finding(Problem.ENDPOINT_DOWN, "", evidence, f"{remedy} Keep the member's data.", RemedyKind.FIX_TLS)
     return replace(found, summary="TLS fails at an endpoint, and a clock or CA may be wrong")
 
 

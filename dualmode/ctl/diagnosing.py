@@ -23,9 +23,9 @@ from dualmode.ctl.concurrent_session import ConcurrentSession
 from dualmode.ctl.errors import is_login_failure
 from dualmode.ctl.global_flags import GlobalOptions
 from dualmode.diagnosis.checks import diagnose
-from dualmode.diagnosis.findings import DIAGNOSIS_PATH, LEADERLESS, WAITING, Diagnosis, ListedMember
+from dualmode.diagnosis.findings import DIAGNOSIS_PATH, LEADERLESS, WAITING, Diagnosis, ListedMember, finding
 from dualmode.diagnosis.observation import Observation, ObservedPeer
-from dualmode.diagnosis.problems import finding
+from dualmode.diagnosis.problems import Problem
 from dualmode.diagnosis.waits import WaitKind
 from dualmode.edge.tls import ClientTls
 from dualmode.errors import Code
@@ -172,7 +172,7 @@ async def _from_health(session: ConcurrentSession, url: str) -> Diagnosis | None
     """Return a diagnosis if /health reports no leader. The API cannot show that to a user who has to log in."""
     with suppress(httpx.HTTPError, OSError, KeyError, TypeError):
         if (await _get_json(session, url, "/health"))["reason"] == "RAFT NO LEADER":
-            found = finding("no-leader", "", "", WaitKind.NO_LEADER.remedy)
+            found = finding(Problem.NO_LEADER, "", "", WaitKind.NO_LEADER.remedy)
             return Diagnosis(await _dualmode_release(session, url), LEADERLESS, (found,), has_details=False)
     return None
 
@@ -252,7 +252,7 @@ def _from_api(facts: _ApiFacts, outcomes: dict[str, _Outcome]) -> Diagnosis:
     )
     findings = diagnose(seen)
     role = "learner" if status.isLearner else "leader" if status.leader == own_id else "follower"
-    state = LEADERLESS if any(found.problem == "no-leader" for found in findings) else role
+    state = LEADERLESS if any(found.problem == Problem.NO_LEADER for found in findings) else role
     ids = f"{own_id:x}", f"{status.header.cluster_id:x}"
     # The API has the commit index, but not the term of the last entry.
     return Diagnosis(

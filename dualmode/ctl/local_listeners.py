@@ -20,11 +20,10 @@ from typing import Final
 
 import trio
 
-from dualmode.diagnosis.findings import Finding
-from dualmode.diagnosis.problems import finding
+from dualmode.diagnosis.findings import Finding, finding
+from dualmode.diagnosis.problems import Problem
 from dualmode.edge.options import connection_limit
 from dualmode.errors import StartError
-from dualmode.runtime.conditions import Problem
 from dualmode.runtime.frozen import frozen
 from dualmode.urls import parse_address
 

@@ -10,10 +10,10 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
-from dualmode.diagnosis.findings import LOST_FOR_GOOD, Finding, RemedyKind
+from dualmode.diagnosis.findings import LOST_FOR_GOOD, Finding, RemedyKind, causes, finding, sentences
 from dualmode.diagnosis.lasting import lasting_findings
 from dualmode.diagnosis.observation import Explanation, Observation, ObservedPeer
-from dualmode.diagnosis.problems import by_urgency, finding, sentences
+from dualmode.diagnosis.problems import NOTE, Problem
 from dualmode.diagnosis.waits import WaitKind
 from dualmode.peer.failures import FailureKind
 
@@ -43,15 +43,21 @@ _OTHER_CLUSTER: Final = (
 def diagnose(seen: Observation) -> tuple[Finding, ...]:
     """Return the problems that an observation shows, the most urgent first."""
     checks = (_exits, _availability, _alarms, _space, _disk, _certificates, lasting_findings)
-    return by_urgency(found for check in checks for found in check(seen))
+    return causes(found for check in checks for found in check(seen))
 
 
 def _exits(seen: Observation) -> Iterator[Finding]:
     """Yield the reported exits, except those for which `_reaching` has a remedy."""
     for peer in seen.peers:
         if peer.exit_error and peer.error_kind not in (FailureKind.LOST_DATA, FailureKind.OLD_DATA):
-            evidence = sentences(f"{peer.name} has exited: {peer.exit_error}")
-            yield finding("member-exited", peer.name, evidence, "Correct that before the next start. Its log has more.")
+            evidence = f"{peer.name} has exited: {peer.exit_error}"
+            remedy = "Correct that before the next start. Its log has more."
+            margin = ""
+            if seen.is_serving and not seen.lacks_leader and _spare_voters(seen) >= 0:
+                margin = _margin(seen)
+                if peer.has_started:
+                    remedy += f" If its data is lost, {_replacement(seen)}."
+            yield finding(Problem.MEMBER_EXITED, peer.name, sentences(evidence, margin), remedy)
     if notice := seen.unlisted_exit:
         unlisted = f"Its peer URL {','.join(notice.peer_urls)} is not in the member list"
         remedy = (
@@ -61,32 +67,36 @@ def _exits(seen: Observation) -> Iterator[Finding]:
         if seen.unattended:
             remedy = "Correct that, and start it with its usual command."
         evidence = sentences(f"{notice.name} has exited: {notice.failure.text}", unlisted)
-        yield finding("member-exited", notice.name, evidence, remedy)
+        # If the cluster misses that member, another finding says so.
+        yield replace(finding(Problem.MEMBER_EXITED, notice.name, evidence, remedy), severity=NOTE)
+
+
+def _spare_voters(seen: Observation) -> int:
+    """Return the number of connected voters beyond a quorum, which is negative without one."""
+    missing = sum(peer.is_voter for peer in seen.peers if peer.error)
+    return seen.voters - missing - (seen.voters // 2 + 1)
 
 
 def _availability(seen: Observation) -> Iterator[Finding]:
     missing = sorted((peer for peer in seen.peers if peer.error), key=lambda peer: peer.name)
-    missing_voters = [peer for peer in missing if peer.is_voter]
-    voters = seen.is_voter + sum(peer.is_voter for peer in seen.peers)
-    spare = voters - len(missing_voters) - (voters // 2 + 1)
     if seen.is_disk_hung:
         return  # That explains the missing leader.
-    if seen.lacks_leader or (seen.read_error and spare < 0):
-        yield _no_leader(seen, voters, missing_voters)
+    if seen.lacks_leader or (seen.read_error and _spare_voters(seen) < 0):
+        yield _no_leader(seen, [peer for peer in missing if peer.is_voter])
     elif not seen.is_serving:
         yield _waiting(seen, missing)
     else:
         if seen.read_error:
             remedy = "An election takes a few seconds. If this lasts, check the members' disks, CPU and network."
-            yield finding("reads-fail", seen.name, sentences(f"At {seen.name}: {seen.read_error}"), remedy)
+            yield finding(Problem.READS_FAIL, seen.name, sentences(f"At {seen.name}: {seen.read_error}"), remedy)
         if seen.unattended and seen.unattended.rival:
-            yield finding("two-clusters", "", sentences(seen.unattended.logs), sentences(seen.unattended.rival))
+            yield finding(Problem.TWO_CLUSTERS, "", sentences(seen.unattended.logs), sentences(seen.unattended.rival))
         for peer in missing:
-            yield _member_down(seen, peer, spare)
+            yield _member_down(seen, peer)
         if seen.unattended and (count := 1 + len(seen.peers)) < seen.unattended.size:
             evidence = f"The cluster has {count} of the {seen.unattended.size} members that {seen.name} expects."
             remedy = "Start any member that is stopped, with its usual command. Read the log of one that is running."
-            yield finding("too-few-members", "", evidence, remedy)
+            yield finding(Problem.TOO_FEW_MEMBERS, "", evidence, remedy)
 
 
 def _errors(peers: Sequence[ObservedPeer]) -> list[str]:
@@ -102,17 +112,20 @@ def _waiting(seen: Observation, missing: Sequence[ObservedPeer]) -> Finding:
     evidence = sentences(
         f"{seen.name} does not serve clients yet", *_errors(missing), told.logs, *(() if missing else told.silent)
     )
-    found = finding("lost-writes" if told.has_lost_writes else "waiting", seen.name, evidence, sentences(advice), kind)
+    found = finding(
+        Problem.LOST_WRITES if told.has_lost_writes else Problem.WAITING, seen.name, evidence, sentences(advice), kind
+    )
     summary = found.summary if told.has_lost_writes else f"{found.summary}: {wait.cause}"
     return replace(found, summary=summary, public_remedy=wait.remedy)
 
 
-def _no_leader(seen: Observation, voters: int, missing: Sequence[ObservedPeer]) -> Finding:
+def _no_leader(seen: Observation, missing: Sequence[ObservedPeer]) -> Finding:
+    voters = seen.voters
     needed, connected = voters // 2 + 1, voters - len(missing)
     remedy, kind = _restoring_quorum(seen, missing, has_quorum=connected >= needed)
     count = f"{needed} of {voters} members are needed, and {seen.name} counts {connected}"
     evidence = sentences(count, *_errors(missing), seen.unattended.logs if seen.unattended else "")
-    found = finding("no-leader", "", evidence, sentences(remedy), kind)
+    found = finding(Problem.NO_LEADER, "", evidence, sentences(remedy), kind)
     # The others may have a leader without this member.
     return replace(found, summary=f"{found.summary} at this member", public_remedy=WaitKind.NO_LEADER.remedy)
 
@@ -191,7 +204,7 @@ def _reaching(observer: str, peer: ObservedPeer) -> str:
     }[peer.error_kind]
 
 
-def _member_down(seen: Observation, peer: ObservedPeer, spare: int) -> Finding:
+def _member_down(seen: Observation, peer: ObservedPeer) -> Finding:
     remedy, kind = sentences(_reaching(seen.name, peer)), RemedyKind.OTHER
     if peer.error_kind is FailureKind.TLS:
         kind = RemedyKind.FIX_TLS
@@ -203,18 +216,19 @@ def _member_down(seen: Observation, peer: ObservedPeer, spare: int) -> Finding:
         )
     elif peer.error_kind in (FailureKind.UNKNOWN, FailureKind.HUNG, FailureKind.LOST_DATA, FailureKind.EXITED):
         remedy, kind = f"{remedy} If its data is lost, {_replacement(seen)}.", RemedyKind.START_MEMBERS
-    evidence = sentences(f"{peer.name} is not responding: {peer.error}", _margin(seen, spare))
+    evidence = sentences(f"{peer.name} is not responding: {peer.error}", _margin(seen))
     if not peer.is_voter and sum(not one.is_voter for one in seen.peers) >= seen.max_learners:
         evidence += ' It is a learner, so adding another fails with "too many learner members in cluster".'
         if peer.has_started:
             remedy += f" If it is not needed, run `dualmode ctl member remove {peer.name}`."
-    return finding("member-down", peer.name, evidence, remedy, kind)
+    return finding(Problem.MEMBER_DOWN, peer.name, evidence, remedy, kind)
 
 
-def _margin(seen: Observation, spare: int) -> str:
-    """Describe what a cluster with `spare` voters beyond a quorum can tolerate, unless another finding denies it."""
+def _margin(seen: Observation) -> str:
+    """Describe how many more failures the cluster can tolerate, unless another finding denies it."""
     if seen.read_error or any(seconds <= 0 for _, seconds in seen.certificates):
         return ""
+    spare = _spare_voters(seen)
     if spare < 0:
         return f"{seen.name} cannot open connections to a quorum, so do not restart it"
     margin = f"and can tolerate {spare} more" if spare else "but cannot tolerate another failure"
@@ -234,7 +248,7 @@ def _alarms(seen: Observation) -> Iterator[Finding]:
     if names := [name for alarm, name in seen.alarms if alarm == "NOSPACE"]:
         has, its = ("has", "its") if len(names) == 1 else ("have", "their")
         evidence = f"{' and '.join(sorted(names))} {has} reached {its} storage quota, which raised the NOSPACE alarm."
-        yield finding("quota-exceeded", "", evidence, f"{_freeing_space(seen)} {disarm}")
+        yield finding(Problem.QUOTA_EXCEEDED, "", evidence, f"{_freeing_space(seen)} {disarm}")
     for name in (name for alarm, name in seen.alarms if alarm == "CORRUPT"):
         if not name:  # The alarm's member ID is 0 if no majority agrees, and unknown once the member has been removed.
             remedy = f"Replace any member whose hash differs in `dualmode ctl endpoint hashkv --cluster`. {disarm}"
@@ -242,7 +256,7 @@ def _alarms(seen: Observation) -> Iterator[Finding]:
             remedy = f"{name} replaces its data automatically if a quorum agrees. If this lasts, read its log."
         else:
             remedy = f"Stop {name}, move its data aside, and {_replacement(seen)}. {disarm}"
-        yield finding("corrupt", name, f"The CORRUPT alarm is active for {name or 'no current member'}.", remedy)
+        yield finding(Problem.CORRUPT, name, f"The CORRUPT alarm is active for {name or 'no current member'}.", remedy)
 
 
 def _freeing_space(seen: Observation) -> str:
@@ -255,16 +269,16 @@ def _freeing_space(seen: Observation) -> str:
 
 def _space(seen: Observation) -> Iterator[Finding]:
     share = seen.size_bytes / seen.quota_bytes if seen.quota_bytes else 0.0
-    if share >= _QUOTA_SHARE and all(alarm != "NOSPACE" for alarm, _ in seen.alarms):
+    if share >= _QUOTA_SHARE:
         evidence = f"{seen.name} uses {share:.0%} of its quota of {seen.quota_bytes:,} bytes."
-        yield finding("quota-nearly-full", "", evidence, _freeing_space(seen))
+        yield finding(Problem.QUOTA_NEARLY_FULL, "", evidence, _freeing_space(seen))
     if any(share >= full and seen.uncompacted_revisions >= revisions for full, revisions in _MANY_REVISIONS):
         evidence = f"{seen.name} stores {seen.uncompacted_revisions:,} revisions, and any old values in them stay."
         remedy = (
             "Restart the members one at a time with `--auto-compaction-retention 1h`, which keeps an hour of history. "
             "That frees what `dualmode ctl du` shows as HISTORY, and no live keys."
         )
-        yield finding("no-compaction", "", evidence, remedy)
+        yield finding(Problem.NO_COMPACTION, "", evidence, remedy)
 
 
 def _disk(seen: Observation) -> Iterator[Finding]:
@@ -272,7 +286,7 @@ def _disk(seen: Observation) -> Iterator[Finding]:
     if seen.is_disk_full:
         remedy = "Enlarge the volume, or delete unrelated files, but none in member/. Writes resume automatically."
         evidence = f"The data or WAL volume of {name} has too little free space."
-        yield finding("disk-full", name, f"{evidence} It refuses writes unless a quorum has space.", remedy)
+        yield finding(Problem.DISK_FULL, name, f"{evidence} It refuses writes unless a quorum has space.", remedy)
     if seen.is_disk_hung:
         evidence = f"{name} cannot write its log, so it takes no part in the cluster."
         others = [peer for peer in seen.peers if peer.is_voter]
@@ -281,7 +295,7 @@ def _disk(seen: Observation) -> Iterator[Finding]:
         else:
             repair = f"stop {name} and copy its data to a new disk: it may have the only copy of some writes"
         remedy = f"Check the disk and its other users. If it has failed, {repair}."
-        yield finding("disk-hung", name, evidence, remedy)
+        yield finding(Problem.DISK_HUNG, name, evidence, remedy)
     if seen.slow_syncs >= max(_SLOW_SYNCS, _SLOW_SHARE * seen.syncs):
         evidence = (
             f"{seen.slow_syncs} of the last {seen.syncs} WAL syncs of {name} took over {SLOW_SYNC_SECONDS * 1000:g} ms."
@@ -289,7 +303,7 @@ def _disk(seen: Observation) -> Iterator[Finding]:
         remedy = (
             "Stop the disk's other users, or move the data to a faster disk. A lack of CPU time has the same effect."
         )
-        yield finding("slow-disk", name, evidence, remedy)
+        yield finding(Problem.SLOW_DISK, name, evidence, remedy).as_note_if(seen.has_heavy_writes)
 
 
 def _certificates(seen: Observation) -> Iterator[Finding]:
@@ -297,6 +311,6 @@ def _certificates(seen: Observation) -> Iterator[Finding]:
     days = {f"{file} on {seen.name}": seconds / _DAY_SECONDS for file, seconds in seen.certificates}
     if expired := [f"{file} has expired" for file, left in days.items() if left <= 0]:
         clock = f"If they should still be valid, correct the clock of {seen.name}."
-        yield finding("certificate-expired", seen.name, sentences(*expired), f"{remedy} {clock}")
+        yield finding(Problem.CERTIFICATE_EXPIRED, seen.name, sentences(*expired), f"{remedy} {clock}")
     if soon := [f"{file} expires in {left:.1f} days" for file, left in days.items() if 0 < left < _EXPIRY_DAYS]:
-        yield finding("certificate-expiring", seen.name, sentences(*soon), remedy)
+        yield finding(Problem.CERTIFICATE_EXPIRING, seen.name, sentences(*soon), remedy)

@@ -1,4 +1,4 @@
-"""Combine the diagnoses of several members, without I/O.
+"""Combine the members' diagnoses and what `ctl` saw of their endpoints, without I/O.
 
 A member cannot tell a lost peer from a broken network, so its remedy may be too drastic. `ctl` reaches the members at
 their client ports, and corrects each finding with what the others report. For example, if m3 is cut off:
@@ -11,17 +11,16 @@ m1 leads and m3 has responded, so the result says that writes continue, and that
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from ipaddress import ip_address
 from itertools import combinations
 from typing import Final
-from urllib.parse import urlsplit
 
-from dualmode.diagnosis.findings import WAITING, Diagnosis, Finding, RemedyKind
-from dualmode.diagnosis.problems import PROBLEMS, by_urgency, finding
-from dualmode.runtime.conditions import Problem
-from dualmode.urls import is_loopback
+from dualmode.diagnosis.checks import TLS_REMEDY
+from dualmode.diagnosis.endpoints import failed_endpoints, local_url_at, shared_local_urls
+from dualmode.diagnosis.findings import WAITING, Diagnosis, Finding, RemedyKind, causes, finding
+from dualmode.diagnosis.problems import Problem
+from dualmode.peer.failures import Failure, FailureKind
 
 _CHECK_NETWORK: Final = (
     "The client ports respond, so it is the traffic to a peer port that is blocked. Check DNS, the firewalls and the "
@@ -31,11 +30,65 @@ _CHECK_NETWORK: Final = (
 )
 #: The remedies that assume that a member which the reporting one cannot reach is stopped.
 _ASSUMES_STOPPED: Final = (RemedyKind.START_MEMBERS, RemedyKind.REPLACE_CLUSTER)
+_FILLING: Final = (Problem.QUOTA_EXCEEDED, Problem.QUOTA_NEARLY_FULL, Problem.STORE_GROWING_FAST)
+
+#: The response or the error of each endpoint, by URL.
+Outcomes = Mapping[str, Diagnosis | Failure]
+
+
+def compare(outcomes: Outcomes, inspected: Mapping[str, Finding], recent_writes: str = "") -> tuple[Finding, ...]:
+    """Return a cluster's findings, the most urgent first.
+
+    `inspected` has the cause for each failed URL at which `ctl` has found one. `recent_writes` describes what is
+    filling the store.
+    """
+    responses = {url: one for url, one in outcomes.items() if isinstance(one, Diagnosis)}
+    failures = {url: one for url, one in outcomes.items() if isinstance(one, Failure)}
+    diagnoses = list(responses.values())
+
+    rejecting = _failing_tls(failures, diagnoses)
+    findings = [_with_tls_remedy(found, rejecting) for found in combine(diagnoses)]
+
+    reported = {found.problem for found in findings}
+    for found in dict.fromkeys(inspected.values()):
+        is_known_from_peers = found.problem == Problem.DESCRIPTORS and found.problem in reported
+        if not is_known_from_peers:
+            findings.append(found)
+    findings += failed_endpoints({url: one for url, one in failures.items() if url not in inspected}, diagnoses)
+    if Problem.WRONG_CLIENT_ADDRESS not in reported:
+        findings += filter(None, (local_url_at(url, one) for url, one in responses.items()))
+
+    filling = next(filter(is_filling, findings), None)
+    if filling and recent_writes:
+        findings[findings.index(filling)] = replace(filling, evidence=f"{filling.evidence} {recent_writes}")
+    return causes(findings)
+
+
+def is_filling(found: Finding) -> bool:
+    """Return whether a finding says, with its details, that the store is filling up."""
+    return found.problem in _FILLING and bool(found.evidence)
+
+
+def _failing_tls(failures: Mapping[str, Failure], diagnoses: Sequence[Diagnosis]) -> set[str]:
+    """Return the names of the members at whose client URLs a TLS handshake has failed."""
+    urls = {url for url, failure in failures.items() if failure.kind is FailureKind.TLS}
+    return {listed.name for one in diagnoses for listed in one.members if urls.intersection(listed.client_urls)}
+
+
+def _with_tls_remedy(found: Finding, rejecting: set[str]) -> Finding:
+    """Correct the remedy for a member that fails a handshake. It runs, even if its peers see only a closed socket."""
+    if (
+        found.problem == Problem.MEMBER_DOWN
+        and found.member in rejecting
+        and found.remedy_kind is RemedyKind.START_MEMBERS
+    ):
+        return finding(Problem.MEMBER_DOWN, found.member, found.evidence, TLS_REMEDY, RemedyKind.FIX_TLS)
+    return found
 
 
 def combine(diagnoses: Sequence[Diagnosis]) -> tuple[Finding, ...]:
     """Return the findings of several members without repetitions, and those that only a comparison shows."""
-    combined: dict[tuple[str, str, str], Finding] = {}
+    combined: dict[tuple[str, ...], Finding] = {}
     # The first finding of a kind is kept. Survivors that cannot see each other all name themselves for forcing.
     for diagnosis in sorted(diagnoses, key=lambda one: (one.state != "leader", -one.log_term, -one.log_index)):
         for found in diagnosis.findings:
@@ -45,7 +98,7 @@ def combine(diagnoses: Sequence[Diagnosis]) -> tuple[Finding, ...]:
                 named = _named(found.member, diagnoses)
                 member = named.name if named and named.name else found.member
                 # Members that withhold their names may wait for different reasons.
-                combined.setdefault((found.problem, member, "" if member else found.summary), found)
+                combined.setdefault((found.problem, found.severity, member, "" if member else found.summary), found)
     findings = list(combined.values())
     pairs = combinations([one for one in diagnoses if one.cluster_id], 2)
     if evidence := " ".join(filter(None, (_separation(*pair) for pair in pairs))):
@@ -55,49 +108,9 @@ def combine(diagnoses: Sequence[Diagnosis]) -> tuple[Finding, ...]:
             "data directories aside, and add them to the other. If they are meant to be separate, run `dualmode ctl "
             "member remove` in a cluster that still lists a member of the other."
         )
-        if all(found.problem != "two-clusters" for found in findings):  # A member's own has the better remedy.
-            findings.insert(0, finding("two-clusters", "", evidence, remedy))
-    return by_urgency([*findings, *_shared_local_urls(diagnoses)])
-
-
-def _shared_local_urls(diagnoses: Sequence[Diagnosis]) -> Iterator[Finding]:
-    """Report members that advertise the same local address. Any other shared address may be a load balancer's."""
-    names: dict[tuple[str, ...], dict[str, str]] = {}
-    for one in diagnoses:
-        if urls := _only_local_urls(one):
-            names.setdefault(urls, {})[one.member_id] = one.name
-    for urls, sharing in names.items():
-        if len(sharing) > 1:
-            yield _wrong_client_address(f"{' and '.join(sorted(sharing.values()))} advertise", urls)
-
-
-def local_url_at(url: str, diagnosis: Diagnosis) -> Finding | None:
-    """Return a finding if a member has responded at a network address `url`, but advertises only local ones."""
-    if url.startswith("http") and not _is_local(url) and (urls := _only_local_urls(diagnosis)):
-        return _wrong_client_address(f"{diagnosis.name} responds at {url}, but advertises", urls)
-    return None
-
-
-def _only_local_urls(diagnosis: Diagnosis) -> tuple[str, ...]:
-    urls = next((listed.client_urls for listed in diagnosis.members if listed.id == diagnosis.member_id), ())
-    return urls if all(map(_is_local, urls)) else ()
-
-
-def _wrong_client_address(subject: str, urls: Sequence[str]) -> Finding:
-    evidence = (
-        f"{subject} {', '.join(urls)}, which leads a client to its own machine. That breaks clients that follow the "
-        "member list, such as Patroni."
-    )
-    remedy = "Set --advertise-client-urls to each member's own address, and restart them one at a time."
-    return finding("wrong-client-address", "", evidence, remedy)
-
-
-def _is_local(url: str) -> bool:
-    try:
-        host = urlsplit(url).hostname or ""
-        return is_loopback(host) or ip_address(host).is_unspecified
-    except ValueError:
-        return False
+        if all(found.problem != Problem.TWO_CLUSTERS for found in findings):  # A member's own has the better remedy.
+            findings.insert(0, finding(Problem.TWO_CLUSTERS, "", evidence, remedy))
+    return causes([*findings, *shared_local_urls(diagnoses)])
 
 
 def _named(member: str, diagnoses: Sequence[Diagnosis]) -> Diagnosis | None:
@@ -107,14 +120,14 @@ def _named(member: str, diagnoses: Sequence[Diagnosis]) -> Diagnosis | None:
 
 def _is_explained_elsewhere(found: Finding, source: Diagnosis, diagnoses: Sequence[Diagnosis]) -> bool:
     """Return whether a finding is about a running member for which another finding has the right remedy."""
-    if found.problem == "too-few-members":
+    if found.problem == Problem.TOO_FEW_MEMBERS:
         return len(diagnoses) >= source.cluster_size and any(one.state == WAITING for one in diagnoses)
-    if found.problem == "member-exited":  # It may have started since, but not yet have reached `source`.
+    if found.problem == Problem.MEMBER_EXITED:  # It may have started since, but not yet have reached `source`.
         return _named(found.member, diagnoses) is not None
-    member = _named(found.member, diagnoses) if found.problem == "member-down" else None
+    member = _named(found.member, diagnoses) if found.problem == Problem.MEMBER_DOWN else None
     if member is None:
         return False
-    has_expired = any(one.problem == "certificate-expired" for one in (*source.findings, *member.findings))
+    has_expired = any(one.problem == Problem.CERTIFICATE_EXPIRED for one in (*source.findings, *member.findings))
     return member.state == WAITING or has_expired
 
 
@@ -124,10 +137,10 @@ def _is_serving(diagnoses: Sequence[Diagnosis]) -> bool:
 
 def _with_scope(found: Finding, source: Diagnosis, diagnoses: Sequence[Diagnosis]) -> Finding:
     """Return a finding that says whether a failure shows only at `source`, which it cannot tell itself."""
-    if found.problem == "member-down" and (member := _named(found.member, diagnoses)):
+    if found.problem == Problem.MEMBER_DOWN and (member := _named(found.member, diagnoses)):
         seen = f"{member.name} is running, but {source.name} cannot reach it. At {source.name}:"
         return replace(found, evidence=f"{seen} {found.evidence}")
-    if found.problem != "no-leader":
+    if found.problem != Problem.NO_LEADER:
         return found
     if _is_serving(diagnoses):
         return replace(found, member=source.name, summary="a member has no leader, but the others serve clients")
@@ -135,7 +148,7 @@ def _with_scope(found: Finding, source: Diagnosis, diagnoses: Sequence[Diagnosis
     if found.remedy_kind is RemedyKind.FIX_TLS and source.cluster_size - len(diagnoses) > source.cluster_size // 2:
         summary = "a member has no leader; the others may still serve clients, so do not restart them"
         return replace(found, member=source.name, summary=summary)
-    return replace(found, summary=PROBLEMS["no-leader"][1])
+    return replace(found, summary=Problem.NO_LEADER.summary)
 
 
 def _with_remedy(found: Finding, source: Diagnosis, diagnoses: Sequence[Diagnosis]) -> Finding:
@@ -144,11 +157,11 @@ def _with_remedy(found: Finding, source: Diagnosis, diagnoses: Sequence[Diagnosi
     assumes_stopped = found.remedy_kind in _ASSUMES_STOPPED
     # With `reached` at 0, the release does not say.
     misses_running = assumes_stopped and 0 < source.reached < len(diagnoses)
-    if found.problem == "member-down":
+    if found.problem == Problem.MEMBER_DOWN:
         if not (assumes_stopped and (member := _named(found.member, diagnoses))):
             return found
         reason = f"{member.name} is running, so keep its data."
-    elif _is_serving(diagnoses) and (is_drastic or (found.problem == "no-leader" and assumes_stopped)):
+    elif _is_serving(diagnoses) and (is_drastic or (found.problem == Problem.NO_LEADER and assumes_stopped)):
         reason = "The other members have a leader, so do not force a new cluster."
     elif is_drastic and _has_running_quorum(diagnoses):
         reason = "A quorum is running with its data, so do not force a new cluster."
@@ -167,7 +180,8 @@ def _with_remedy(found: Finding, source: Diagnosis, diagnoses: Sequence[Diagnosi
 def _has_running_quorum(diagnoses: Sequence[Diagnosis]) -> bool:
     newest = max(diagnoses, key=lambda one: (one.log_term, one.log_index))
     voters = {member.id for member in newest.members if member.is_voter}
-    running = {one.member_id for one in diagnoses if all(found.problem != "disk-hung" for found in one.findings)}
+    # A hung disk may have failed for good. A full one keeps its data.
+    running = {one.member_id for one in diagnoses if all(found.problem != Problem.DISK_HUNG for found in one.findings)}
     return len(voters & running) > len(voters) // 2
 
 

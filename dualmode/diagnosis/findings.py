@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import asdict, fields, replace
 from enum import StrEnum
+from pathlib import PurePosixPath
 from typing import Any, Final
 
+from dualmode.diagnosis.problems import CRITICAL, NOTE, PROBLEMS, Problem
 from dualmode.runtime.frozen import frozen
+from dualmode.version import __version__
 
 #: Where a member's client port serves its `Diagnosis`.
 DIAGNOSIS_PATH: Final = "/status/diagnosis"
-#: The severity of a problem that makes requests fail now, and of one that may do so later.
-CRITICAL: Final = "critical"
-WARNING: Final = "warning"
+#: This program's value of `Diagnosis.release`.
+RELEASE: Final = f"dualmode {__version__}"
 #: Values of `Diagnosis.state`, which other releases read: a member does not serve clients yet, or knows no leader.
 WAITING: Final = "waiting to start"
 LEADERLESS: Final = "no leader"
@@ -38,7 +41,7 @@ class RemedyKind(StrEnum):
 
 @frozen
 class Finding:
-    """One problem. The first four fields are the same for every cluster, and the others are its details."""
+    """One problem. Any caller may see the first four fields, and the others are its details."""
 
     #: A stable identifier for scripts, such as "no-leader".
     problem: str
@@ -58,7 +61,19 @@ class Finding:
     def from_json(cls, body: Any) -> Finding:
         """Parse the JSON form of any release. Raises KeyError or TypeError if it is invalid."""
         found = cls(**{name: str(value) for name, value in _known_fields(cls, body).items()})  # type: ignore[arg-type]
+        if found.problem in PROBLEMS and PROBLEMS[found.problem].severity == NOTE:
+            found = replace(found, severity=NOTE)  # Releases up to 0.5.0 have no notes, and send a warning.
         return replace(found, remedy_kind=_remedy_kind(body.get("remedy_kind"), found))
+
+    @property
+    def help_command(self) -> str:
+        """The command that prints `page`."""
+        page, problem = PurePosixPath(self.page).stem, PROBLEMS.get(self.problem)
+        return f"dualmode help {problem if problem and problem.page == page else page}"
+
+    def as_note_if(self, is_harmless: bool) -> Finding:
+        """Return this finding, as a note if its evidence is harmless."""
+        return replace(self, severity=NOTE) if is_harmless else self
 
     def without_details(self) -> Finding:
         """Return what a caller without credentials may know, which /metrics and /health show too."""
@@ -69,7 +84,7 @@ class Finding:
 
     def lines(self) -> list[str]:
         """Return a heading and the indented details."""
-        details = {"Evidence:": self.evidence, "Remedy:": self.remedy, "Manual:": self.page}
+        details = {"Evidence:": self.evidence, "Remedy:": self.remedy, "Manual:": f"{self.page} ({self.help_command})"}
         heading = f"{self.severity.upper()}: {self.summary}"
         return [heading, *(f"  {label:<9} {text}" for label, text in details.items() if text)]
 
@@ -118,6 +133,10 @@ class Diagnosis:
             self.release, self.state, tuple(findings), has_details=False, takes_certificates=self.takes_certificates
         )
 
+    def for_metrics_port(self) -> Diagnosis:
+        """Return what a metrics listener shows, where no credentials reveal the details."""
+        return replace(self.without_details(), takes_certificates=False, takes_passwords=False)
+
     def text(self) -> str:
         """Return the findings as lines of text."""
         return "".join(f"{line}\n" for finding in self.findings for line in finding.lines())
@@ -137,6 +156,39 @@ class Diagnosis:
         return replace(cls(**_known_fields(cls, body)), findings=findings, members=members)
 
 
+def finding(problem: Problem, member: str, evidence: str, remedy: str, kind: RemedyKind = RemedyKind.OTHER) -> Finding:
+    """Return a finding with the severity, the summary and the page of its problem."""
+    page = "certificates" if kind is RemedyKind.FIX_TLS else problem.page
+    path = f"docs/recover/{page}.md"
+    return Finding(problem.value, problem.severity, problem.summary, path, member, evidence, remedy, kind)
+
+
+def urgency(found: Finding) -> int:
+    """Return 0 for a note, 2 for a critical finding, and otherwise 1. Monitoring plugins exit with these codes."""
+    return {NOTE: 0, CRITICAL: 2}.get(found.severity, 1)
+
+
+def causes(findings: Iterable[Finding]) -> tuple[Finding, ...]:
+    """Return the findings that no other one explains, the most urgent first."""
+    ordered = sorted(findings, key=urgency, reverse=True)
+    return tuple(found for found in ordered if not any(_explains(other, found) for other in ordered))
+
+
+def _explains(cause: Finding, symptom: Finding) -> bool:
+    if cause.problem not in PROBLEMS or symptom.problem not in PROBLEMS[cause.problem].explains:
+        return False
+    if not symptom.evidence:  # The details are withheld, so it may be about any member.
+        return False
+    if symptom.remedy_kind is RemedyKind.FIX_TLS:  # A certificate needs its own repair.
+        return False
+    return symptom.member in ("", cause.member) and urgency(cause) >= urgency(symptom)
+
+
+def sentences(*parts: str) -> str:
+    """Join the parts that are not empty, each with a full stop."""
+    return " ".join(f"{part.rstrip('.')}." for part in parts if part)
+
+
 def _known_fields(cls: Any, body: Any) -> dict[str, Any]:
     """Return the values for a dataclass. An earlier release omits some fields, and a later one adds others."""
     return {field.name: body[field.name] for field in fields(cls) if field.name in body}
@@ -150,4 +202,4 @@ def _remedy_kind(sent: object, found: Finding) -> RemedyKind:
         return RemedyKind.REPLACE_CLUSTER
     if _TLS_FAILS in found.remedy:
         return RemedyKind.FIX_TLS
-    return RemedyKind.START_MEMBERS if found.problem in ("member-down", "no-leader") else RemedyKind.OTHER
+    return RemedyKind.START_MEMBERS if found.problem in (Problem.MEMBER_DOWN, Problem.NO_LEADER) else RemedyKind.OTHER

@@ -87,6 +87,8 @@ class Observation:
     quota_bytes: int = 0
     #: What writes have added to the store in the last minute, while this member led and nothing compacted.
     minute_growth_bytes: int = 0
+    #: Whether the last minute added `lasting.HEAVY_WRITES_BYTES` in any way, as by an import or by catching up.
+    has_heavy_writes: bool = False
     #: The number of stored revisions, or 0 if something compacts them regularly.
     uncompacted_revisions: int = 0
     is_disk_full: bool = False
@@ -113,3 +115,8 @@ class Observation:
     memory_refusals_seconds: float = 0.0
     #: Each prefix with a quota, and the part of it that is used.
     prefix_shares: tuple[tuple[str, float], ...] = ()
+
+    @property
+    def voters(self) -> int:
+        """The number of voters in the member list."""
+        return self.is_voter + sum(peer.is_voter for peer in self.peers)

@@ -1,85 +1,278 @@
-"""The catalogue of problems that a diagnosis can name. docs/diagnosis.md lists the same ones."""
+"""The catalogue of problems. It imports nothing, so that a component of any layer can report one.
+
+A problem is critical or a warning only if the operator must act. A guess about clients' habits, or a harmless setting,
+is a note. After a change, run `python -m dualmode.diagnosis.document` to update the manual's table.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from enum import StrEnum
 from typing import Final
 
-from dualmode.diagnosis.findings import CRITICAL, WAITING, WARNING, Finding, RemedyKind
-from dualmode.runtime.conditions import Problem
-
-#: The severity, the summary and the recovery page of each problem. Any caller may see these.
-PROBLEMS: Final[dict[str, tuple[str, str, str]]] = {
-    "waiting": (CRITICAL, WAITING, "member-waiting"),
-    "lost-writes": (CRITICAL, "a member may have writes that the cluster lacks", "lost-writes"),
-    "no-leader": (CRITICAL, "no leader: writes and linearizable reads are blocked", "no-leader"),
-    "reads-fail": (CRITICAL, "linearizable reads fail", "slow"),
-    "corrupt": (CRITICAL, "writes are refused because a member's data differs", "corruption"),
-    "quota-exceeded": (CRITICAL, "writes are refused because the quota was exceeded", "quota"),
-    "disk-full": (CRITICAL, "a member's disk is nearly full", "disk-full"),
-    "disk-hung": (CRITICAL, "a disk has stopped responding", "slow"),
-    "certificate-expired": (CRITICAL, "a certificate has expired", "certificates"),
-    "two-clusters": (CRITICAL, "the members belong to different clusters", "member-waiting"),
-    Problem.DESCRIPTORS: (CRITICAL, "a member has run out of file descriptors", "connections"),
-    Problem.CONNECTION_LIMIT: (CRITICAL, "a member refuses connections because of a limit", "connections"),
-    "member-down": (WARNING, "a member is not connected", "member-down"),
-    "member-exited": (WARNING, "a member has exited with an error", "member-down"),
-    "member-unstable": (WARNING, "a member keeps disconnecting", "member-down"),
-    "too-few-members": (WARNING, "the cluster has fewer members than --cluster-size", "member-down"),
-    "endpoint-down": (WARNING, "an endpoint cannot be queried", "member-down"),
-    Problem.SNAPSHOTS: (WARNING, "a member cannot catch up, because snapshots fail", "member-down"),
-    "learner-not-promoted": (WARNING, "a learner has caught up, but has not been promoted", "membership"),
-    Problem.PEER_ADDRESS: (WARNING, "a member is not at its registered peer URL", "membership"),
-    Problem.OTHER_CLUSTER: (WARNING, "a member of another cluster keeps calling", "membership"),
-    "wrong-client-address": (WARNING, "a member advertises only a local address", "membership"),
-    "etcd-outdated": (WARNING, "an etcd member lacks security fixes", "membership"),
-    Problem.DISCOVERY: (WARNING, "the discovery service cannot be used", "membership"),
-    "quota-nearly-full": (WARNING, "the store is close to its quota", "quota"),
-    "store-growing-fast": (WARNING, "heavy writes are filling the store", "quota"),
-    "no-compaction": (WARNING, "the history is not being compacted", "quota"),
-    "prefix-nearly-full": (WARNING, "a prefix is close to its quota", "connections"),
-    Problem.CONNECTION_LEAK: (WARNING, "a client seems to leak connections", "connections"),
-    Problem.LIMIT_REACHED: (WARNING, "requests keep exceeding a client limit", "connections"),
-    Problem.REJECTED_CALLS: (WARNING, "a client's requests keep being rejected", "connections"),
-    Problem.LOGINS: (WARNING, "logins keep failing", "connections"),
-    "memory-short": (WARNING, "requests are refused for lack of memory", "connections"),
-    Problem.MEMORY_LIMIT: (WARNING, "a memory limit is below the supported minimum", "connections"),
-    "slow-disk": (WARNING, "a disk is slow", "slow"),
-    "slow-network": (WARNING, "the network between two members is slow", "slow"),
-    Problem.PACKETS_LOST: (WARNING, "large packets between two members seem to be lost", "slow"),
-    "overloaded": (WARNING, "a member is overloaded", "slow"),
-    Problem.LARGE_READS: (WARNING, "a client keeps making large, slow reads", "slow"),
-    Problem.WATCH_LEAK: (WARNING, "a client seems to leak watches", "slow"),
-    Problem.FREQUENT_LOGINS: (WARNING, "clients keep logging in instead of reusing a token", "slow"),
-    "frequent-elections": (WARNING, "the leader keeps changing", "slow"),
-    "writes-fail": (WARNING, "some writes keep failing", "slow"),
-    "certificate-expiring": (WARNING, "a certificate expires soon", "certificates"),
-    Problem.CERTIFICATE_NOT_LOADED: (WARNING, "new TLS files cannot be loaded", "certificates"),
-    Problem.TLS_REJECTIONS: (WARNING, "TLS handshakes keep failing", "certificates"),
-    "repeated-repairs": (WARNING, "a member's data keeps getting damaged", "corruption"),
-    Problem.STORE_UNREADABLE: (WARNING, "a member cannot read all of its store", "corruption"),
-    Problem.AUTH_DIFFERS: (WARNING, "a member's users and roles differ from the others'", "corruption"),
-    "clock-skew": (WARNING, "the members' clocks differ", "settings"),
-    Problem.INEFFECTIVE_OPTION: (WARNING, "an option has no effect", "settings"),
-    Problem.AUTH_DISABLED: (WARNING, "a root password is set, but authentication is disabled", "settings"),
-    Problem.AUDIT_LOG: (WARNING, "audit records are being lost", "settings"),
-    Problem.BUG: (WARNING, "a bug in dualmode makes calls fail", "settings"),
-}
+#: Requests fail now.
+CRITICAL: Final = "critical"
+#: Requests may fail later, or safety is weakened.
+WARNING: Final = "warning"
+#: A healthy cluster can cause it too, so it is displayed, but fails nothing.
+NOTE: Final = "note"
 
 
-def finding(problem: str, member: str, evidence: str, remedy: str, kind: RemedyKind = RemedyKind.OTHER) -> Finding:
-    """Return a finding for a key of `PROBLEMS`."""
-    severity, summary, page = PROBLEMS[problem]
-    if kind is RemedyKind.FIX_TLS:
-        page = "certificates"
-    return Finding(str(problem), severity, summary, f"docs/recover/{page}.md", member, evidence, remedy, kind)
+class Problem(StrEnum):
+    """A problem that a diagnosis can name. Its value is the released identifier. Any caller may see its fields."""
+
+    #: The highest severity of its findings. One whose evidence is harmless is a note.
+    severity: str
+    #: The name of its page in docs/recover.
+    page: str
+    summary: str
+    #: When it is reported, for the manual.
+    trigger: str
+    #: The problems that it causes at the same member, which are therefore not reported beside it. None is graver.
+    explains: tuple[str, ...]
+
+    def __new__(
+        cls, identifier: str, severity: str, page: str, summary: str, trigger: str, explains: tuple[str, ...] = ()
+    ) -> Problem:
+        problem = str.__new__(cls, identifier)
+        problem._value_ = identifier
+        problem.severity, problem.page, problem.summary = severity, page, summary
+        problem.trigger, problem.explains = trigger, explains
+        return problem
+
+    # fmt: off
+    WAITING = (
+        "waiting", CRITICAL, "member-waiting", "waiting to start",
+        "A member does not serve clients yet",
+    )
+    LOST_WRITES = (
+        "lost-writes", CRITICAL, "lost-writes", "a member may have writes that the cluster lacks",
+        "A waiting member may have the only copy of some writes",
+    )
+    NO_LEADER = (
+        "no-leader", CRITICAL, "no-leader", "no leader: writes and linearizable reads are blocked",
+        "A member has no leader",
+        ("endpoint-down",),
+    )
+    READS_FAIL = (
+        "reads-fail", CRITICAL, "slow", "linearizable reads fail",
+        "A linearizable read fails or takes over 1.5 s",
+    )
+    CORRUPT = (
+        "corrupt", CRITICAL, "corruption", "writes are refused because a member's data differs",
+        "The `CORRUPT` alarm is active",
+    )
+    QUOTA_EXCEEDED = (
+        "quota-exceeded", CRITICAL, "quota", "writes are refused because the quota was exceeded",
+        "The `NOSPACE` alarm is active",
+        ("quota-nearly-full", "store-growing-fast"),
+    )
+    DISK_FULL = (
+        "disk-full", CRITICAL, "disk-full", "a member's disk is nearly full",
+        "A member's disk is nearly full",
+        ("disk-hung", "slow-disk", "reads-fail", "writes-fail", "snapshots-failing"),
+    )
+    DISK_HUNG = (
+        "disk-hung", CRITICAL, "slow", "a disk has stopped responding",
+        "A sync has taken 2.5 election timeouts so far",
+        ("slow-disk", "writes-fail"),
+    )
+    CERTIFICATE_EXPIRED = (
+        "certificate-expired", CRITICAL, "certificates", "a certificate has expired",
+        "A member's certificate or CA has expired, or that of `ctl`",
+        ("connections-rejected",),
+    )
+    TWO_CLUSTERS = (
+        "two-clusters", CRITICAL, "member-waiting", "the members belong to different clusters",
+        "The endpoints or hosts belong to different clusters, including forced or copied ones",
+    )
+    DESCRIPTORS = (
+        "descriptors-exhausted", CRITICAL, "connections", "a member has run out of file descriptors",
+        "The open file limit keeps a member from accepting connections",
+        ("endpoint-down",),
+    )
+    CONNECTION_LIMIT = (
+        "connection-limit", CRITICAL, "connections", "a member refuses connections because of a limit",
+        "A connection limit has refused a client",
+        ("endpoint-down",),
+    )
+    MEMBER_DOWN = (
+        "member-down", WARNING, "member-down", "a member is not connected",
+        "A member cannot reach another",
+        ("endpoint-down",),
+    )
+    MEMBER_EXITED = (
+        "member-exited", WARNING, "member-down", "a member has exited with an error",
+        "A member has reported its last error, and has not connected since. A note if it is not in the member list",
+        ("member-down", "member-unstable", "endpoint-down"),
+    )
+    MEMBER_UNSTABLE = (
+        "member-unstable", WARNING, "member-down", "a member keeps disconnecting",
+        "A member has lost its connection to another 5 times in 10 minutes",
+    )
+    TOO_FEW_MEMBERS = (
+        "too-few-members", WARNING, "member-down", "the cluster has fewer members than --cluster-size",
+        "An unattended cluster has fewer members than `--cluster-size`",
+    )
+    ENDPOINT_DOWN = (
+        "endpoint-down", WARNING, "member-down", "an endpoint cannot be queried",
+        "`ctl` cannot query an endpoint",
+    )
+    SNAPSHOTS = (
+        "snapshots-failing", WARNING, "member-down", "a member cannot catch up, because snapshots fail",
+        "Creating or sending a snapshot has kept failing for 10 s",
+    )
+    LEARNER_NOT_PROMOTED = (
+        "learner-not-promoted", WARNING, "membership", "a learner has caught up, but has not been promoted",
+        "A learner caught up 20 s ago, and the voters are even in number. Otherwise a note, if `--max-learners` is "
+        "reached",
+    )
+    PEER_ADDRESS = (
+        "wrong-peer-address", WARNING, "membership", "a member is not at its registered peer URL",
+        "No peer connects to a member, which listens or advertises elsewhere than its registered URL",
+        ("member-down",),
+    )
+    OTHER_CLUSTER = (
+        "other-cluster-calls", WARNING, "membership", "a member of another cluster keeps calling",
+        "A peer port has kept rejecting requests with `cluster ID mismatch` for 20 s",
+    )
+    ETCD_OUTDATED = (
+        "etcd-outdated", WARNING, "membership", "an etcd member lacks security fixes",
+        "A peer runs an etcd below the minimum patch version",
+    )
+    DISCOVERY = (
+        "discovery-failing", WARNING, "membership", "the discovery service cannot be used",
+        "A new member cannot query `--discovery-endpoints`",
+    )
+    QUOTA_NEARLY_FULL = (
+        "quota-nearly-full", WARNING, "quota", "the store is close to its quota",
+        "The store uses 80% of its quota",
+    )
+    PREFIX_NEARLY_FULL = (
+        "prefix-nearly-full", WARNING, "connections", "a prefix is close to its quota",
+        "A prefix uses over 90% of its quota",
+    )
+    MEMORY_SHORT = (
+        "memory-short", WARNING, "connections", "requests are refused for lack of memory",
+        "Requests have kept being refused for lack of memory for 90 s",
+    )
+    MEMORY_LIMIT = (
+        "memory-limit-low", WARNING, "connections", "a memory limit is below the supported minimum",
+        "A member's memory limit is below 256 MiB",
+    )
+    SLOW_DISK = (
+        "slow-disk", WARNING, "slow", "a disk is slow",
+        "1% of the last minute's syncs, and at least 5, took over 128 ms; a note during heavy writes. Or a sync took "
+        "2 s amid frequent elections",
+    )
+    SLOW_NETWORK = (
+        "slow-network", WARNING, "slow", "the network between two members is slow",
+        "4 round trips in a row took over twice `--heartbeat-interval`. A note from one interval",
+    )
+    PACKETS_LOST = (
+        "large-packets-lost", WARNING, "slow", "large packets between two members seem to be lost",
+        "One stream from a peer has kept timing out for 10 s while the other works, as with a wrong MTU",
+    )
+    OVERLOADED = (
+        "overloaded", WARNING, "slow", "a member is overloaded",
+        "Event-loop iterations of over 100 ms took 30% of the last minute. A note during heavy writes",
+    )
+    FREQUENT_ELECTIONS = (
+        "frequent-elections", WARNING, "slow", "the leader keeps changing",
+        "There were 4 elections in 10 minutes, and at least one per voter, apart from handovers",
+    )
+    WRITES_FAIL = (
+        "writes-fail", WARNING, "slow", "some writes keep failing",
+        "Proposals have kept failing for 90 s",
+    )
+    CERTIFICATE_EXPIRING = (
+        "certificate-expiring", WARNING, "certificates", "a certificate expires soon",
+        "A member's certificate or CA expires within 14 days",
+    )
+    CERTIFICATE_NOT_LOADED = (
+        "certificate-not-loaded", WARNING, "certificates", "new TLS files cannot be loaded",
+        "TLS files have changed, but the member still uses the previous ones",
+    )
+    REPEATED_REPAIRS = (
+        "repeated-repairs", WARNING, "corruption", "a member's data keeps getting damaged",
+        "An unattended member has replaced damaged data twice in 24 hours",
+    )
+    STORE_UNREADABLE = (
+        "store-unreadable", WARNING, "corruption", "a member cannot read all of its store",
+        "The last scrub failed",
+    )
+    AUTH_DIFFERS = (
+        "auth-differs", WARNING, "corruption", "a member's users and roles differ from the others'",
+        "The corruption check found another auth revision, while authentication is disabled",
+    )
+    CLOCK_SKEW = (
+        "clock-skew", WARNING, "settings", "the members' clocks differ",
+        "Two members' clocks differ by over 1 s",
+    )
+    INEFFECTIVE_OPTION = (
+        "option-ignored", WARNING, "settings", "an option has no effect",
+        "An option on TLS, access, the data or the members has no effect. A note for any other option",
+    )
+    AUTH_DISABLED = (
+        "auth-disabled", WARNING, "settings", "a root password is set, but authentication is disabled",
+        "A container has `ETCD_ROOT_PASSWORD`, but authentication is disabled",
+    )
+    AUDIT_LOG = (
+        "audit-log-failing", WARNING, "settings", "audit records are being lost",
+        "Audit records were dropped",
+    )
+    BUG = (
+        "internal-error", WARNING, "settings", "a bug in dualmode makes calls fail",
+        "Unexpected exceptions have kept occurring for 10 s",
+    )
+    WRONG_CLIENT_ADDRESS = (
+        "wrong-client-address", NOTE, "membership", "a member advertises only a local address",
+        "A member advertises only a local address, although `ctl` reaches it at another, or members share it",
+    )
+    STORE_GROWING_FAST = (
+        "store-growing-fast", NOTE, "quota", "heavy writes are filling the store",
+        "The last minute's writes, if 50 MB or more, would fill the quota in 30 minutes. Not within 10 minutes of a "
+        "compaction",
+    )
+    NO_COMPACTION = (
+        "no-compaction", NOTE, "quota", "the history is not being compacted",
+        "Nothing compacts, and there are 100,000 revisions, 1,000 in a half-full store, or 100 in one that is 80% "
+        "full",
+    )
+    CONNECTION_LEAK = (
+        "connections-leaking", NOTE, "connections", "a client seems to leak connections",
+        "One address holds 500 connections or more, and their number keeps growing",
+    )
+    LIMIT_REACHED = (
+        "limit-reached", NOTE, "connections", "requests keep exceeding a client limit",
+        "A rate, range or prefix limit has kept refusing requests for 60 s",
+    )
+    REJECTED_CALLS = (
+        "requests-rejected", NOTE, "connections", "a client's requests keep being rejected",
+        "Calls have kept failing for 10 s, as for their size, permissions, token, lease, revision or API",
+    )
+    LOGINS = (
+        "logins-failing", NOTE, "connections", "logins keep failing",
+        "Logins have kept failing for 20 s",
+    )
+    LARGE_READS = (
+        "large-reads-slow", NOTE, "slow", "a client keeps making large, slow reads",
+        "Large responses have kept taking over 1 s for 20 s, and 10 times",
+    )
+    WATCH_LEAK = (
+        "watches-leaking", NOTE, "slow", "a client seems to leak watches",
+        "One address holds 10,000 watches or more, and their number keeps growing. Or a stream's last 1,000 cover at "
+        "most 50 ranges",
+    )
+    FREQUENT_LOGINS = (
+        "frequent-logins", NOTE, "slow", "clients keep logging in instead of reusing a token",
+        "Clients keep logging in instead of reusing a token: 20 times in 30 s, and not in one burst",
+    )
+    TLS_REJECTIONS = (
+        "connections-rejected", NOTE, "certificates", "TLS handshakes keep failing",
+        "A member has kept rejecting TLS handshakes for 10 s",
+    )
+    # fmt: on
 
 
-def by_urgency(findings: Iterable[Finding]) -> tuple[Finding, ...]:
-    """Return the critical findings first, and otherwise keep their order."""
-    return tuple(sorted(findings, key=lambda found: found.severity != CRITICAL))
-
-
-def sentences(*parts: str) -> str:
-    """Join the parts that are not empty, each with a full stop."""
-    return " ".join(f"{part.rstrip('.')}." for part in parts if part)
+#: The problems by identifier. A later release may report others.
+PROBLEMS: Final[dict[str, Problem]] = {problem.value: problem for problem in Problem}

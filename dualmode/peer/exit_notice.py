@@ -22,18 +22,32 @@ class ExitNotice:
     name: str
     peer_urls: tuple[str, ...]
     failure: Failure
+    #: The sender's other configured peers, and a hash of its --initial-cluster-token. Release 0.5.0 sends neither.
+    recipients: tuple[str, ...] = ()
+    token_hash: str = ""
 
     def to_json(self) -> dict[str, Any]:
         """Return the body for `EXIT_PATH`."""
-        text, kind = self.failure.text, self.failure.kind
-        return {"name": self.name, "peer_urls": self.peer_urls, "error": text, "kind": kind.name}
+        return {
+            "name": self.name,
+            "peer_urls": self.peer_urls,
+            "error": self.failure.text,
+            "kind": self.failure.kind.name,
+            "recipients": self.recipients,
+            "token_hash": self.token_hash,
+        }
 
     @classmethod
     def from_json(cls, body: Any) -> ExitNotice:
         """Parse a body, and make its texts safe to display. Raises KeyError or TypeError if it is invalid."""
         kind = _KINDS.get(body["kind"], FailureKind.EXITED)
         failure = Failure(_printable(body["error"], log_text.FIELD_CHARACTERS), kind)
-        return cls(_printable(body["name"]), tuple(map(_printable, body["peer_urls"][:_MAX_URLS])), failure)
+        recipients, token_hash = _urls(body.get("recipients", ())), _printable(body.get("token_hash", ""))
+        return cls(_printable(body["name"]), _urls(body["peer_urls"]), failure, recipients, token_hash)
+
+
+def _urls(listed: Any) -> tuple[str, ...]:
+    return tuple(map(_printable, listed[:_MAX_URLS]))
 
 
 def _printable(value: object, limit_characters: int = _NAME_CHARACTERS) -> str:

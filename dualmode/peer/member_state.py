@@ -55,7 +55,10 @@ class MemberState:
         index, size, in_use, quota = (int(fields[name]) for name in _NUMBERS)
         auth_revision = None if fields.get("auth_revision") is None else int(fields["auth_revision"])
         release, listed = str(fields.get("release", "")), fields.get("conditions", ())
-        conditions = tuple(Condition(str(one["problem"]), str(one["evidence"]), str(one["remedy"])) for one in listed)
+        conditions = tuple(
+            Condition(str(one["problem"]), str(one["evidence"]), str(one["remedy"]), one.get("is_harmless") is True)
+            for one in listed
+        )
         has_space = fields.get("has_space") is True
         return cls(str(fields["version"]), index, size, in_use, quota, auth_revision, release, conditions, has_space)
 

@@ -5,8 +5,8 @@ A log line scrolls away. A component that logs a warning which can last or repea
     conditions.hold(Problem.STORE_UNREADABLE, f"the scrub failed: {error}", "Check the disk.")  # until `release`
     conditions.recur(Problem.CONNECTION_LIMIT, "a connection was refused", "Raise the limit.")  # until it stops
 
-It then appears as a finding in `ctl diagnose`, the log, the status page and systemd's status. To add a condition, add a
-`Problem`, with a row in `diagnosis/problems.py` and in docs/diagnosis.md. Every user of the cluster may read the texts.
+It then appears as a finding in `ctl diagnose`, the log, the status page and systemd's status. Every user of the
+cluster may read the texts.
 
 Like a log line, a report needs no argument for its destination. It goes to the `Conditions` of the member in whose task
 or thread it is made, so members that share a process stay apart. Elsewhere, as in a proxy, it is discarded.
@@ -18,9 +18,9 @@ import math
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from enum import StrEnum
 from typing import Final
 
+from dualmode.diagnosis.problems import Problem as Problem
 from dualmode.runtime import log_text
 from dualmode.runtime.frozen import frozen
 
@@ -30,34 +30,6 @@ QUIET_SECONDS: Final = 30.0
 _BACKOFF_SECONDS: Final = 150.0
 
 
-class Problem(StrEnum):
-    """The problems that components report. The values are the identifiers of their findings."""
-
-    AUDIT_LOG = "audit-log-failing"
-    AUTH_DIFFERS = "auth-differs"
-    AUTH_DISABLED = "auth-disabled"
-    BUG = "internal-error"
-    CERTIFICATE_NOT_LOADED = "certificate-not-loaded"
-    CONNECTION_LEAK = "connections-leaking"
-    CONNECTION_LIMIT = "connection-limit"
-    DESCRIPTORS = "descriptors-exhausted"
-    DISCOVERY = "discovery-failing"
-    FREQUENT_LOGINS = "frequent-logins"
-    INEFFECTIVE_OPTION = "option-ignored"
-    LARGE_READS = "large-reads-slow"
-    LIMIT_REACHED = "limit-reached"
-    LOGINS = "logins-failing"
-    MEMORY_LIMIT = "memory-limit-low"
-    OTHER_CLUSTER = "other-cluster-calls"
-    PACKETS_LOST = "large-packets-lost"
-    PEER_ADDRESS = "wrong-peer-address"
-    REJECTED_CALLS = "requests-rejected"
-    SNAPSHOTS = "snapshots-failing"
-    STORE_UNREADABLE = "store-unreadable"
-    TLS_REJECTIONS = "connections-rejected"
-    WATCH_LEAK = "watches-leaking"
-
-
 @frozen
 class Condition:
     """One current problem of one member. `problem` is a `Problem`, unless a later release has reported it."""
@@ -65,6 +37,8 @@ class Condition:
     problem: str
     evidence: str
     remedy: str
+    #: Whether it is only a note, whatever the severity of its problem.
+    is_harmless: bool = False
 
 
 @frozen
@@ -102,27 +76,35 @@ class Conditions:
         self._entries.pop(key, None)
 
     def put(
-        self, key: tuple[Problem, str], evidence: str, remedy: str, after_seconds: float, seconds: float, times: int = 1
+        self,
+        key: tuple[Problem, str],
+        evidence: str,
+        remedy: str,
+        after_seconds: float,
+        seconds: float,
+        times: int = 1,
+        *,
+        is_harmless: bool = False,
     ) -> None:
         """Record a condition for at least `seconds`. It is shown once `times` or more reports span `after_seconds`."""
         now, earlier = self._now(), self._entries.get(key)
         began_at, reports = (earlier.began_at, earlier.reports + 1) if earlier and now < earlier.ends_at else (now, 1)
         is_shown = reports >= times and now >= began_at + after_seconds
         seconds = max(seconds, min(now - began_at, _BACKOFF_SECONDS))
-        condition = Condition(key[0], log_text.escaped(str(log_text.bounded(evidence))), remedy)
+        condition = Condition(key[0], log_text.escaped(str(log_text.bounded(evidence))), remedy, is_harmless)
         self._entries[key] = _Entry(condition, began_at, reports, is_shown, now + seconds)
 
 
 _destination: Final[ContextVar[Conditions | None]] = ContextVar("conditions", default=None)
 
 
-def hold(problem: Problem, evidence: str, remedy: str, subject: str = "") -> None:
+def hold(problem: Problem, evidence: str, remedy: str, subject: str = "", *, is_harmless: bool = False) -> None:
     """Report a condition that lasts until `release` is called, or the member restarts.
 
     `subject` distinguishes several conditions of one problem. It must not come from a client, since each is kept.
     """
     if destination := _destination.get():
-        destination.put((problem, subject), evidence, remedy, 0.0, math.inf)
+        destination.put((problem, subject), evidence, remedy, 0.0, math.inf, is_harmless=is_harmless)
 
 
 def release(problem: Problem, subject: str = "") -> None:

@@ -5,8 +5,8 @@ import pytest
 from dualmode.ctl.commands import diagnose
 from dualmode.ctl.local_listeners import exhaustion
 from dualmode.ctl.program import main
-from dualmode.diagnosis.findings import Diagnosis, ListedMember, RemedyKind
-from dualmode.diagnosis.problems import finding
+from dualmode.diagnosis.findings import Diagnosis, ListedMember, finding
+from dualmode.diagnosis.problems import Problem
 from dualmode.peer.failures import Failure, FailureKind
 
 
@@ -41,7 +41,7 @@ def lone(advertised, *findings):
     return Diagnosis("", "leader", findings, "m1", "a", members=(ListedMember("a", (advertised,)),))
 
 
-DOWN = finding("member-down", "m2", "", "")
+DOWN = finding(Problem.MEMBER_DOWN, "m2", "", "")
 
 
 @pytest.mark.parametrize(
@@ -72,31 +72,28 @@ def test_what_only_the_command_can_see_is_reported(monkeypatch, capsys, outcomes
     assert text in " ".join(capsys.readouterr().out.split())
 
 
-async def test_a_member_that_rejects_this_commands_handshake_is_not_advised_to_be_replaced(monkeypatch):
-    async def find_nothing(*arguments):
-        return None
-
-    monkeypatch.setattr(diagnose, "exhausted_descriptors", find_nothing)
-    monkeypatch.setattr(diagnose, "check_dates", find_nothing)
-    down = finding("member-down", "m2", "", "Start it with an empty data directory.", RemedyKind.START_MEMBERS)
-    leader = Diagnosis("", "leader", (down,), members=(ListedMember("b", ("https://m2:1",), name="m2"),))
-    found = await diagnose._findings({"https://m1:1": leader, "https://m2:1": Failure("?", FailureKind.TLS)}, None)
-    assert [("certs show" in one.remedy, "empty" in one.remedy) for one in found] == [(True, False)] * 2
-
-
-async def test_a_finding_is_not_repeated_for_a_member_that_its_peer_knows_only_by_id():
-    leader = Diagnosis("", "leader", (finding("large-packets-lost", "b", "", ""),), "m1", "a")
-    joining = Diagnosis("", "learner", (finding("large-packets-lost", "m2", "", ""),), "m2", "b")
-    assert len(await diagnose._findings({"http://m1:1": leader, "http://m2:1": joining}, None)) == 1
-
-
 def test_findings_share_a_paragraph_only_if_they_share_the_remedy(monkeypatch, capsys):
     async def respond(session):
         remedies = {"m3": "Wait.", "m2": "Move.", "m1": "Wait."}
-        findings = (finding("slow-disk", name, f"At {name}.", remedy) for name, remedy in remedies.items())
+        findings = (finding(Problem.SLOW_DISK, name, f"At {name}.", remedy) for name, remedy in remedies.items())
         return {"http://m1:1": lone("http://m1:1", *findings)}
 
     monkeypatch.setattr(diagnose, "diagnose_members", respond)
     main(["diagnose"], lambda: None, "ctl")
     evidence = [line.strip() for line in capsys.readouterr().out.splitlines() if "Evidence" in line]
     assert evidence == ["Evidence: At m1. At m3.", "Evidence: At m2."]
+
+
+@pytest.mark.parametrize(
+    ("problems", "status"),
+    [((Problem.LOGINS,), 0), ((Problem.LOGINS, Problem.SLOW_DISK), 1), ((Problem.LOGINS, Problem.CORRUPT), 2)],
+)
+def test_a_note_is_printed_but_does_not_count_for_the_exit_status(monkeypatch, capsys, problems, status):
+    async def respond(session):
+        return {"http://m1:1": lone("http://m1:1", *(finding(one, "m1", "Seen.", "") for one in problems))}
+
+    monkeypatch.setattr(diagnose, "diagnose_members", respond)
+    assert main(["diagnose"], lambda: None, "ctl") == status
+    printed = capsys.readouterr().out
+    assert "NOTE: logins keep failing" in printed
+    assert printed.endswith("No problems found.\n") == (status == 0)

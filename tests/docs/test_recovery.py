@@ -6,7 +6,6 @@ from pathlib import Path
 import pytest
 import yaml
 
-from dualmode.diagnosis.problems import PROBLEMS, finding
 from tests.campaigns.runbooks.page import PAGES, ROOT, runbooks
 from tests.docs.reader import open_reader, shows
 from tests.docs.test_links import anchors
@@ -117,12 +116,6 @@ def test_every_recovery_page_is_run_and_listed():
     run_here = re.findall(r'(?:recover\(\s*reader,\s*"|follow\("recover/)([\w-]+)"', Path(__file__).read_text())
     assert pages == {*run_here, *(page.removeprefix("recover/") for page in PAGES if page.startswith("recover/"))}
     assert pages == set(re.findall(r"recover/([\w-]+)\.md", (ROOT / "docs" / "troubleshooting.md").read_text()))
-
-
-def test_each_finding_is_documented_with_its_severity_and_page():
-    rows = re.findall(r"^\| \[`(.+)`\]\((.+?)\) \| (\w+)", (ROOT / "docs" / "diagnosis.md").read_text(), re.MULTILINE)
-    findings = [finding(problem, "", "", "") for problem in PROBLEMS]
-    assert set(rows) == {(one.problem, one.page.removeprefix("docs/"), one.severity.title()) for one in findings}
 
 
 def test_each_alert_links_to_its_page():

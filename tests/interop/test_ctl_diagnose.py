@@ -58,7 +58,7 @@ class Operator:
             return [one for one in found if all(text in f"{one['evidence']} {one['remedy']}" for text in texts)]
 
         # An election or a busy machine can add a critical finding for a moment.
-        severity = {1: "warning", 2: "critical"}[status]
+        severity = {0: "note", 1: "warning", 2: "critical"}[status]
         exited, report = self.until(lambda report: matching(report) and report["findings"][0]["severity"] == severity)
         assert exited == status
         return matching(report)[0]["remedy"]
@@ -204,7 +204,7 @@ def test_space_and_disks(manual):
     with manual.client("m1") as etcd:
         with ThreadPoolExecutor(20) as threads:
             list(threads.map(lambda _: etcd.put("rewritten", "v" * 2200), range(1000)))
-        remedy = manual.finds("no-compaction", status=1)
+        remedy = manual.finds("no-compaction", status=0)
         etcd.put("rewritten", "v" * 1_200_000)
         manual.finds("quota-nearly-full", status=1)
         with pytest.raises(EtcdError, match="space exceeded"):
@@ -283,6 +283,8 @@ def test_failed_members_of_an_unattended_cluster(tmp_path, capsys):
         operator.restart("m1")
         operator.restart("m2")
         operator.finds("waiting", str(members[2].listen_port), status=2)
+        output = operator.ctl("diagnose", f"--endpoints=http://127.0.0.1:{members[0].metrics_port}", via=["m2"])[1]
+        assert "unreachable" not in output.out
         operator.restart("m3")
         operator.is_healthy_again()
         cluster.enable_authentication()

@@ -25,7 +25,7 @@ def test_a_forgotten_learner_a_wrong_clock_and_an_ignored_option(tmp_path, capsy
         program = ("env", "ETCD_AUTO_COMPACTON_RETENTION=1h", "ETCD_SERVICE_HOST=a", sys.executable, "-c", SKEWED)
         cluster.add("m3", (*program, "member"), learner=True)
         operator = Operator(cluster, capsys)
-        operator.finds("option-ignored", "did you mean ETCD_AUTO_COMPACTION_RETENTION", status=1)
+        operator.finds("option-ignored", "did you mean ETCD_AUTO_COMPACTION_RETENTION", status=1)  # for the clock
         operator.finds("clock-skew", "The clock of m3 is", "ahead", status=1)
         assert "SERVICE_HOST" not in operator.ctl("diagnose")[1].out
         remedy = operator.finds("learner-not-promoted", "m3", status=1)

@@ -15,7 +15,9 @@ from tools import debian, image, platforms
 TIMEOUT_SECONDS = 300
 #: The copy of the checkout, which is the working directory of all commands.
 CHECKOUT = "/root/checkout"
-_CHECKOUT_FILES = "conf dualmode requirements hatch_build.py hatch_readme.py pyproject.toml README.md LICENSE NOTICE"
+_CHECKOUT_FILES = (
+    "conf docs dualmode requirements hatch_build.py hatch_readme.py pyproject.toml README.md LICENSE NOTICE"
+)
 _NAMESPACES = ("--cgroup", "--mount", "--net", "--pid", "--uts", "--ipc")
 _ENVIRONMENT = {"PATH": debian.PATH, "HOME": "/root", "LC_ALL": "C.UTF-8", "PODMAN_IGNORE_CGROUPSV1_WARNING": "1"}
 

@@ -3,7 +3,6 @@
 import pytest
 import trio
 
-from dualmode.diagnosis.problems import PROBLEMS
 from dualmode.runtime import conditions
 from dualmode.runtime.conditions import Conditions, Problem
 
@@ -42,7 +41,3 @@ async def test_a_report_from_a_thread_reaches_only_its_own_member_until_it_is_re
         assert ([one.evidence for one in first.current()], second.current()) == (["evidence"], ())
         conditions.release(Problem.BUG)
     assert not first.current()
-
-
-def test_each_problem_has_a_summary_and_a_page():
-    assert set(Problem) <= PROBLEMS.keys()

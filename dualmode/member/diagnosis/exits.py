@@ -6,7 +6,8 @@ has the error. Sending it is best effort, and changes neither the error nor the 
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+import hashlib
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -57,14 +58,33 @@ async def report_error(settings: MemberSettings, error: Exception) -> None:
     await _notify(settings, Failure(text, kind))
 
 
+def is_for_this_cluster(notice: ExitNotice, settings: MemberSettings, member_urls: Iterable[str]) -> bool:
+    """Return whether a process outside the member list is configured for the cluster of the member with `settings`.
+
+    Addresses are reused, so a member of another cluster may still list this one's. Its token or other peers differ.
+    """
+    known_urls = {*member_urls, *map(str, _configured_peers(settings))}
+    return notice.token_hash == _token_hash(settings) and known_urls.issuperset(notice.recipients)
+
+
+def _token_hash(settings: MemberSettings) -> str:
+    return hashlib.sha256(settings.cluster.token.encode(errors="replace")).hexdigest()
+
+
+def _configured_peers(settings: MemberSettings) -> Sequence[Url]:
+    cluster = settings.cluster
+    if cluster.unattended:
+        return cluster.unattended.hosts
+    return [url for urls in cluster.initial_cluster.values() for url in urls]
+
+
 async def _notify(settings: MemberSettings, failure: Failure) -> None:
     cluster = settings.cluster
     own = dict.fromkeys((*cluster.advertise_peer_urls, *cluster.initial_cluster.get(settings.name, ())))
-    listed = [url for urls in cluster.initial_cluster.values() for url in urls]
-    peers = [url for url in (cluster.unattended.hosts if cluster.unattended else listed) if url not in own]
+    peers = [url for url in _configured_peers(settings) if url not in own]
     if not peers:
         return
-    notice = ExitNotice(settings.name, tuple(map(str, own)), failure)
+    notice = ExitNotice(settings.name, tuple(map(str, own)), failure, tuple(map(str, peers)), _token_hash(settings))
 
     async def post(client: PeerClient, url: Url) -> None:
         with suppress(PeerError):

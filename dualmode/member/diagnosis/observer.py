@@ -12,8 +12,9 @@ import trio
 
 from dualmode.config.settings import MemberSettings
 from dualmode.diagnosis.checks import diagnose
-from dualmode.diagnosis.findings import LEADERLESS, WAITING, Diagnosis, ListedMember
+from dualmode.diagnosis.findings import LEADERLESS, RELEASE, WAITING, Diagnosis, ListedMember
 from dualmode.diagnosis.observation import Explanation, Observation
+from dualmode.diagnosis.problems import Problem
 from dualmode.edge.tls.monitor import CertificateMonitor
 from dualmode.errors import RpcError
 from dualmode.member.diagnosis.options import compare_with_members
@@ -23,11 +24,9 @@ from dualmode.member.server import MemberServer
 from dualmode.rpc.calls import ClientCall
 from dualmode.runtime.conditions import Conditions
 from dualmode.status.metrics import Bindings
-from dualmode.version import __version__
 
 #: The interval at which syncs, compactions and certificates are sampled. Syncs count for two of them.
 SAMPLE_SECONDS: Final = 30.0
-_RELEASE: Final = f"dualmode {__version__}"
 
 
 class Observer:
@@ -59,7 +58,7 @@ class Observer:
     ) -> None:
         """Observe a member whose replica has started, until cancelled. `metrics` are those of its listeners."""
         refusals: Callable[[], Any] = metrics["dualmode_memory_budget_refused_total"]
-        self._running = RunningMember(member, peering, lambda: sum(refusals().values()), calls)
+        self._running = RunningMember(settings, member, peering, lambda: sum(refusals().values()), calls)
         try:
             await compare_with_members(settings, member, peering.transport)
         finally:
@@ -126,7 +125,7 @@ class Observer:
         told, takes_certificates = seen.unattended or Explanation(), self._verifies_clients
         if with_users := self._with_users:
             takes_certificates = with_users.member.settings.auth.trusts_certificates
-        own = Diagnosis(_RELEASE, WAITING, name=self._name, run_id=self._run_id, takes_certificates=takes_certificates)
+        own = Diagnosis(RELEASE, WAITING, name=self._name, run_id=self._run_id, takes_certificates=takes_certificates)
         if self._running is None:
             return replace(own, findings=diagnose(seen), cluster_size=told.size, reached=told.reached)
         member = self._running.member
@@ -135,7 +134,7 @@ class Observer:
         replica, log = member.replica, member.opened.raft_storage
         if not seen.is_serving:
             state = WAITING
-        elif not replica.has_leader or any(found.problem == "no-leader" for found in findings):
+        elif not replica.has_leader or any(found.problem == Problem.NO_LEADER for found in findings):
             state = LEADERLESS
         else:
             state = "leader" if replica.is_leader else "learner" if replica.is_learner else "follower"

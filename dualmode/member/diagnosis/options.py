@@ -6,6 +6,7 @@ from typing import Final
 
 import trio
 
+from dualmode.config.ineffective import HarmlessNotice
 from dualmode.config.settings import MemberSettings
 from dualmode.member.cluster.peer_urls import unserved_urls
 from dualmode.member.server import MemberServer
@@ -24,7 +25,8 @@ def report_ineffective(settings: MemberSettings) -> None:
     """Report the options that were found to have no effect when they were read."""
     remedy = "Correct or remove the option, and restart the member. `dualmode config` shows each value and its source."
     for notice in settings.ineffective_options:
-        conditions.hold(Problem.INEFFECTIVE_OPTION, notice, remedy, notice)
+        is_harmless = isinstance(notice, HarmlessNotice)
+        conditions.hold(Problem.INEFFECTIVE_OPTION, notice, remedy, notice, is_harmless=is_harmless)
     if volume := settings.unused_volume:
         evidence = f"the volume at {volume} is not used, because the data directory is {settings.data_dir.absolute()}"
         remedy = (

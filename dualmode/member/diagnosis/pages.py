@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-from dataclasses import replace
 from typing import Final
 
 import trio
@@ -52,9 +51,7 @@ class DiagnosisRoute(BodylessRoute):
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         async def respond() -> None:
             if self._is_public:
-                diagnosis = replace(
-                    self._observer.diagnosis().without_details(), takes_certificates=False, takes_passwords=False
-                )
+                diagnosis = self._observer.diagnosis().for_metrics_port()
             elif self._observer.may_see_details(PageCall(json_metadata(head), link.peer)):
                 diagnosis = await self._observer.probed_diagnosis()
             else:

@@ -11,10 +11,12 @@ from typing import Any, Final
 
 import trio
 
+from dualmode.config.settings import MemberSettings
 from dualmode.diagnosis.checks import SLOW_SYNC_SECONDS
-from dualmode.diagnosis.lasting import LEARNER_SECONDS, STALLED_SYNC_SECONDS, WINDOW_SECONDS
+from dualmode.diagnosis.lasting import HEAVY_WRITES_BYTES, LEARNER_SECONDS, STALLED_SYNC_SECONDS, WINDOW_SECONDS
 from dualmode.diagnosis.observation import Observation, ObservedPeer
 from dualmode.member.cluster.reconfiguration import is_caught_up
+from dualmode.member.diagnosis.exits import is_for_this_cluster
 from dualmode.member.diagnosis.trends import Durations, Recent, Streak
 from dualmode.member.maintenance.facts import alarm_name
 from dualmode.member.peering import Peering
@@ -41,9 +43,15 @@ class RunningMember:
     """A member's replica, with the recent history of its counters. Each call of `added_to` extends that history."""
 
     def __init__(
-        self, member: MemberServer, peering: Peering, memory_refusals: Callable[[], float], calls: CallChecks
+        self,
+        settings: MemberSettings,
+        member: MemberServer,
+        peering: Peering,
+        memory_refusals: Callable[[], float],
+        calls: CallChecks,
     ) -> None:
         """`memory_refusals` returns how many requests have been refused for lack of memory."""
+        self._settings = settings
         self.member = member
         self.peering = peering
         self._calls = calls
@@ -58,6 +66,7 @@ class RunningMember:
         self._disconnects: dict[int, Recent] = defaultdict(lambda: Recent(WINDOW_SECONDS))
         self._blocked = Recent(_LOAD_SECONDS)
         self._growth = Recent(_LOAD_SECONDS)
+        self._written = Recent(_LOAD_SECONDS)
         self._failing_writes = Streak(QUIET_SECONDS)
         self._refusing = Streak(QUIET_SECONDS)
         self._caught_up_learners = Durations()
@@ -99,6 +108,7 @@ class RunningMember:
             size_bytes=store.total_size,
             quota_bytes=member.settings.quota_bytes or 0,
             minute_growth_bytes=self._growth_bytes(now),
+            has_heavy_writes=self._written.increase(store.total_size, now) >= HEAVY_WRITES_BYTES,
             uncompacted_revisions=0 if is_compacting else store.revision - self._compacted,
             is_disk_full=not replica.free_space.has_space or member.log_writer.is_disk_full,
             is_disk_hung=replica.is_cut_off_by_disk,
@@ -140,7 +150,7 @@ class RunningMember:
         )
 
     def _unlisted_exit(self, now: float) -> ExitNotice | None:
-        """Return the last notice from outside the member list, unless it is old or its sender has joined since."""
+        """Return the last notice from outside the member list, unless it is old, foreign, or its sender has joined."""
         transport = self.peering.transport
         if transport.unlisted_exit is None:
             return None
@@ -150,7 +160,9 @@ class RunningMember:
             or (one.name == notice.name and one.id in self.member.cluster.roster.connected)
             for one in self.member.membership.members()
         )
-        if has_joined or now - received_at > _EXIT_SECONDS:
+        member_urls = [url for one in self.member.membership.members() for url in one.peer_urls]
+        is_foreign = not is_for_this_cluster(notice, self._settings, member_urls)
+        if is_foreign or has_joined or now - received_at > _EXIT_SECONDS:
             transport.unlisted_exit = None
             return None
         return notice

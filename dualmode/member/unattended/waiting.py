@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import math
 from collections.abc import Callable
 from typing import Final
@@ -9,6 +10,7 @@ from typing import Final
 import trio
 
 from dualmode.diagnosis.checks import diagnose
+from dualmode.diagnosis.findings import DIAGNOSIS_PATH, RELEASE, WAITING, Diagnosis
 from dualmode.diagnosis.observation import Explanation, Observation
 from dualmode.diagnosis.waits import WaitKind
 from dualmode.edge.mux import MuxBuilder, text_route
@@ -19,7 +21,7 @@ from dualmode.member.unattended.survey import Survey
 from dualmode.raft.log_end import LogEnd
 from dualmode.runtime import log
 from dualmode.status.metrics import Bindings, process_page
-from dualmode.status.responses import HttpResponse, http_error
+from dualmode.status.responses import JSON, HttpResponse, http_error
 from dualmode.status.routes import AwaitedPageRoute, PageRoute
 
 #: How often an unchanged reason is logged again.
@@ -120,7 +122,12 @@ class Waiting:
         metrics.bind({"etcd_server_has_leader": lambda: 0, **bindings})
         builder = MuxBuilder().path(b"/metrics", AwaitedPageRoute(metrics.scrape))
         builder.path(b"/livez", text_route(200, "ok\n")).prefix(b"/livez/", text_route(200, "ok\n"))
+        builder.path(DIAGNOSIS_PATH.encode(), PageRoute(self._diagnosis))
         return builder.fallback(PageRoute(self._not_ready)).build()
+
+    def _diagnosis(self) -> HttpResponse:
+        diagnosis = Diagnosis(RELEASE, WAITING, diagnose(Observation("", self.explanation(), is_serving=False)))
+        return HttpResponse(200, json.dumps(diagnosis.for_metrics_port().to_json()).encode(), JSON)
 
     def _not_ready(self) -> HttpResponse:
         explanation = self.explanation()

@@ -20,9 +20,9 @@ async def peer(tmp_path, monkeypatch):
         yield node
 
 
-def settings(peer):
-    cluster = f"--initial-cluster=default=http://localhost:2380,peer={peer.url}"
-    return load("member", [cluster], {}).settings(Mode.MEMBER)
+def settings(peer, *flags, others=""):
+    cluster = f"--initial-cluster=default=http://localhost:2380,peer={peer.url}{others}"
+    return load("member", [cluster, *flags], {}).settings(Mode.MEMBER)
 
 
 @pytest.mark.parametrize(
@@ -57,3 +57,17 @@ async def test_an_ordinary_removal_or_a_cancelled_start_is_not_reported(peer, ha
 async def test_an_invalid_notice_is_refused(peer, body):
     status, _ = await PeerClient(None, 60).post_json(peer.url, EXIT_PATH, body)
     assert status == 400
+
+
+@pytest.mark.parametrize(
+    ("token", "knows_third", "counts"),
+    [("etcd-cluster", True, True), ("other", True, False), ("etcd-cluster", False, False)],
+)
+async def test_a_notice_with_another_token_or_other_peers_is_from_another_cluster(
+    peer, tmp_path, token, knows_third, counts
+):
+    async with running_peer(0xB, tmp_path) as third:
+        sender = settings(peer, f"--initial-cluster-token={token}", others=f",third={third.url}")
+        await exits.report_error(sender, StartError("failed"))
+    member_urls = [third.url] if knows_third else []
+    assert exits.is_for_this_cluster(peer.transport.unlisted_exit[0], settings(peer), member_urls) == counts

@@ -3,13 +3,13 @@
 import trio
 from structlog.testing import capture_logs
 
-from dualmode.diagnosis.findings import Diagnosis
-from dualmode.diagnosis.problems import finding
+from dualmode.diagnosis.findings import Diagnosis, finding
+from dualmode.diagnosis.problems import Problem
 from dualmode.member.diagnosis.monitor import Monitor
 
 HEALTHY = Diagnosis("", "leader")
-LEADERLESS = Diagnosis("", "no leader", (finding("no-leader", "", "Two are\ndown.", "Start them."),))
-DEGRADED = Diagnosis("", "leader", (finding("member-down", "m3", "m3 is down.", "Start it."),))
+LEADERLESS = Diagnosis("", "no leader", (finding(Problem.NO_LEADER, "", "Two are\ndown.", "Start them."),))
+DEGRADED = Diagnosis("", "leader", (finding(Problem.MEMBER_DOWN, "m3", "m3 is down.", "Start it."),))
 LOST, FOUND = "no leader: writes and linearizable reads are blocked", "there is a leader again"
 
 
@@ -41,3 +41,13 @@ async def test_a_warning_is_not_reported_as_ended_when_the_quorum_is_lost(autoju
     lines, _ = await monitored((DEGRADED, 100), (LEADERLESS, 5), (DEGRADED, 5), (HEALTHY, 2))
     down = "a member is not connected"
     assert [line["event"] for line in lines] == [down, LOST, FOUND, down, "a problem has ended"]
+
+
+async def test_a_note_leaves_the_status_calm_and_does_not_delay_a_warning(autojump_clock):
+    warning = finding(Problem.SLOW_DISK, "m1", "Slow.", "Move.")
+    note = warning.as_note_if(True)
+    lines, statuses = await monitored(
+        (Diagnosis("", "leader", (note,)), 9), (Diagnosis("", "leader", (warning, note)), 2)
+    )
+    assert [line["log_level"] for line in lines] == ["info", "warning"]
+    assert statuses == ["leader", "a disk is slow. Slow. Move."]

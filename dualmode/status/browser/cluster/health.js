@@ -7,13 +7,15 @@ function healthOf({ members, leader, fault, alarms, findings }) {
   const silent = members.filter(member => member.fault && member.name);
   const isStuck = !leader || Boolean(fault) || voters.filter(member => !member.fault).length < needed;
   const word = isStuck ? `${leader ? "no quorum" : "no leader"}: writes are unavailable here`
-    : silent.length ? `no response from ${listed(silent.map(member => member.name))}` : alarms.length ? "alarm" : findings?.[0]?.summary ?? "healthy";
+    : silent.length ? `no response from ${listed(silent.map(member => member.name))}` : alarms.length ? "alarm" : findings?.find(needsAction)?.summary ?? "healthy";
   // etcd members and earlier releases report no findings.
   const notes = findings || word === "healthy" ? []
     : [`${capitalized([word, ...alarms.map(it => it.alarm)].join(" "))}. For the cause and the remedy, run \`dualmode ctl diagnose\`.`];
   if (isStuck) notes.push("The data shown may be out of date.");
   return { word, isGood: word === "healthy", isStuck, findings, notes };
 }
+
+const needsAction = finding => finding.severity !== "note";
 
 const capitalized = text => text[0].toUpperCase() + text.slice(1);
 
@@ -23,14 +25,19 @@ function showHealth({ word, isGood, findings = [], notes }) {
   byId("health").className = isGood ? "good" : "bad";
   if (byId("health").textContent !== word) byId("health").textContent = word;
   const text = JSON.stringify([findings, notes]), place = byId("alarms");
-  place.hidden = !findings.length && !notes.length;
+  const urgent = findings.filter(needsAction), harmless = findings.filter(finding => !needsAction(finding));
+  place.hidden = !urgent.length && !notes.length;
+  byId("harmless").hidden = !harmless.length;
   if (place.dataset.text === text) return; // so that screen readers announce it only once
   place.dataset.text = text;
-  place.replaceChildren(...findings.map(findingList), ...notes.map(note => element("p", {}, ...withCode(note))));
+  place.replaceChildren(...urgent.map(findingList), ...notes.map(note => element("p", {}, ...withCode(note))));
+  byId("harmless-count").textContent = harmless.length === 1 ? "1 note" : `${harmless.length} notes`;
+  byId("harmless-list").replaceChildren(...harmless.map(findingList));
 }
 
 function findingList({ summary, evidence, remedy, page }) {
-  const parts = { Cause: [element("strong", {}, capitalized(summary))], Evidence: [evidence], Remedy: withCode(remedy), Manual: [element("code", {}, page)] };
+  const help = `dualmode help ${page.replace(/^.*\/|\.md$/g, "")}`;
+  const parts = { Cause: [element("strong", {}, capitalized(summary))], Evidence: [evidence], Remedy: withCode(remedy), Manual: [element("code", {}, help)] };
   return element("dl", {}, ...Object.entries(parts).flatMap(([label, content]) => [element("dt", {}, label), element("dd", {}, ...content)]));
 }
 

@@ -1,0 +1,47 @@
+"""The catalogue is consistent, documented, and its pages can be printed."""
+
+from graphlib import TopologicalSorter
+from pathlib import Path
+
+import pytest
+
+from dualmode.diagnosis.document import with_table
+from dualmode.diagnosis.findings import RemedyKind, finding, urgency
+from dualmode.diagnosis.problems import PROBLEMS, Problem
+from dualmode.main import main
+
+ROOT = Path(__file__).parents[2]
+
+
+def test_the_table_in_the_manual_is_generated():
+    page = (ROOT / "docs" / "diagnosis.md").read_text()
+    assert page == with_table(page), "run `python -m dualmode.diagnosis.document`"
+
+
+def test_leaving_out_symptoms_cannot_lower_the_exit_status():
+    TopologicalSorter({problem: problem.explains for problem in Problem}).prepare()  # This raises for a cycle.
+    for cause in Problem:
+        for symptom in cause.explains:
+            assert urgency(finding(cause, "", "", "")) >= urgency(finding(PROBLEMS[symptom], "", "", ""))
+
+
+@pytest.mark.parametrize("kind", [RemedyKind.OTHER, RemedyKind.FIX_TLS])
+def test_each_finding_names_a_command_that_prints_its_page(kind, capsys):
+    for problem in Problem:
+        found = finding(problem, "", "", "", kind)
+        assert main(found.help_command.split()[1:], {}) == 0
+        assert capsys.readouterr().out == (ROOT / found.page).read_text()
+
+
+@pytest.mark.parametrize("topic", ["Slow-Disk", "slow", "slow.md#risk", "docs/recover/slow.md"])
+def test_help_takes_what_logs_and_links_call_a_page(topic, capsys):
+    main(["help", topic], {})
+    assert capsys.readouterr().out == (ROOT / "docs/recover/slow.md").read_text()
+
+
+def test_an_unknown_topic_leads_to_the_list(capsys):
+    main(["help", "../index"], {})
+    overview = capsys.readouterr()
+    assert "backup prepare" in overview.out
+    main(overview.err.split("`")[1].split()[1:], {})
+    assert {*PROBLEMS, "everything-lost"} <= set(capsys.readouterr().out.split())
