@@ -14,7 +14,7 @@ from dualmode.backups.planning import relations
 from dualmode.backups.planning.chains import Chain
 from dualmode.backups.planning.histories import Histories
 from dualmode.backups.recording import taking
-from dualmode.backups.recording.following import Follower
+from dualmode.backups.recording.following import _RecentWrites
 from dualmode.backups.restoring.past import Past
 from tests.backups import rewinds
 from tests.backups.disasters import run
@@ -64,7 +64,7 @@ def test_each_restore_of_a_continuous_backup_equals_the_model_or_fails(seed):
 @pytest.mark.parametrize(
     ("owner", "name", "bug", "finding"),
     [
-        (Follower, "_remember", lambda *_: None, "differs"),
+        (_RecentWrites, "contradict", lambda *_: False, "differs"),
         (Chain, "unbroken", property(lambda chain: chain.segments), "differs"),
         (Past, "furthest", lambda *_: [], "is older"),
         (Histories, "is_covered", lambda *_: True, "is lost"),

@@ -14,7 +14,8 @@ Whenever the read fails in one of these ways, the chain ends, and the job takes 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
 from hashlib import sha256
 from pathlib import Path
 from typing import Final, NamedTuple, Protocol
@@ -71,29 +72,128 @@ def last_rows(snapshot: Path) -> list[Row]:
     return list(rows)
 
 
+class _RecentWrites:
+    """The last few keys that were written, by which a cluster shows that it has the same past."""
+
+    def __init__(self, digests: dict[bytes, bytes]) -> None:
+        #: The digest of what each key holds after these writes, the latest last.
+        self._digests = digests
+
+    def after(self, rows: Sequence[Row]) -> _RecentWrites:
+        """Return the recent writes once `rows` have followed these."""
+        # Rows that are skipped may have changed the older keys.
+        digests = dict(self._digests) if len(rows) < _COMPARED_WRITES else {}
+        for name, value in rows[-_COMPARED_WRITES:]:
+            key = key_of(value)
+            digests.pop(key, None)
+            digests[key] = _MISSING if is_deletion(name) else sha256(value).digest()
+        return _RecentWrites(dict(list(digests.items())[-_COMPARED_WRITES:]))
+
+    def all_keys(self) -> list[bytes]:
+        """Return the keys for a thorough comparison. There is always one, so that the cluster is read."""
+        return list(self._digests) or [b"\0"]
+
+    def last_keys(self) -> list[bytes]:
+        """Return the keys of the last write and of the last put. A deleted key is missing in most other pasts too."""
+        puts = [key for key, digest in self._digests.items() if digest != _MISSING]
+        return sorted({self.all_keys()[-1], *puts[-1:]})
+
+    def contradict(self, key: bytes, value: bytes) -> bool:
+        """Return whether these writes have left something else in `key` than the serialized KeyValue `value`."""
+        return key in self._digests and self._digests[key] != sha256(value).digest()
+
+
+class _PendingMarks:
+    """The marks whose revisions have not been confirmed yet."""
+
+    def __init__(self) -> None:
+        #: Their times increase strictly, up to `_latest`.
+        self._marks: deque[Mark] = deque(maxlen=3600)
+        self._latest = 0.0
+
+    def add(self, mark: Mark) -> None:
+        """Add `mark`, unless its time is not new. Raises BrokenChainError if the clock has gone back."""
+        if mark.time < self._latest - _MAX_CLOCK_STEP_SECONDS:
+            raise BrokenChainError("this machine's clock went back")
+        if mark.time > self._latest:
+            self._latest = mark.time
+            self._marks.append(mark)
+
+    def take_up_to(self, revision: int) -> list[Mark]:
+        """Remove and return the marks that are not beyond `revision`."""
+        taken = []
+        while self._marks and self._marks[0].revision <= revision:
+            taken.append(self._marks.popleft())
+        return taken
+
+
+class _LeaseCache:
+    """The granted TTLs of leases, which events do not carry."""
+
+    def __init__(self, upstream: Upstream) -> None:
+        self._upstream = upstream
+        #: The TTL of each lease, and the Unix time from which its ID could belong to another lease.
+        self._known: dict[int, tuple[int, float]] = {}
+
+    def ttls(self, lease_ids: set[int], now: float) -> dict[int, int]:
+        """Return the TTL in seconds of each lease that has not ended."""
+        if len(self._known) >= _MAX_CACHED_LEASES:
+            self._known.clear()
+        unknown = [one for one in lease_ids if one not in self._known or self._known[one][1] <= now]
+        for lease_id in unknown:
+            granted_seconds, remaining_seconds = self._upstream.lease_seconds(lease_id)
+            self._known[lease_id] = granted_seconds, now + remaining_seconds
+        return {one: self._known[one][0] for one in lease_ids if self._known[one][0]}
+
+
+@dataclass(slots=True)
+class _Unconfirmed:
+    """What the current watch has delivered after the confirmed revision, without a gap, up to `revision`."""
+
+    revision: int
+    rows: list[Row] = field(default_factory=list)
+    lease_ids: set[int] = field(default_factory=set)
+    size_bytes: int = 0
+
+    def add(self, events: Sequence[mvccpb.Event]) -> None:
+        """Add the events of whole revisions. Raises BrokenChainError unless these are the next ones."""
+        sub_revision = 0
+        for event in events:
+            kv = event.kv
+            if kv.mod_revision == self.revision + 1:
+                self.revision, sub_revision = kv.mod_revision, 0
+            elif kv.mod_revision != self.revision or not sub_revision:
+                raise BrokenChainError(f"the watch went from revision {self.revision} to {kv.mod_revision}")
+            value = (mvccpb.KeyValue(key=kv.key) if event.type else kv).SerializeToString()
+            self.rows.append((row_name(self.revision, sub_revision, bool(event.type)), value))
+            self.size_bytes += len(value) + 150  # with Python's objects
+            if kv.lease:
+                self.lease_ids.add(kv.lease)
+            sub_revision += 1
+
+
 class Follower:
     """The recording of one chain. After an error other than BrokenChainError, `connect` resumes it."""
 
     def __init__(
-        self, upstream: Upstream, first: Segment, cluster_id: int, rows: Iterable[Row], clock: Callable[[], float]
+        self, upstream: Upstream, first: Segment, cluster_id: int, rows: Sequence[Row], clock: Callable[[], float]
     ) -> None:
         """`first` is the chain's empty segment 0, `rows` are the last ones of its backup, and `clock` is Unix time."""
         self._upstream = upstream
         self._sealed = first
         self._cluster_id = cluster_id
         self._clock = clock
-        self._confirmed = self._received = self._cluster_revision = first.last
-        self._unconfirmed: list[Row] = []
-        self._unconfirmed_leases: set[int] = set()
+        #: Every write up to this revision is in a sealed segment or in `_contents`.
+        self._confirmed = first.last
         self._contents = Contents([], [], {})
-        #: Marks whose revision has not been confirmed yet.
-        self._early_marks: deque[Mark] = deque(maxlen=3600)
-        #: The digest of what each recently written key held at the confirmed revision, the latest last.
-        self._recent: dict[bytes, bytes] = {}
-        #: The TTL of each lease, and the Unix time from which its ID could belong to another lease.
-        self._leases: dict[int, tuple[int, float]] = {}
-        self._unconfirmed_bytes = self._confirmed_bytes = 0
-        self._remember(rows)
+        self._confirmed_bytes = 0
+        #: They end at `_confirmed`.
+        self._recent = _RecentWrites({}).after(rows)
+        self._unconfirmed = _Unconfirmed(first.last)
+        #: The cluster has reached at least this revision.
+        self._cluster_revision = first.last
+        self._marks = _PendingMarks()
+        self._leases = _LeaseCache(upstream)
 
     @property
     def revision(self) -> int:
@@ -108,7 +208,7 @@ class Follower:
     @property
     def held_bytes(self) -> int:
         """The size of the rows that have not been sealed."""
-        return self._unconfirmed_bytes + self._confirmed_bytes
+        return self._unconfirmed.size_bytes + self._confirmed_bytes
 
     @property
     def has_writes(self) -> bool:
@@ -123,60 +223,46 @@ class Follower:
     @property
     def is_behind(self) -> bool:
         """Whether the cluster is known to have revisions that the watch has not delivered."""
-        return self._cluster_revision > self._received
+        return self._cluster_revision > self._unconfirmed.revision
 
     def connect(self) -> None:
         """Watch from the confirmed revision, and check that the cluster still has the same past."""
-        self._unconfirmed, self._unconfirmed_bytes, self._received = [], 0, self._confirmed
+        self._unconfirmed = _Unconfirmed(self._confirmed)
         self._upstream.watch(self._confirmed + 1)
-        for key in self._recent:
-            self._read(self._upstream, key)
+        self._compare(self._recent, self._recent.all_keys(), self._confirmed)
 
     def receive(self, timeout_seconds: float) -> bool:
         """Take the next events from the watch, and return whether there were any."""
-        events, sub_revision, previous = self._upstream.receive(timeout_seconds), 0, self._received
-        for event in events:
-            kv = event.kv
-            if kv.mod_revision == self._received + 1:
-                self._received, sub_revision = kv.mod_revision, 0
-            elif kv.mod_revision != self._received or self._received == previous:
-                raise BrokenChainError(f"the watch went from revision {self._received} to {kv.mod_revision}")
-            value = (mvccpb.KeyValue(key=kv.key) if event.type else kv).SerializeToString()
-            self._unconfirmed.append((row_name(self._received, sub_revision, bool(event.type)), value))
-            self._unconfirmed_bytes += len(value) + 150  # with Python's objects
-            self._unconfirmed_leases.add(kv.lease)
-            sub_revision += 1
+        events = self._upstream.receive(timeout_seconds)
+        self._unconfirmed.add(events)
         return bool(events)
 
     def confirm(self) -> None:
         """Confirm the events that have been received, and make a mark."""
-        # A deletion alone says little: its key is missing in most other pasts too.
-        puts = [key for key, digest in self._recent.items() if digest != _MISSING]
-        for key in {next(reversed(self._recent), b"\0"), *puts[-1:]}:
-            self._cluster_revision = self._read(self._upstream, key).revision
-        now, contents = int(self._clock() * 1000) / 1000, self._contents
-        latest = self._early_marks[-1].time if self._early_marks else contents.marks[-1].time if contents.marks else 0
-        if now < latest - _MAX_CLOCK_STEP_SECONDS:
-            raise BrokenChainError("this machine's clock went back")
-        for lease_id in self._unconfirmed_leases - {0}:
-            if ttl_seconds := self._ttl_seconds(lease_id, now):
-                contents.ttls[lease_id] = ttl_seconds
-        contents.rows.extend(self._unconfirmed)
-        self._remember(self._unconfirmed[-_COMPARED_WRITES:])
-        self._confirmed, self._confirmed_bytes = self._received, self.held_bytes
-        self._unconfirmed, self._unconfirmed_leases, self._unconfirmed_bytes = [], set(), 0
-        if now > latest:
-            self._early_marks.append(Mark(now, self._cluster_revision))
-        while self._early_marks and self._early_marks[0].revision <= self._confirmed:
-            contents.marks.append(self._early_marks.popleft())
+        reading = self._compare(self._recent, self._recent.last_keys(), self._confirmed)
+        self._cluster_revision = reading.revision
+        now = int(self._clock() * 1000) / 1000
+        ttls = self._leases.ttls(self._unconfirmed.lease_ids, now)
+        self._marks.add(Mark(now, reading.revision))
+        self._accept(ttls)
+
+    def _accept(self, ttls: dict[int, int]) -> None:
+        """Move the unconfirmed rows, and the marks that they reach, into the next segment. This cannot fail."""
+        accepted = self._unconfirmed
+        self._contents.rows.extend(accepted.rows)
+        self._contents.ttls.update(ttls)
+        self._contents.marks.extend(self._marks.take_up_to(accepted.revision))
+        self._recent = self._recent.after(accepted.rows)
+        self._confirmed = accepted.revision
+        self._confirmed_bytes += accepted.size_bytes
+        self._unconfirmed = _Unconfirmed(accepted.revision)
 
     def continues(self, ended: Follower) -> bool:
         """Return whether this chain has passed the end of another one, and the cluster still has its last writes."""
-        if self._confirmed < ended._confirmed:
+        if self._confirmed < ended._confirmed or ended._cluster_id not in (0, self._cluster_id):
             return False
         try:
-            for key in ended._recent:
-                ended._read(self._upstream, key)
+            self._compare(ended._recent, ended._recent.all_keys(), ended._confirmed)
         except BrokenChainError:
             return False
         return True
@@ -188,29 +274,10 @@ class Follower:
         self._contents, self._confirmed_bytes = Contents([], contents.marks[-1:], {}), 0
         return self._sealed, contents
 
-    def _read(self, upstream: Upstream, key: bytes) -> Reading:
-        reading = upstream.read(key, self._confirmed)
-        digest = sha256(reading.value).digest()
-        if self._cluster_id not in (0, reading.cluster_id) or self._recent.get(key, digest) != digest:
-            raise BrokenChainError(
-                f"the cluster has other data at revision {self._confirmed}; it may have been restored"
-            )
+    def _compare(self, writes: _RecentWrites, keys: list[bytes], revision: int) -> Reading:
+        """Read `keys` at `revision`, and return the last reading. Raises BrokenChainError if `writes` differ."""
+        for key in keys:
+            reading = self._upstream.read(key, revision)
+            if self._cluster_id not in (0, reading.cluster_id) or writes.contradict(key, reading.value):
+                raise BrokenChainError(f"the cluster has other data at revision {revision}; it may have been restored")
         return reading
-
-    def _remember(self, rows: Iterable[Row]) -> None:
-        """Note the latest writes. `_COMPARED_WRITES` of them replace the older ones, since others may lie between."""
-        rows = list(rows)
-        if len(rows) >= _COMPARED_WRITES:
-            self._recent.clear()
-        for name, value in rows:
-            self._recent.pop(key := key_of(value), None)
-            self._recent[key] = _MISSING if is_deletion(name) else sha256(value).digest()
-        self._recent = dict(list(self._recent.items())[-_COMPARED_WRITES:])
-
-    def _ttl_seconds(self, lease_id: int, now: float) -> int:
-        if lease_id not in self._leases or self._leases[lease_id][1] <= now:
-            if len(self._leases) >= _MAX_CACHED_LEASES:
-                self._leases.clear()
-            granted_seconds, remaining_seconds = self._upstream.lease_seconds(lease_id)
-            self._leases[lease_id] = granted_seconds, now + remaining_seconds
-        return self._leases[lease_id][0]
