@@ -16,7 +16,6 @@ from __future__ import annotations
 
 import os
 import signal
-import socket
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from types import FrameType
 from typing import Final, Protocol, cast
@@ -28,12 +27,11 @@ from dualmode.rpc.loop_monitor import LOOP_MONITOR
 from dualmode.runtime import log, reloading
 from dualmode.runtime.name_lookups import SharedLookups
 from dualmode.runtime.ownership import permission_advice
+from dualmode.runtime.systemd import notify_systemd
 
 EXIT_ORDERLY: Final = 0
 EXIT_ERROR: Final = 1
 
-#: systemd ignores a notification of more than 4,096 bytes.
-_STATUS_CHARACTERS: Final = 1000
 _SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
 _log = log.get("main")
 
@@ -120,26 +118,6 @@ async def _reload_on(hangups: AsyncIterator[int]) -> None:
     async for _ in hangups:
         reloading.reload_all()
         _log.info("received signal; reopened the logs and checked the TLS files", signal="SIGHUP")
-
-
-def show_status(text: str) -> None:
-    """Set the line that `systemctl status` shows, if systemd has started this process."""
-    if address := os.environ.get("NOTIFY_SOCKET"):
-        notify_systemd(address, f"STATUS={text[:_STATUS_CHARACTERS]}", socket.MSG_DONTWAIT)
-
-
-def notify_systemd(address: str, state: str, flags: int = 0) -> str:
-    """Send one sd_notify(3) datagram and return the error text, or "" on success.
-
-    A leading `@` marks an abstract address. Errors are not raised, because a supervisor that is not listening is no
-    reason to stop.
-    """
-    try:
-        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
-            sender.sendto(state.encode(), flags, "\0" + address[1:] if address.startswith("@") else address)
-    except (OSError, ValueError) as error:
-        return str(error)
-    return ""
 
 
 def _exit_immediately(number: int, frame: FrameType | None) -> None:

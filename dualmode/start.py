@@ -216,6 +216,7 @@ def _run_workers(settings: ProxySettings, on_ready: Callable[[], None]) -> int:
     with collector_paused():
         from dualmode import lifecycle
         from dualmode.proxy.workers.supervisor import WorkerSupervisor, check_ports_are_free
+        from dualmode.runtime.systemd import notify_systemd
 
         run_mode = _import_mode(shared)  # before forking, so that the workers share the memory
 
@@ -224,7 +225,7 @@ def _run_workers(settings: ProxySettings, on_ready: Callable[[], None]) -> int:
 
     def notify(state: str) -> None:
         if address := os.environ.get("NOTIFY_SOCKET"):
-            lifecycle.notify_systemd(address, state)
+            notify_systemd(address, state)
 
     def announce() -> None:
         notify("READY=1")
@@ -237,9 +238,9 @@ def _run_workers(settings: ProxySettings, on_ready: Callable[[], None]) -> int:
 def _import_mode(settings: MemberSettings | ProxySettings) -> Callable[..., Awaitable[None]]:
     """Import the mode that `settings` belong to, and return its entry point bound to them."""
     if isinstance(settings, MemberSettings):
-        from dualmode.lifecycle import show_status
         from dualmode.member.diagnosis.exits import run_and_report
         from dualmode.member.start import run as run_member
+        from dualmode.runtime.systemd import show_status
 
         return partial(run_and_report, settings, partial(run_member, settings, show_status=show_status))
     if settings.relays_bytes:

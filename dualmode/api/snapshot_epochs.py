@@ -1,6 +1,7 @@
 """The epochs of a forced or restored cluster, which the last message of its snapshot carries in an unknown field.
 
-etcd's clients ignore the field, and the file stays the same as etcd's.
+etcd's clients ignore the field, and the file stays the same as etcd's. A response to Status carries the current
+epoch in the same way, but only if the request has the field too.
 """
 
 from __future__ import annotations
@@ -16,6 +17,8 @@ from dualmode.runtime.varints import varint
 _FIELD: Final = 1000
 _LENGTH_DELIMITED: Final = 2
 _FORMAT: Final = re.compile(rb"([0-9]{1,19})((?: [0-9a-f]{16})+)")
+#: A serialised StatusRequest that asks for the current epoch. etcd treats it as an ordinary one.
+EPOCH_REQUEST: Final = varint(_FIELD << 3 | _LENGTH_DELIMITED) + varint(0)
 
 
 class SnapshotEpochs(NamedTuple):
@@ -31,7 +34,7 @@ class SnapshotEpochs(NamedTuple):
         return self.ids[-1] if self.ids else ""
 
     def encode(self) -> bytes:
-        """Return the bytes to append to a serialised SnapshotResponse."""
+        """Return the bytes to append to a serialised response."""
         text = " ".join((str(self.restored_revision), *self.ids)).encode()
         return varint(_FIELD << 3 | _LENGTH_DELIMITED) + varint(len(text)) + text if self.ids else b""
 
@@ -39,7 +42,7 @@ class SnapshotEpochs(NamedTuple):
 NO_EPOCHS: Final = SnapshotEpochs()
 
 
-def epochs_in(response: etcdserverpb.SnapshotResponse) -> SnapshotEpochs:
+def epochs_in(response: etcdserverpb.SnapshotResponse | etcdserverpb.StatusResponse) -> SnapshotEpochs:
     """Return the epochs that `response` carries."""
     unknown = UnknownFieldSet(response)
     for field in (unknown[position] for position in range(len(unknown))):

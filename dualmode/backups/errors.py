@@ -9,6 +9,15 @@ class LocationError(StorageError):
     """The directory or bucket cannot be reached or used, so nothing is known about the backups in it."""
 
 
+class DiskFullError(LocationError):
+    """The disk with the number `device` lacks `missing_bytes` for a file and for the space that backups leave free."""
+
+    def __init__(self, message: str, device: int, missing_bytes: int) -> None:
+        super().__init__(message)
+        self.device = device
+        self.missing_bytes = missing_bytes
+
+
 class NoBackupsError(StorageError):
     """The location was listed, and it does not have the requested backup."""
 
@@ -31,3 +40,7 @@ class UnrestorablePointError(StorageError):
 
 class BrokenChainError(DualmodeError):
     """A continuous backup cannot be sure that the cluster's next changes continue those that it has recorded."""
+
+
+class CompactedReadError(BrokenChainError):
+    """The cluster has compacted the revision at which a continuous backup compares its past."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -20,8 +21,8 @@ from dualmode.errors import StorageError
 _IDLE_TIMEOUT_SECONDS: Final = 120.0
 
 
-def save(options: GlobalOptions, file: Path, endpoint: str) -> Saved:
-    """Save a snapshot of `endpoint` to `file`. Raises StorageError or StartError."""
+def save(options: GlobalOptions, file: Path, endpoint: str, check_space: Callable[[int], None] | None = None) -> Saved:
+    """Save a snapshot of `endpoint` to `file`, as `save_snapshot` does. Raises StorageError or StartError."""
 
     session = ConcurrentSession(options)
 
@@ -29,7 +30,7 @@ def save(options: GlobalOptions, file: Path, endpoint: str) -> Saved:
         try:
             async with session.connected(endpoint) as cluster, trio.open_nursery() as nursery:
                 nursery.start_soon(_report_size, trio.Path(f"{file}.part"))
-                saved = await save_snapshot(cluster, file, _IDLE_TIMEOUT_SECONDS)
+                saved = await save_snapshot(cluster, file, _IDLE_TIMEOUT_SECONDS, check_space)
                 nursery.cancel_scope.cancel()
         except BaseExceptionGroup as group:
             raise innermost(group) from None

@@ -378,6 +378,7 @@ class MemberServer:
             self.store_guard,
             self.prechecks.propose,
             turn=partial(self.step_scheduler.step, Party("", "hashes")),
+            epoch=self._epoch,
         )
         self.limits = LimitsService(self.prefix_quotas, self.store, self.headers)
         self.snapshot = SnapshotService(

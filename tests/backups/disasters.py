@@ -147,16 +147,20 @@ class Store:
         if is_cut:
             raise Killed
 
-    def delete(self, name):
+    def delete(self, names):
         self._burn()
         if not self.may_delete:
             raise OSError("403 Forbidden")
-        self.objects.pop(name, None)
+        for name in [names] if isinstance(names, str) else names:
+            self.objects.pop(name, None)
 
     def get(self, name):
         if name not in self.objects:
             raise FileNotFoundError("<Code>NoSuchKey</Code>")
         return SimpleNamespace(stream=lambda size: iter([self.objects[name]]))
+
+    def list(self, folder, offset, chunk_size):
+        yield [one for one in self.list_with_delimiter(folder)["objects"] if one["path"] > (offset or "")]
 
     def list_with_delimiter(self, folder=""):
         found = [(name.rpartition("/")[0], {"path": name, "size": len(data)}) for name, data in self.objects.items()]

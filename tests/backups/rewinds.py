@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from dualmode.api import mvccpb
-from dualmode.backups.errors import BrokenChainError
+from dualmode.backups.errors import BrokenChainError, CompactedReadError
 from dualmode.backups.format.folding import revision_in
 from dualmode.backups.format.names import SourceHealth
 from dualmode.backups.format.segments import Contents, Segment, encode
@@ -42,6 +42,8 @@ def state_at(records, revision):
 class ModelUpstream:
     """Whichever cluster `current()` returns, behind a proxy that hides reconnections."""
 
+    term = 2
+
     def __init__(self, current):
         self._current, self._next = current, 0
 
@@ -59,12 +61,24 @@ class ModelUpstream:
             for at, kv in records
         ]
 
-    def read(self, key, revision):
+    def read(self, keys, revision):
         cluster = self._current()
-        if not cluster.compacted <= revision <= cluster.revision:
-            raise BrokenChainError("compacted or in the future")
-        found = state_at(cluster.records, revision).get(key)
-        return Reading(cluster.cluster_id, cluster.revision, found.SerializeToString() if found else b"")
+        if revision < cluster.compacted:
+            raise CompactedReadError("compacted")
+        if revision > cluster.revision:
+            raise BrokenChainError("in the future")
+        state = state_at(cluster.records, revision)
+        values = [state[key].SerializeToString() if key in state else b"" for key in keys]
+        return [Reading(cluster.cluster_id, cluster.revision, self.term + cluster.serial, value) for value in values]
+
+    def count_keys(self, revision):
+        return len(state_at(self._current().records, revision))
+
+    def lease_seconds(self, lease_ids):
+        return [(0, -1)] * len(lease_ids)
+
+    def epoch_id(self):
+        return ""
 
 
 class RewindWorld(World):
@@ -167,7 +181,9 @@ class RewindWorld(World):
         revision = self.random.randrange(oldest, lost.revision)
         self.reused_ids.add(lost.cluster_id)
         records, log = (tuple(item for item in items if item[0] <= revision) for items in (lost.records, lost.log))
-        cluster = self.clusters[0] = replace(lost, revision=revision, records=records, log=log)
+        cluster = self.clusters[0] = replace(
+            lost, serial=lost.serial + 1000, revision=revision, records=records, log=log
+        )
         for _ in range(lost.revision - revision + self.random.randint(-1, 2)):
             cluster.write(b"key%d" % self.random.randrange(6), 4 * next(self.serials) + 1)
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from dualmode.backups.recording import deleting
+
 pytest.importorskip("obstore", reason="pip install 'dualmode[object-storage]'")
 pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'")
 
@@ -13,7 +15,6 @@ from dualmode.backups.format import encryption
 from dualmode.backups.planning import relations
 from dualmode.backups.planning.chains import Chain
 from dualmode.backups.planning.histories import Histories
-from dualmode.backups.recording import taking
 from dualmode.backups.recording.following import _RecentWrites
 from dualmode.backups.restoring.past import Past
 from tests.backups import rewinds
@@ -43,7 +44,7 @@ def newest_by_time(histories, candidate=""):
 @pytest.mark.parametrize(
     ("owner", "name", "bug", "finding"),
     [
-        (taking, "prunable", prune_by_time, "is lost"),
+        (deleting, "prunable", prune_by_time, "is lost"),
         (catalogue, "select_newest", newest_by_time, "lacks the backup|corrupt member|start empty"),
         (relations, "_evidence", lambda *_: relations._Evidence.SAME, "is lost|lacks the backup|not recover"),
         (encryption, "plaintext_size", lambda *_: pytest.approx(0, abs=1e9), "is lost"),

@@ -6,7 +6,7 @@ import os
 import re
 import tempfile
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -28,6 +28,7 @@ _PART_BYTES: Final = 8 << 20
 #: The most parts that S3 and Google Cloud Storage accept for one object.
 _MAX_PARTS: Final = 10_000
 _CONCURRENT_PARTS: Final = 3
+_PAGE_OBJECTS: Final = 1000
 #: obstore's default is to retry for 3 minutes, in silence.
 _RETRIES: Final[RetryConfig] = {
     "max_retries": 5,
@@ -93,13 +94,21 @@ class Bucket:
 
     def names_in(self, folder: str) -> list[str]:
         with self._translated(f"list {self.address_of(folder)}"):
-            return [found["path"].rpartition("/")[2] for found in self._store.list_with_delimiter(folder)["objects"]]
+            paths = (path.rpartition("/") for path, _ in self._objects_in(folder))
+            return [name for parent, _, name in paths if parent == folder]
 
     def size_of(self, name: str) -> int | None:
+        folder = name.rpartition("/")[0]
+        if not folder:
+            return self.sizes().get(name)
         with self._translated(f"list {self.address_of(name)}"):
-            folder = name.rpartition("/")[0]
-            listed = self._store.list_with_delimiter(folder) if folder else self._store.list_with_delimiter()
-            return next((found["size"] for found in listed["objects"] if found["path"] == name), None)
+            return next((size for path, size in self._objects_in(folder, after=name[:-1]) if path == name), None)
+
+    def _objects_in(self, folder: str, after: str | None = None) -> Iterator[tuple[str, int]]:
+        """Yield the path and size of each object that sorts after the path `after`, holding one page at a time."""
+        for page in self._store.list(folder, offset=after, chunk_size=_PAGE_OBJECTS):
+            for found in page:
+                yield found["path"], found["size"]
 
     def read(self, name: str) -> bytes:
         return b"".join(self._chunks(name))
@@ -150,6 +159,13 @@ class Bucket:
             except FileNotFoundError as error:
                 if re.search(BULK_DELETION, str(error)):  # That request succeeds for a missing object.
                     raise
+
+    def delete_all(self, names: list[str]) -> None:
+        with self._translated(f"delete {self.address_of(names[0])}"), suppress(FileNotFoundError):
+            self._store.delete(names)
+            return
+        for name in names:  # Without bulk deletion, obstore stops at an object that another job has deleted.
+            self.delete(name)
 
     def remove_scratch(self, now: float) -> None:
         """Do nothing: temporary files are in TMPDIR."""

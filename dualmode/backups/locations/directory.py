@@ -13,13 +13,12 @@ from typing import Final
 from dualmode.backups.errors import LocationError
 from dualmode.backups.format.names import parse_name
 from dualmode.backups.locations.interface import ABANDONED_SECONDS, Progress
+from dualmode.backups.locations.space import require_space
 from dualmode.runtime import platform
 from dualmode.runtime.directories import sync_directory
 
 #: The start of the name of a temporary directory in which a backup is being taken.
 SCRATCH_PREFIX: Final = ".taking-"
-#: Small files leave this much of the disk free, or a twentieth if that is less. A member may be using the same disk.
-_RESERVE_BYTES: Final = 1 << 30
 
 
 class Directory:
@@ -63,9 +62,7 @@ class Directory:
     def write(self, name: str, data: bytes) -> None:
         target = self._path / name
         with _translated(f"write {target}"):
-            usage = shutil.disk_usage(self._path)
-            if usage.free - len(data) < min(_RESERVE_BYTES, usage.total // 20):
-                raise LocationError(f"cannot write {target}: the disk is nearly full; free some space")
+            require_space(self._path, len(data))
             if not target.parent.is_dir():
                 target.parent.mkdir(mode=0o700, exist_ok=True)
                 sync_directory(self._path)
@@ -100,6 +97,10 @@ class Directory:
     def delete(self, name: str) -> None:
         with _translated(f"delete {self.address_of(name)}"):
             (self._path / name).unlink(missing_ok=True)
+
+    def delete_all(self, names: list[str]) -> None:
+        for name in names:
+            self.delete(name)
 
     def remove_scratch(self, now: float) -> None:
         for path in self._path.glob(f"{SCRATCH_PREFIX}*"):

@@ -62,5 +62,8 @@ class Location(Protocol):
     def delete(self, name: str) -> None:
         """Delete the file `name`, if it exists."""
 
+    def delete_all(self, names: list[str]) -> None:
+        """Delete those of the files that exist, with as few requests as possible. A failure can leave any of them."""
+
     def remove_scratch(self, now: float) -> None:
         """Delete the temporary files of backups that were interrupted long before the Unix time `now`, if possible."""

@@ -8,7 +8,18 @@ confirmed revision, say 100, after the events up to 120 have arrived:
 - If the key differs, the cluster has another past. After a restore without a bump, a watch resumes without a gap.
 - Its header has the cluster's revision, which becomes a mark. The arrival of an event says nothing about its time.
 
-Whenever the read fails in one of these ways, the chain ends, and the job takes a snapshot.
+If the cluster has compacted revision 100 meanwhile, as a compaction up to its current revision does, the reads go to
+revision 120 instead. The events then count if all of this holds:
+
+- The watch and the Raft term are those of the last successful read, so the cluster has not been replaced since.
+- The recently written keys hold what the events say.
+- The cluster has as many keys as the events leave. Of its own revision, a compaction removes only deletions, and each
+  missing deletion would leave one key too many.
+
+A forced or restored cluster can have the same past, but its backups begin another history, in which no restore would
+look for this chain. So the epoch is compared too, for each new watch or term.
+
+Whenever a comparison fails, the chain ends, and the job takes a snapshot.
 """
 
 from __future__ import annotations
@@ -21,7 +32,7 @@ from pathlib import Path
 from typing import Final, NamedTuple, Protocol
 
 from dualmode.api import mvccpb
-from dualmode.backups.errors import BrokenChainError
+from dualmode.backups.errors import BrokenChainError, CompactedReadError
 from dualmode.backups.format.folding import Row, is_deletion, row_name
 from dualmode.backups.format.names import Coverage
 from dualmode.backups.format.segments import Contents, Mark, Segment
@@ -33,6 +44,7 @@ from dualmode.storage.mvcc.keyvalue import key_of
 _COMPARED_WRITES: Final = 32
 _MISSING: Final = sha256().digest()
 _MAX_CACHED_LEASES: Final = 100_000
+_MAX_POSTPONEMENTS: Final = 3
 #: A smaller step back of the clock only costs a few marks.
 _MAX_CLOCK_STEP_SECONDS: Final = 2.0
 
@@ -43,6 +55,7 @@ class Reading(NamedTuple):
     cluster_id: int
     #: The cluster's current revision.
     revision: int
+    term: int
     #: The serialized KeyValue, or b"" if the key did not exist.
     value: bytes
 
@@ -56,11 +69,17 @@ class Upstream(Protocol):
     def receive(self, timeout_seconds: float) -> Sequence[mvccpb.Event]:
         """Return the events of the next whole revisions, or none after the timeout."""
 
-    def read(self, key: bytes, revision: int) -> Reading:
-        """Read `key` at `revision`."""
+    def read(self, keys: Sequence[bytes], revision: int) -> list[Reading]:
+        """Read each of `keys` at `revision`. If that is compacted, the error is a CompactedReadError."""
 
-    def lease_seconds(self, lease_id: int) -> tuple[int, int]:
-        """Return the granted and the remaining TTL of a lease. The first is 0 if it has ended."""
+    def count_keys(self, revision: int) -> int | None:
+        """Return the number of keys at `revision`, or None after any failure."""
+
+    def lease_seconds(self, lease_ids: Sequence[int]) -> list[tuple[int, int]]:
+        """Return the granted and the remaining TTL of each lease. The first is 0 if it has ended."""
+
+    def epoch_id(self) -> str:
+        """Return the cluster's epoch, or "" if it was never forced or restored, or the member does not say."""
 
 
 def last_rows(snapshot: Path) -> list[Row]:
@@ -140,8 +159,8 @@ class _LeaseCache:
         if len(self._known) >= _MAX_CACHED_LEASES:
             self._known.clear()
         unknown = [one for one in lease_ids if one not in self._known or self._known[one][1] <= now]
-        for lease_id in unknown:
-            granted_seconds, remaining_seconds = self._upstream.lease_seconds(lease_id)
+        found = self._upstream.lease_seconds(unknown)
+        for lease_id, (granted_seconds, remaining_seconds) in zip(unknown, found, strict=True):
             self._known[lease_id] = granted_seconds, now + remaining_seconds
         return {one: self._known[one][0] for one in lease_ids if self._known[one][0]}
 
@@ -154,6 +173,8 @@ class _Unconfirmed:
     rows: list[Row] = field(default_factory=list)
     lease_ids: set[int] = field(default_factory=set)
     size_bytes: int = 0
+    #: The number of keys that the rows create, less those that they delete.
+    added_keys: int = 0
 
     def add(self, events: Sequence[mvccpb.Event]) -> None:
         """Add the events of whole revisions. Raises BrokenChainError unless these are the next ones."""
@@ -167,6 +188,10 @@ class _Unconfirmed:
             value = (mvccpb.KeyValue(key=kv.key) if event.type else kv).SerializeToString()
             self.rows.append((row_name(self.revision, sub_revision, bool(event.type)), value))
             self.size_bytes += len(value) + 150  # with Python's objects
+            if event.type:
+                self.added_keys -= 1
+            elif kv.version == 1:
+                self.added_keys += 1
             if kv.lease:
                 self.lease_ids.add(kv.lease)
             sub_revision += 1
@@ -176,13 +201,24 @@ class Follower:
     """The recording of one chain. After an error other than BrokenChainError, `connect` resumes it."""
 
     def __init__(
-        self, upstream: Upstream, first: Segment, cluster_id: int, rows: Sequence[Row], clock: Callable[[], float]
+        self,
+        upstream: Upstream,
+        first: Segment,
+        cluster_id: int,
+        rows: Sequence[Row],
+        clock: Callable[[], float],
+        epoch_id: str = "",
     ) -> None:
         """`first` is the chain's empty segment 0, `rows` are the last ones of its backup, and `clock` is Unix time."""
         self._upstream = upstream
         self._sealed = first
         self._cluster_id = cluster_id
+        self._epoch_id = epoch_id
         self._clock = clock
+        #: The Raft term of the last successful comparison during the current watch.
+        self._term: int | None = None
+        #: The number of keys at `_confirmed`, if the cluster has reported it.
+        self._key_count: int | None = None
         #: Every write up to this revision is in a sealed segment or in `_contents`.
         self._confirmed = first.last
         self._contents = Contents([], [], {})
@@ -192,6 +228,8 @@ class Follower:
         self._unconfirmed = _Unconfirmed(first.last)
         #: The cluster has reached at least this revision.
         self._cluster_revision = first.last
+        #: How many confirmations in a row have waited for the events up to a compacted revision.
+        self._postponements = 0
         self._marks = _PendingMarks()
         self._leases = _LeaseCache(upstream)
 
@@ -199,6 +237,11 @@ class Follower:
     def revision(self) -> int:
         """The last confirmed revision."""
         return self._confirmed
+
+    @property
+    def last_segment(self) -> Segment:
+        """The segment that was sealed last, or the chain's segment 0."""
+        return self._sealed
 
     @property
     def coverage(self) -> Coverage:
@@ -216,9 +259,9 @@ class Follower:
         return bool(self._contents.rows)
 
     @property
-    def has_caught_up(self) -> bool:
-        """Whether the chain has a mark, and so has every write up to some time."""
-        return bool(self._contents.marks)
+    def until(self) -> float:
+        """The Unix time up to which every write is confirmed, or 0 if the chain has not caught up yet."""
+        return self._contents.marks[-1].time if self._contents.marks else 0.0
 
     @property
     def is_behind(self) -> bool:
@@ -229,7 +272,10 @@ class Follower:
         """Watch from the confirmed revision, and check that the cluster still has the same past."""
         self._unconfirmed = _Unconfirmed(self._confirmed)
         self._upstream.watch(self._confirmed + 1)
-        self._compare(self._recent, self._recent.all_keys(), self._confirmed)
+        self._term = None
+        self._check_epoch(self._compare(self._recent, self._recent.all_keys(), self._confirmed))
+        if self._key_count is None:
+            self._key_count = self._upstream.count_keys(self._confirmed)
 
     def receive(self, timeout_seconds: float) -> bool:
         """Take the next events from the watch, and return whether there were any."""
@@ -238,13 +284,46 @@ class Follower:
         return bool(events)
 
     def confirm(self) -> None:
-        """Confirm the events that have been received, and make a mark."""
-        reading = self._compare(self._recent, self._recent.last_keys(), self._confirmed)
+        """Confirm the events that have been received, and make a mark. After a compaction, that may have to wait."""
+        reading: Reading | None
+        try:
+            reading = self._compare(self._recent, self._recent.last_keys(), self._confirmed)
+        except CompactedReadError:
+            if self._key_count is None or self._postponements >= _MAX_POSTPONEMENTS:
+                raise
+            reading = self._compare_after_compaction(self._key_count)
+        if reading is None:
+            self._postponements += 1
+            return
+        self._postponements = 0
+        self._check_epoch(reading)
         self._cluster_revision = reading.revision
         now = int(self._clock() * 1000) / 1000
         ttls = self._leases.ttls(self._unconfirmed.lease_ids, now)
         self._marks.add(Mark(now, reading.revision))
         self._accept(ttls)
+
+    def _compare_after_compaction(self, key_count: int) -> Reading | None:
+        """Compare the last received revision, as the module describes. Return None if that is compacted too."""
+        received = self._unconfirmed
+        writes = self._recent.after(received.rows)
+        try:
+            reading = self._compare(writes, writes.all_keys(), received.revision)
+        except CompactedReadError:
+            return None
+        counted = self._upstream.count_keys(received.revision)
+        if counted is None:
+            return None
+        if reading.term != self._term or counted != key_count + received.added_keys:
+            raise BrokenChainError(f"the cluster has compacted the changes after revision {self._confirmed}")
+        return reading
+
+    def _check_epoch(self, reading: Reading) -> None:
+        """Raise BrokenChainError if the cluster has begun another epoch, which it cannot do within a term."""
+        if reading.term != self._term:
+            if self._upstream.epoch_id() not in ("", self._epoch_id):
+                raise BrokenChainError("the cluster has been forced or restored")
+            self._term = reading.term
 
     def _accept(self, ttls: dict[int, int]) -> None:
         """Move the unconfirmed rows, and the marks that they reach, into the next segment. This cannot fail."""
@@ -254,6 +333,8 @@ class Follower:
         self._contents.marks.extend(self._marks.take_up_to(accepted.revision))
         self._recent = self._recent.after(accepted.rows)
         self._confirmed = accepted.revision
+        if self._key_count is not None:
+            self._key_count += accepted.added_keys
         self._confirmed_bytes += accepted.size_bytes
         self._unconfirmed = _Unconfirmed(accepted.revision)
 
@@ -270,14 +351,14 @@ class Follower:
     def seal(self) -> tuple[Segment, Contents]:
         """Return the next segment, which has everything that has been confirmed since the previous one."""
         previous, contents = self._sealed, self._contents
-        self._sealed = previous._replace(number=previous.number + 1, after=previous.last, last=self._confirmed)
+        self._sealed = Segment(previous.stem, previous.chain_id, previous.number + 1, previous.last, self._confirmed)
         self._contents, self._confirmed_bytes = Contents([], contents.marks[-1:], {}), 0
         return self._sealed, contents
 
     def _compare(self, writes: _RecentWrites, keys: list[bytes], revision: int) -> Reading:
-        """Read `keys` at `revision`, and return the last reading. Raises BrokenChainError if `writes` differ."""
-        for key in keys:
-            reading = self._upstream.read(key, revision)
+        """Read `keys` at `revision`, and return the latest reading. Raises BrokenChainError if `writes` differ."""
+        readings = self._upstream.read(keys, revision)
+        for key, reading in zip(keys, readings, strict=True):
             if self._cluster_id not in (0, reading.cluster_id) or writes.contradict(key, reading.value):
                 raise BrokenChainError(f"the cluster has other data at revision {revision}; it may have been restored")
-        return reading
+        return max(readings, key=lambda reading: reading.revision)

@@ -1,4 +1,4 @@
-"""The file `backup.prom`, for the textfile collector of Prometheus' node exporter."""
+"""A job's metrics, and their files for the textfile collector of Prometheus' node exporter."""
 
 from __future__ import annotations
 
@@ -40,18 +40,21 @@ def metrics_text(taken: BackupResult, at: float) -> str:
     )
 
 
-def write_metrics(directory: Path, taken: BackupResult | None, at: float) -> None:
-    """Report a run, which stored nothing if `taken` is None. Raises OSError.
+def run_text(previous: str, taken: BackupResult | None, at: float) -> str:
+    """Return the metrics that replace `previous` after a run, which stored nothing if `taken` is None.
 
     After a failure the metrics of the last success stay, so that an alert on its age fires.
     """
-    path = directory / _FILE_NAME
     if taken is not None and not taken.problems:
-        text = metrics_text(taken, at)
-    else:
-        lines = path.read_text(encoding="ascii", errors="ignore").splitlines(keepends=True) if path.exists() else []
-        text = "".join(line for line in lines if _FAILED not in line) + _failure(True)
-    _replace(path, text)
+        return metrics_text(taken, at)
+    return "".join(line for line in previous.splitlines(keepends=True) if _FAILED not in line) + _failure(True)
+
+
+def write_metrics(directory: Path, taken: BackupResult | None, at: float) -> None:
+    """Report a run in `directory`, as `run_text` does. Raises OSError."""
+    path = directory / _FILE_NAME
+    previous = path.read_text(encoding="ascii", errors="ignore") if path.exists() else ""
+    _replace(path, run_text(previous, taken, at))
 
 
 def changes_text(until: float) -> str:

@@ -17,7 +17,7 @@ from dualmode.runtime.backoff import Backoff
 _MAX_BYTES: Final = 32 << 20
 _MAX_SEGMENTS: Final = 10_000
 _MAX_FAILED_MARKERS: Final = 100
-_RETRY_SECONDS: Final = (0.5, 10.0)
+_RETRY_SECONDS: Final = (0.5, 5.0)
 
 
 class Spool:
@@ -38,6 +38,8 @@ class Spool:
         self._failed_markers: deque[Coverage] = deque(maxlen=_MAX_FAILED_MARKERS)
         self._changed = threading.Condition()
         self._is_closed = False
+        #: Why the first waiting segment has not been stored, if an attempt has failed.
+        self.error: Exception | None = None
         # A daemon, because an upload cannot be interrupted.
         threading.Thread(target=self._run, name="uploads", daemon=True).start()
 
@@ -80,10 +82,12 @@ class Spool:
             except Exception as error:  # The job must outlive any failure of one upload.
                 self._on_failure(error)
                 if isinstance(file, Segment):
+                    self.error = error
                     with self._changed:
                         self._changed.wait_for(lambda: self._is_closed, backoff.next_delay_seconds())
                     continue
                 self._failed_markers.append(file)
+            self.error = None
             backoff.reset()
             with self._changed:
                 self._waiting_bytes -= len(self._waiting.popleft()[1])

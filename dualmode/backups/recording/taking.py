@@ -1,8 +1,7 @@
 """Take one backup: download a snapshot, verify it, encrypt it, and store it.
 
 A backup succeeds once its hash and structure are verified and it has reached its destinations: the location, a command
-that exits with status 0, or both. Older backups are deleted only after that, and
-only as far as `pruning.py` finds that the new one replaces them.
+that exits with status 0, or both. Older backups are deleted only after that, unless the disk has no space for it.
 """
 
 from __future__ import annotations
@@ -19,21 +18,23 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from dualmode.backups.catalogue import publish, read_chains, read_histories, tidy, write_marker
-from dualmode.backups.errors import LocationError, NoBackupsError
+from dualmode.backups.catalogue import publish, read_histories, write_marker
+from dualmode.backups.errors import DiskFullError, LocationError, NoBackupsError
 from dualmode.backups.format.encryption import encrypt
 from dualmode.backups.format.lineage import read_lineage
 from dualmode.backups.format.names import Coverage, Marker, Record, SourceHealth, backup_name
 from dualmode.backups.format.verification import verify_snapshot
 from dualmode.backups.locations.directory import SCRATCH_PREFIX
 from dualmode.backups.locations.interface import Location, Progress, no_progress
-from dualmode.backups.planning.expiry import coverages, expired_chains
+from dualmode.backups.locations.space import require_space
+from dualmode.backups.planning.expiry import coverages
 from dualmode.backups.planning.histories import Histories
 from dualmode.backups.planning.placing import mergers, place
-from dualmode.backups.planning.pruning import is_replaced, prunable
+from dualmode.backups.planning.pruning import is_replaced
 from dualmode.backups.planning.relations import Origin
 from dualmode.backups.planning.reporting import describe_doubt, problems_of
 from dualmode.backups.planning.retention import KeepRule
+from dualmode.backups.recording.deleting import Expired, delete_expired, find_expired, make_space
 from dualmode.errors import StorageError
 
 #: Saves a snapshot of a running member to the given path, and describes that member.
@@ -73,17 +74,52 @@ def take(
     save: Save,
     progress: Progress = no_progress,
     announce: Callable[[Record, Path], None] | None = None,
+    on_stored: Callable[[], None] = lambda: None,
+    is_hurried: Callable[[], bool] = lambda: False,
 ) -> BackupResult:
-    """Take a backup according to `plan`.
+    """Take a backup according to `plan`. Raises StorageError or the errors of `save`.
 
-    `announce` receives its record and the verified plaintext before it is stored in the location.
-    Raises StorageError or the errors of `save`; existing backups are then kept.
+    `announce` receives its record and the verified plaintext before it is stored in the location. `on_stored` is called
+    before pruning, which ends early once `is_hurried` returns True.
     """
-    taken_at, started = time.time(), time.monotonic()
+    location, started = plan.location, time.monotonic()
+    try:
+        stored = _store(plan, save, progress, announce)
+    except DiskFullError as shortage:
+        if location is None or not make_space(location, shortage, plan.keep, plan.keep_changes_seconds, time.time()):
+            raise
+        stored = _store(plan, save, progress, announce)
+    on_stored()
+    pruning_error, problems = "", list[str]()
+    if location and stored.placement:
+        pruning_error, problems = _prune(location, stored.name, plan, stored.placement, is_hurried)
+    elif stored.health is not SourceHealth.SOUND:
+        problems = [describe_doubt(stored.name, stored.health)]
+    took_seconds = time.monotonic() - started
+    return BackupResult(stored.name, stored.revision, stored.size_bytes, took_seconds, pruning_error, problems)
+
+
+class _Stored(NamedTuple):
+    """A backup that has reached its destinations."""
+
+    name: str
+    revision: int
+    size_bytes: int
+    health: SourceHealth
+    #: None without a location.
+    placement: _Placement | None
+
+
+def _store(
+    plan: BackupPlan, save: Save, progress: Progress, announce: Callable[[Record, Path], None] | None
+) -> _Stored:
+    taken_at = time.time()
     location, directory, histories = plan.location, None, None
     if location is not None:
         directory = location.path
         location.remove_scratch(taken_at)
+        if directory is not None:
+            require_space(directory, 0)  # This spares the member a snapshot that cannot fit.
         # Listed before the snapshot, or a concurrent job's later backup would make the revision seem to go back.
         histories = read_histories(location)
         taken_at = histories.timestamp(taken_at)
@@ -98,6 +134,8 @@ def take(
         revision = verify_snapshot(snapshot, progress)
         name = backup_name(taken_at, revision, bool(plan.recipients))
         placement = _placement(histories, name, origin, snapshot, progress) if histories else None
+        if plan.recipients:
+            require_space(directory or snapshot.parent, snapshot.stat().st_size)
         if announce and placement:
             announce(placement.record, snapshot)
         if plan.recipients:
@@ -113,14 +151,7 @@ def take(
                 progress("records written", count)
                 write_marker(location, marker)
             publish(location, snapshot, name, progress)
-    if location and placement:
-        pruning_error, problems = _prune(location, name, plan, placement)
-    else:
-        pruning_error, problems = (
-            "",
-            [describe_doubt(name, origin.health)] if origin.health is not SourceHealth.SOUND else [],
-        )
-    return BackupResult(name, revision, size_bytes, time.monotonic() - started, pruning_error, problems)
+    return _Stored(name, revision, size_bytes, origin.health, placement)
 
 
 class _Placement(NamedTuple):
@@ -142,7 +173,9 @@ def _placement(earlier: Histories, name: str, origin: Origin, snapshot: Path, pr
     return _Placement(earlier, record, [*earlier.missing_records(), *markers], coverages(earlier, record, lineage))
 
 
-def _prune(location: Location, name: str, plan: BackupPlan, placement: _Placement) -> tuple[str, list[str]]:
+def _prune(
+    location: Location, name: str, plan: BackupPlan, placement: _Placement, is_hurried: Callable[[], bool]
+) -> tuple[str, list[str]]:
     """Delete what the stored backup `name` replaces. Return an error message or "", and the location's problems."""
     now, record, marker_errors = time.time(), placement.record, []
 
@@ -159,30 +192,12 @@ def _prune(location: Location, name: str, plan: BackupPlan, placement: _Placemen
     try:
         histories = read_histories(location)
         histories = histories.merged(list(filter(is_written, mergers(histories, record, placement.earlier))))
-        chains, replaced, expired = read_chains(histories), [], []
+        expired = Expired([], [])
         if not is_replaced(histories, record):
-            replaced = prunable(histories, name, plan.keep, now)
-            expired = expired_chains(histories, chains, name, now - plan.keep_changes_seconds, now)
+            expired = find_expired(histories, name, plan.keep, plan.keep_changes_seconds, now)
     except (LocationError, NoBackupsError) as error:
         return "", [str(error)]
-    error_text, pruned = "", set()
-    # Chains and backups are each deleted oldest first, because a bucket may lock recent objects.
-    try:
-        for chain in reversed(expired):
-            for segment in reversed(chain.segments):  # An interruption leaves a shorter chain, without a gap.
-                location.delete(segment.path)
-            chains.remove(chain)
-    except LocationError as error:
-        error_text = str(error)
-    needed = {chain.segments[0].stem for chain in chains}
-    try:
-        for backup in replaced:
-            if backup.stem not in needed:
-                location.delete(backup.name)
-                pruned.add(backup.stem)
-    except LocationError as error:
-        error_text = str(error)
-    tidy(location, now, pruned)
+    error_text = delete_expired(location, expired, now, is_hurried)
     return error_text, [*marker_errors[:1], *problems_of(histories, now, name)]
 
 

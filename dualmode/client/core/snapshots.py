@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from os import PathLike
@@ -18,6 +19,7 @@ from dualmode.errors import Code
 from dualmode.runtime.platform import sync_file
 
 _SNAPSHOT: Final = "/etcdserverpb.Maintenance/Snapshot"
+_SPACE_CHECK_BYTES: Final = 4 << 20
 
 
 class Saved(NamedTuple):
@@ -27,16 +29,22 @@ class Saved(NamedTuple):
     epochs: SnapshotEpochs
 
 
-async def save_snapshot(cluster: Cluster, file: str | PathLike[str], silence_seconds: float | None = None) -> Saved:
+async def save_snapshot(
+    cluster: Cluster,
+    file: str | PathLike[str],
+    silence_seconds: float | None = None,
+    check_space: Callable[[int], None] | None = None,
+) -> Saved:
     """Save a snapshot. Raises CallError and OSError.
 
     The download fails if the member sends nothing for `silence_seconds`, by default the client's timeout.
+    `check_space` regularly receives the number of bytes that remain to be written, and can raise to stop the download.
     """
     part = f"{os.fspath(file)}.part"
     try:
         with open(part, "wb", opener=partial(os.open, mode=0o600)) as target:  # noqa: ASYNC230 - only fsync is slow
             saved = await cluster.read_stream(
-                _SNAPSHOT, lambda stream, _: _receive(stream, target, silence_seconds or cluster.timeout)
+                _SNAPSHOT, lambda stream, _: _receive(stream, target, silence_seconds or cluster.timeout, check_space)
             )
             if saved is None:
                 raise CallError(Code.DATA_LOSS, "the snapshot is incomplete or corrupt: its hash does not match")
@@ -50,19 +58,24 @@ async def save_snapshot(cluster: Cluster, file: str | PathLike[str], silence_sec
     return saved
 
 
-async def _receive(stream: CallStream, target: IO[bytes], silence_seconds: float) -> Saved | None:
+async def _receive(
+    stream: CallStream, target: IO[bytes], silence_seconds: float, check_space: Callable[[int], None] | None
+) -> Saved | None:
     """Write the snapshot, including its trailing hash. Return None if that does not match."""
     target.seek(0)
     target.truncate()
     digest = hashlib.sha256()
     size, newest_blob = 0, b""  # the last blob is the hash of all before it
-    response = None
+    response, next_check_bytes = None, 0
     stream.send(b"", is_last=True)
     try:
         while (message := await stream.receive(silence_seconds)) is not None:
             response = pb.SnapshotResponse.FromString(message)
             digest.update(newest_blob)
             newest_blob = response.blob
+            if check_space and size >= next_check_bytes:
+                check_space(len(newest_blob) + response.remaining_bytes)
+                next_check_bytes = size + _SPACE_CHECK_BYTES
             size += len(newest_blob)
             target.write(newest_blob)
     except TimeoutError:

@@ -4,29 +4,32 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable
-from contextlib import closing, suppress
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack, closing, suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
 
 from dualmode.backups.format import encryption
 from dualmode.backups.planning.retention import KeepRule, parse_rule
+from dualmode.backups.recording.continuous import ContinuousBackup
 from dualmode.backups.recording.metrics import CHANGES_FILE_NAME, write_metrics
+from dualmode.backups.recording.source import Source
+from dualmode.backups.recording.status import JobStatus
 from dualmode.backups.recording.taking import BackupPlan, BackupResult, command_line, take
 from dualmode.config.durations import SECOND, format_duration
-from dualmode.ctl.backup_endpoints import save_from_healthiest, wait_for_cluster
 from dualmode.ctl.backup_source import location_in
 from dualmode.ctl.call import Call
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import Flag, boolean, duration, text
-from dualmode.ctl.continuous_backup import ContinuousBackup
 from dualmode.ctl.errors import CommandError, Exit, bad_arguments
 from dualmode.ctl.output.go_strings import format_size
-from dualmode.ctl.progress import ProgressPrinter
+from dualmode.ctl.progress import ProgressPrinter, print_status
 from dualmode.ctl.session import Session
+from dualmode.ctl.snapshot_save import save
 from dualmode.ctl.termination import clean_up_on_signal
 from dualmode.errors import DualmodeError
+from dualmode.urls import Url, parse_url
 
 #: The delay before a failed backup is retried, unless the next one is due sooner.
 _RETRY_SECONDS: Final = 60.0
@@ -46,6 +49,7 @@ def _take(
     continuous: bool,
     upload_every: float,
     keep_changes: float,
+    listen_metrics_urls: Sequence[Url],
 ) -> None:
     location = location_in(words) if words else None
     directory = location.path if location else None
@@ -57,6 +61,8 @@ def _take(
         raise bad_arguments("--upload-every needs --continuous")
     if min(upload_every, keep_changes) < 0:
         raise bad_arguments("--upload-every and --keep-changes must be positive")
+    if listen_metrics_urls and not (every or continuous):
+        raise bad_arguments("--listen-metrics-urls needs --every or --continuous")
     every = every or (_CONTINUOUS_EVERY_SECONDS if continuous else 0.0)
     keep_changes = keep_changes or (math.inf if keep == KeepRule() else _KEEP_CHANGES_SECONDS)
     session = Session(call.options)
@@ -65,51 +71,74 @@ def _take(
     plan = BackupPlan(
         location, to_command, keep, encryption.read_recipients(encrypt_for) if encrypt_for else (), keep_changes
     )
-    if every:  # After a boot, the members may start later than this job. That is no failure.
-        with suppress(DualmodeError, OSError):  # The first run reports these.
-            wait_for_cluster(session, min(every, _RETRY_SECONDS))
-    take_one = partial(take, plan, partial(save_from_healthiest, session), ProgressPrinter())
-    if continuous and location is not None:
-        with closing(ContinuousBackup(session, location, plan.recipients, upload_every or _UPLOAD_SECONDS)) as job:
-            _repeat(session, partial(job.take, take_one), job.wait, every, directory)
+    source = Source(session.endpoints, session.cluster, partial(save, session.options))
+    take_one = partial(take, plan, source.save, ProgressPrinter())
+    if not every:
+        if problem := _report(_attempt(take_one, directory), directory):
+            raise problem
         return
-    if every and directory is not None:
-        with suppress(OSError):  # After continuous backup is turned off, its metric would raise the alert for ever.
-            (directory / CHANGES_FILE_NAME).unlink()
-    _repeat(session, take_one, lambda deadline: time.sleep(max(0.0, deadline - time.monotonic())), every, directory)
+    from dualmode.backups.recording.monitoring import publishing  # Other commands need no HTTP server.
+
+    with ExitStack() as stack:
+        wait, lag = _sleep_until, None
+        if continuous:
+            job = stack.enter_context(closing(ContinuousBackup(source, plan, upload_every or _UPLOAD_SECONDS, _log)))
+            take_one, wait, lag = partial(job.take, ProgressPrinter()), job.wait, job.lag
+        elif directory is not None:
+            with suppress(OSError):  # After continuous backup is turned off, its metric would raise the alert for ever.
+                (directory / CHANGES_FILE_NAME).unlink()
+        status = JobStatus(every, _log, lag)
+        stack.enter_context(publishing(status, listen_metrics_urls))
+        # After a boot, the members may start later than this job. That is no failure, and the first run reports others.
+        with suppress(DualmodeError, OSError):
+            source.wait_for_quorum(min(every, _RETRY_SECONDS), _log)
+        while True:
+            started = time.monotonic()
+            is_stored = _take_scheduled(take_one, directory, status)
+            wait(started + (every if is_stored else min(every, _RETRY_SECONDS)))
 
 
-def _repeat(
-    session: Session,
-    take_one: Callable[[], BackupResult],
-    wait: Callable[[float], None],
-    every: float,
-    directory: Path | None,
-) -> None:
-    """Take one backup, or one every `every` seconds. `wait` returns by the `time.monotonic` value that it is given."""
-    while True:
-        started = time.monotonic()
-        pause_seconds = every
-        try:
-            taken = take_one()
-        except Exception as error:  # A scheduled job must outlive any failure of one run.
-            with suppress(OSError):
-                _write_metrics(None, directory)
-            if not every:
-                raise
-            cause = error if isinstance(error, DualmodeError | OSError) else repr(error)
-            problem: CommandError | None = CommandError(f"the backup failed and will be retried: {cause}")
-            pause_seconds = min(every, _RETRY_SECONDS)
-        else:
-            problem = _report(taken, directory)
-        if not every:
-            if problem:
-                raise problem
-            return
-        if problem:
-            with suppress(OSError):  # The log may be on the disk that is full.
-                session.warn(str(problem))
-        wait(started + pause_seconds)
+def _log(line: str) -> None:
+    with suppress(OSError):  # The log may be on the disk that is full.
+        print_status(line)
+
+
+def _sleep_until(deadline: float) -> None:
+    time.sleep(max(0.0, deadline - time.monotonic()))
+
+
+def _metrics_urls(given: str) -> list[Url]:
+    urls = [parse_url(part) for part in given.split(",") if part.strip()]
+    if any(url.scheme != "http" for url in urls):
+        raise ValueError("a backup job listens only on http:// URLs")
+    return urls
+
+
+def _attempt(take_one: Callable[[], BackupResult], directory: Path | None) -> BackupResult:
+    """Return `take_one()`, and record its failure in the metrics file."""
+    try:
+        return take_one()
+    except Exception:
+        with suppress(OSError):
+            _write_metrics(None, directory)
+        raise
+
+
+def _take_scheduled(take_one: Callable[[], BackupResult], directory: Path | None, status: JobStatus) -> bool:
+    """Take and report one backup, and return whether it was stored."""
+    try:
+        taken = _attempt(take_one, directory)
+    except Exception as error:  # A scheduled job must outlive any failure of one run.
+        cause = error if isinstance(error, DualmodeError | OSError) else repr(error)
+        problem = f"the backup failed and will be retried: {cause}"
+        status.note_run(None, problem)
+        _log(problem)
+        return False
+    problem = str(_report(taken, directory) or "")
+    status.note_run(taken, problem)
+    if problem:
+        _log(problem)
+    return True
 
 
 def _report(taken: BackupResult, directory: Path | None) -> CommandError | None:
@@ -160,5 +189,11 @@ TAKE: Final = Command(
         boolean("continuous", "Keep running, and also store every change between the backups. Implies --every 1h."),
         duration("upload-every", "With --continuous, store the changes at this interval (default 10s)."),
         duration("keep-changes", "Keep changes and their backups this long (default 24h with --keep, else for ever)."),
+        Flag(
+            "listen-metrics-urls",
+            _metrics_urls,
+            (),
+            "With --every or --continuous, serve /readyz, /livez and /metrics at these http:// URLs.",
+        ),
     ],
 )

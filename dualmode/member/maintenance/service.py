@@ -14,6 +14,7 @@ from google.protobuf.message import Message
 
 from dualmode import errors
 from dualmode.api import etcdserverpb, membershippb
+from dualmode.api.snapshot_epochs import EPOCH_REQUEST, SnapshotEpochs
 from dualmode.config.durations import format_duration
 from dualmode.errors import Code, NoSpaceError, RpcError, fixed_error
 from dualmode.member.lease.interface import ProposeFor
@@ -22,6 +23,7 @@ from dualmode.member.maintenance.hashes import Hasher
 from dualmode.member.replica.replica import Replica
 from dualmode.member.state import downgrade
 from dualmode.member.state.auth.caller import ANONYMOUS
+from dualmode.peer.epoch import Epoch
 from dualmode.rpc.calls import Kind, Method, Turn, UnaryCall
 from dualmode.rpc.decode import decode
 from dualmode.rpc.local_calls import AwaitableReply
@@ -49,10 +51,12 @@ class MaintenanceService:
         store_guard: trio.Lock,
         propose: ProposeFor,
         turn: Turn,
+        epoch: Callable[[], Epoch | None],
     ) -> None:
         """Create the service. `turn` is awaited between the steps of a hash."""
         self._replica = replica
         self._propose = propose
+        self._epoch = epoch
         self._quota_bytes = quota_bytes
         self._heartbeat_seconds = heartbeat_seconds
         self.hasher = Hasher(replica.store, turn=turn)
@@ -106,6 +110,8 @@ class MaintenanceService:
                 enabled=applier.downgrade.is_enabled, targetVersion=applier.downgrade.target_version
             ),
         )
+        if message == EPOCH_REQUEST and (epoch := self._epoch()):
+            response.MergeFromString(SnapshotEpochs((epoch.id,)).encode())
         self._respond(call, response)
 
     def alarm(self, call: UnaryCall, message: bytes) -> None:

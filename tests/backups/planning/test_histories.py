@@ -21,7 +21,7 @@ from dualmode.backups.catalogue import newest_backup
 from dualmode.backups.format.names import SourceHealth, backup_name
 from dualmode.backups.locations.directory import Directory
 from dualmode.backups.planning.relations import Origin
-from dualmode.ctl import backup_endpoints
+from dualmode.backups.recording.source import Source
 from dualmode.ctl.snapshot_save import save
 from tests.backups.commands import run_backup
 from tests.backups.listing import list_backups
@@ -208,12 +208,12 @@ def test_a_backup_waits_for_an_election(tmp_path):
 def test_the_healthiest_endpoint_supplies_the_backup(member, tmp_path, monkeypatch, health, expected, status):
     tried, origins = [], {name: Origin(1, SourceHealth(word)) for name, word in zip("abc", health.split(), strict=True)}
 
-    def save_from(options, path, endpoint):
+    def save_from(options, path, endpoint, check_space):
         tried.append(endpoint)
         return save(options, path, member.url)
 
-    monkeypatch.setattr(backup_endpoints, "examine", lambda session, endpoint, **_: origins[endpoint])
-    monkeypatch.setattr(backup_endpoints, "save", save_from)
+    monkeypatch.setattr(Source, "examine", lambda source, endpoint, **_: origins[endpoint])
+    monkeypatch.setattr("dualmode.ctl.commands.take.save", save_from)
     assert run_backup("take", tmp_path, "--endpoints", "a,b,c") == status
     assert tried == [expected]
 
@@ -278,7 +278,7 @@ def test_a_scheduled_job_survives_an_unexpected_error(member, tmp_path, monkeypa
         if len(pauses) == 2:
             raise SystemExit(0)
 
-    monkeypatch.setattr(backup_endpoints, "save", fail_once)
+    monkeypatch.setattr("dualmode.ctl.commands.take.save", fail_once)
     monkeypatch.setattr("dualmode.ctl.commands.take.time.sleep", sleep)
     with pytest.raises(SystemExit):
         take(member, tmp_path, "--every", "1h")
@@ -314,10 +314,10 @@ main(sys.argv[1:], {})
 
 def test_a_member_that_starts_during_a_backup_stays_in_its_history(tmp_path, monkeypatch):
     """It responds only after it has been examined, and has compacted the last write of the previous backup."""
-    real_examine = backup_endpoints.examine
+    real_examine = Source.examine
 
-    def examine_too_early(session, endpoint):
-        monkeypatch.setattr(backup_endpoints, "examine", real_examine)
+    def examine_too_early(source, endpoint):
+        monkeypatch.setattr(Source, "examine", real_examine)
         return Origin(0, SourceHealth.ISOLATED)
 
     with dualmode.Member() as member:
@@ -326,7 +326,7 @@ def test_a_member_that_starts_during_a_backup_stays_in_its_history(tmp_path, mon
         put(member, b="2")
         with connect(member) as client:
             client.Compact(revision=client.Status().header.revision, physical=True)
-        monkeypatch.setattr(backup_endpoints, "examine", examine_too_early)
+        monkeypatch.setattr(Source, "examine", examine_too_early)
         assert [take(member, tmp_path) for _ in range(2)] == [1, 0]
     assert len(names_in(tmp_path)) == 1
 

@@ -73,7 +73,7 @@ def test_an_unattended_member_restores_every_stored_write_from_an_encrypted_buck
     flags = ("--encrypt-for", secret.to_public())
     small_spool = {
         ("dualmode.backups.recording.spool", "_MAX_BYTES"): 5000,
-        ("dualmode.ctl.continuous_backup", "_SEGMENT_BYTES"): 5000,
+        ("dualmode.backups.recording.recorder", "_SEGMENT_BYTES"): 5000,
     }
     with dualmode.Member() as member, running_job(s3.url, member.url, *flags, limits=small_spool):
         lease = ctl(member.url, capsys, "lease grant 900").split()[1]
@@ -145,7 +145,7 @@ def test_a_directory_is_searched_restored_and_checked(tmp_path, capsys):
 
 
 def test_a_change_of_users_begins_a_chain_that_continues_the_previous_one(tmp_path, capsys):
-    backups, limits = tmp_path / "b", {("dualmode.ctl.continuous_backup", "_AUTH_SNAPSHOT_SECONDS"): 0}
+    backups, limits = tmp_path / "b", {("dualmode.backups.recording.continuous", "_AUTH_SNAPSHOT_SECONDS"): 0}
     with dualmode.Member() as member, running_job(backups, member.url, limits=limits):
         for revision, command in enumerate(("put a/2 x", "put a/1 y", "put a/3 z", "del --prefix a/", "put b z"), 2):
             ctl(member.url, capsys, command)

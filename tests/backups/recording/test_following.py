@@ -44,14 +44,44 @@ def test_another_past_is_noticed_although_its_id_revision_and_last_write_are_the
         follower.connect()
 
 
-def test_events_from_exactly_the_compacted_revision_are_not_stored():
-    clusters = [cluster_with((b"a", 1))]
-    follower = following(clusters)
-    clusters[0].compact()
+def test_a_revision_whose_deletion_was_compacted_before_it_was_sent_is_not_stored():
+    cluster = cluster_with((b"deleted", 1), *((b"key%d" % number, 1) for number in range(40)))
+    follower = following([cluster])
+    follower.receive(0)
+    follower.confirm()
+    follower.seal()
+    cluster.write(b"deleted", 4)
+    cluster.revision -= 1  # One transaction has both writes.
+    cluster.write(b"key0", 2)
+    cluster.compact()
     assert follower.receive(0)
-    with pytest.raises(BrokenChainError):
+    with pytest.raises(BrokenChainError, match="compacted"):
         follower.confirm()
     assert follower.seal()[1].rows == []
+
+
+def test_a_chain_outlives_a_compaction_of_the_events_that_it_has_received():
+    cluster = cluster_with((b"a", 1), (b"b", 2), (b"a", 4))
+    follower = following([cluster])
+    follower.receive(0)
+    cluster.write(b"in flight", 1)
+    cluster.compact()
+    follower.confirm()
+    assert follower.revision == 1
+    follower.receive(0)
+    follower.confirm()
+    assert len(follower.seal()[1].rows) == 4
+
+
+def test_a_compaction_in_another_term_ends_the_chain(monkeypatch):
+    """Behind a proxy, the watch could have moved to another cluster, whose past can no longer be compared."""
+    cluster = cluster_with((b"a", 1))
+    follower = following([cluster])
+    follower.receive(0)
+    cluster.compact()
+    monkeypatch.setattr(ModelUpstream, "term", 3)
+    with pytest.raises(BrokenChainError, match="compacted"):
+        follower.confirm()
 
 
 def test_a_mark_waits_until_the_watch_has_caught_up():
@@ -109,7 +139,7 @@ def test_history_is_left_out_so_that_a_restore_fits_the_quota(world):
 
 @pytest.mark.parametrize(("granted_seconds", "restored_seconds"), [(900, 900), (0, 60)])
 def test_a_key_is_restored_with_its_lease(world, monkeypatch, granted_seconds, restored_seconds):
-    monkeypatch.setattr(ModelUpstream, "lease_seconds", lambda *_: (granted_seconds, 5), raising=False)
+    monkeypatch.setattr(ModelUpstream, "lease_seconds", lambda _, ids: [(granted_seconds, 5)] * len(ids))
     world.clusters[0].write(b"lock", 1)
     world.clusters[0].records[-1][1].lease = -5
     world.follow(delay_chance=0)

@@ -2,23 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import time
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from dualmode.api import mvccpb
-from dualmode.backups.errors import BrokenChainError
+from dualmode.api.snapshot_epochs import EPOCH_REQUEST, epochs_in
+from dualmode.backups.errors import BrokenChainError, CompactedReadError
 from dualmode.backups.recording.following import Reading
-from dualmode.client.core.cluster import REQUIRE_LEADER
+from dualmode.client.core.cluster import REQUIRE_LEADER, Cluster
 from dualmode.client.core.link import CallStream, finish
-from dualmode.client.drivers.blocking import BlockingLink
 from dualmode.client.status import CallError
-from dualmode.ctl.session import Session
 from dualmode.errors import Code
 
-_LOST_REVISION: Final = (errors.COMPACTED.message, errors.FUTURE_REVISION.message)
+#: The most calls in flight. Load balancers commonly allow 100 streams per connection, and the watch has one.
+_CONCURRENT_CALLS: Final = 96
 
 
 class ClusterUpstream:
@@ -27,9 +28,8 @@ class ClusterUpstream:
     The client's own watch is not used, because it hides the reconnections after which the past must be compared.
     """
 
-    def __init__(self, session: Session) -> None:
-        self._link = BlockingLink()
-        self._cluster = session.cluster(self._link)
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
         self._stream: CallStream | None = None
         self._fragments: list[mvccpb.Event] = []
 
@@ -73,20 +73,31 @@ class ClusterUpstream:
             raise CallError(Code.UNAVAILABLE, response.cancel_reason or "the server cancelled the watch")
         return response
 
-    def read(self, key: bytes, revision: int) -> Reading:
+    def read(self, keys: Sequence[bytes], revision: int) -> list[Reading]:
+        requests = [pb.RangeRequest(key=key, revision=revision) for key in keys]
         try:
-            response = self._call("KV/Range", pb.RangeRequest(key=key, revision=revision), pb.RangeResponse)
+            return [_reading(response) for response in self._call_all("KV/Range", requests, pb.RangeResponse)]
         except CallError as error:
-            if error.message in _LOST_REVISION:
+            if error.message == errors.COMPACTED.message:
+                raise CompactedReadError(f"cannot read revision {revision}: {error.message}") from None
+            if error.message == errors.FUTURE_REVISION.message:
                 raise BrokenChainError(f"cannot read revision {revision}: {error.message}") from None
             raise
-        value = b"".join(kv.SerializeToString() for kv in response.kvs)
-        return Reading(response.header.cluster_id, response.header.revision, value)
 
-    def lease_seconds(self, lease_id: int) -> tuple[int, int]:
-        request = pb.LeaseTimeToLiveRequest(ID=lease_id)
-        response = self._call("Lease/LeaseTimeToLive", request, pb.LeaseTimeToLiveResponse)
-        return max(0, response.grantedTTL), response.TTL
+    def count_keys(self, revision: int) -> int | None:
+        request = pb.RangeRequest(key=b"\0", range_end=b"\0", revision=revision, count_only=True)
+        with suppress(CallError):
+            return int(self._call("KV/Range", request, pb.RangeResponse).count)
+        return None
+
+    def lease_seconds(self, lease_ids: Sequence[int]) -> list[tuple[int, int]]:
+        requests = [pb.LeaseTimeToLiveRequest(ID=lease_id) for lease_id in lease_ids]
+        responses = self._call_all("Lease/LeaseTimeToLive", requests, pb.LeaseTimeToLiveResponse)
+        return [(max(0, response.grantedTTL), response.TTL) for response in responses]
+
+    def epoch_id(self) -> str:
+        request = pb.StatusRequest.FromString(EPOCH_REQUEST)
+        return epochs_in(self._call("Maintenance/Status", request, pb.StatusResponse)).current_id
 
     def auth_state(self) -> tuple[bool, int] | None:
         """Return a value that changes with the users and roles, or None if the cluster does not say."""
@@ -98,8 +109,43 @@ class ClusterUpstream:
     def close(self) -> None:
         """Close the connections."""
         self.stop_watching()
-        finish(self._link.close())
+        finish(self._cluster.link.close())
 
     def _call(self, method: str, request: Any, response_class: Any) -> Any:
         path = f"/etcdserverpb.{method}"
         return finish(self._cluster.call(path, request, response_class, repeatable=True, needs_leader=True))
+
+    def _call_all(self, method: str, requests: Sequence[Any], response_class: Any) -> Iterator[Any]:
+        """Yield the responses in order. Many calls share each round trip."""
+        for start in range(0, len(requests), _CONCURRENT_CALLS):
+            batch = requests[start : start + _CONCURRENT_CALLS]
+            for request, message in zip(batch, self._try_concurrently(method, batch), strict=True):
+                if message is None:  # The ordinary call logs in again, fails over, and waits for a rate limit.
+                    yield self._call(method, request, response_class)
+                else:
+                    yield response_class.FromString(message)
+
+    def _try_concurrently(self, method: str, requests: Sequence[Any]) -> list[bytes | None]:
+        """Make one attempt at each call. Return the serialized responses, with None for each failure."""
+        streams = []
+        messages: list[bytes | None] = []
+        try:
+            for request in requests:
+                streams.append(finish(self._cluster.stream(f"/etcdserverpb.{method}", REQUIRE_LEADER)))
+                streams[-1].send(request.SerializeToString(), is_last=True)
+            deadline = time.monotonic() + self._cluster.timeout
+            for stream in streams:
+                try:
+                    finish(stream.complete(deadline))
+                    messages.append(finish(stream.receive()))
+                except CallError:
+                    messages.append(None)
+        finally:
+            for stream in streams:
+                stream.cancel()
+        return messages
+
+
+def _reading(response: pb.RangeResponse) -> Reading:
+    header, value = response.header, b"".join(kv.SerializeToString() for kv in response.kvs)
+    return Reading(header.cluster_id, header.revision, header.raft_term, value)

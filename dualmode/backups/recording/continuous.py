@@ -1,0 +1,190 @@
+"""Run the chains of `backup take --continuous`, each in a thread, and decide when another snapshot is needed."""
+
+from __future__ import annotations
+
+import secrets
+import time
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Final
+
+from dualmode.backups.errors import DiskFullError, LocationError
+from dualmode.backups.format.folding import Row
+from dualmode.backups.format.names import Record, SourceHealth
+from dualmode.backups.format.segments import Contents, Segment, encode
+from dualmode.backups.locations.interface import Progress
+from dualmode.backups.planning.relations import Origin
+from dualmode.backups.recording.following import Follower, last_rows
+from dualmode.backups.recording.metrics import write_changes_metric
+from dualmode.backups.recording.recorder import Output, Recorder
+from dualmode.backups.recording.source import Source
+from dualmode.backups.recording.spool import Spool
+from dualmode.backups.recording.status import Lag, Log, Warnings
+from dualmode.backups.recording.taking import BackupPlan, BackupResult, take
+from dualmode.client.status import CallError
+
+_CHECK_SECONDS: Final = 0.5
+#: The least time between the starts of two snapshots, unless uploads or scheduled backups are more frequent.
+_SNAPSHOT_SECONDS: Final = 10.0
+#: The least time between a snapshot and the next one that a change of users causes.
+_AUTH_SNAPSHOT_SECONDS: Final = 60.0
+#: How long a snapshot or a shutdown waits for a chain's last uploads. It exceeds the spool's longest retry delay.
+_DRAIN_SECONDS: Final = 15.0
+_SHUTDOWN_SECONDS: Final = 5.0
+
+
+class ContinuousBackup:
+    """The chains of one job. A chain continues during the next snapshot, until that one's chain has caught up."""
+
+    def __init__(self, source: Source, plan: BackupPlan, upload_seconds: float, log: Log) -> None:
+        assert plan.location is not None, "changes need a location"
+        self._source = source
+        self._plan = plan
+        self._location = plan.location
+        self._upload_seconds = upload_seconds
+        self._log = log
+        self._upload_warnings = Warnings(log)
+        self._upstream = source.upstream()
+        self._spool = Spool(self._location, self._on_stored, self._on_upload_failure)
+        #: Oldest first. The list is replaced, never changed, because other threads read it.
+        self._recorders: list[Recorder] = []
+        #: The start of the next chain, if the last snapshot is from a sound member.
+        self._announced: tuple[Segment, int, list[Row]] | None = None
+        #: Neither is later than the last snapshot, so that no change can fall in between.
+        self._auth_state: tuple[bool, int] | None = None
+        self._epoch_id = ""
+        #: Whether the last backup that was stored is from an isolated or corrupt member.
+        self._is_doubtful = False
+        #: The `time.monotonic` value before which no unscheduled snapshot starts.
+        self._rests_until = 0.0
+        #: The `time.monotonic` value up to which every write is stored, or at which the job started.
+        self._stored_until = time.monotonic()
+
+    def take(self, progress: Progress) -> BackupResult:
+        """Take a backup. If it is sound, begin its chain before anything is pruned."""
+        self._announced = None
+        if not self._recorders:  # If the cluster was wiped, the comparison with these changes reports that right away.
+            self._spool.drain(_DRAIN_SECONDS)
+        started = time.monotonic()
+        auth_state = self._upstream.auth_state()
+        # New connections reach the same member as the chain's will. In a mixed cluster, only some name the epoch.
+        with suppress(CallError), closing(self._source.upstream()) as upstream:
+            self._epoch_id = upstream.epoch_id() or self._epoch_id
+
+        def on_stored() -> None:
+            self._rest_after(started)
+            self._is_doubtful = self._announced is None
+            if self._announced is not None:
+                self._auth_state = auth_state
+                self._stored_until = max(self._stored_until, started)
+                self._begin(*self._announced)
+
+        try:
+            return take(self._plan, self._save, progress, self._announce, on_stored, self._has_no_chain)
+        except Exception:
+            self._rest_after(started)
+            raise
+
+    def _rest_after(self, started: float) -> None:
+        """Make sure that chains which keep breaking occupy a member with snapshots at most half of the time."""
+        took_seconds = time.monotonic() - started
+        self._rests_until = started + max(2 * took_seconds, min(self._upload_seconds, _SNAPSHOT_SECONDS))
+
+    def _save(self, path: Path) -> Origin:
+        origin = self._source.save(path)
+        self._epoch_id = origin.epochs.current_id or self._epoch_id
+        return origin
+
+    def _announce(self, record: Record, snapshot: Path) -> None:
+        if record.health is SourceHealth.SOUND:
+            first = Segment(record.stem, secrets.token_hex(4), 0, record.revision, record.revision)
+            first, data = encode(first, Contents([], [], {}), self._plan.recipients)
+            self._announced = first, record.cluster_id, last_rows(snapshot)
+            # It precedes the backup, so that another job cannot prune that before the first changes are stored.
+            with suppress(LocationError):  # The snapshot matters more.
+                self._location.write(first.path, data)
+
+    def _begin(self, first: Segment, cluster_id: int, rows: list[Row]) -> None:
+        upstream = self._source.upstream()
+        follower = Follower(upstream, first, cluster_id, rows, time.time, self._epoch_id)
+        for superfluous in self._recorders[1:]:  # It has not caught up in a whole period.
+            superfluous.stop.set()
+        output = Output(self._spool, self._plan.recipients, self._upload_seconds, self._note_stored, self._log)
+        recorder = Recorder(upstream, follower, output, self._recorders)
+        self._recorders = [*self._recorders, recorder]
+        recorder.thread.start()
+
+    def wait(self, deadline: float) -> None:
+        """Return at the `time.monotonic` value `deadline`, or earlier if a snapshot is needed."""
+        auth_at = time.monotonic() + _AUTH_SNAPSHOT_SECONDS
+        self._tend()
+        while (now := time.monotonic()) < deadline:
+            time.sleep(min(deadline - now, _CHECK_SECONDS))
+            if self._needs_snapshot() and now >= self._rests_until and self._source.has_sound_member():
+                return
+            if now >= auth_at:
+                auth_at = now + self._upload_seconds
+                if self._upstream.auth_state() not in (None, self._auth_state):
+                    return
+
+    def _needs_snapshot(self) -> bool:
+        # On a full disk, a snapshot prunes, and allows the current chain to expire in its turn.
+        return self._has_no_chain() or self._is_doubtful or isinstance(self._spool.error, DiskFullError)
+
+    def _has_no_chain(self) -> bool:
+        self._tend()
+        return not self._recorders
+
+    def _tend(self) -> None:
+        """Forget the chains that have ended, and stop those that the latest one has taken over from."""
+        ended = [recorder for recorder in self._recorders if not recorder.thread.is_alive()]
+        self._recorders = [recorder for recorder in self._recorders if recorder not in ended]
+        for recorder in ended:
+            # The chain has no other file and gets none. This empty one would only exempt its backup from --keep.
+            if recorder.last_segment.number == 0:
+                with suppress(LocationError):
+                    self._location.delete(recorder.last_segment.path)
+        if self._recorders and self._recorders[-1].has_taken_over:
+            for replaced in self._recorders[:-1]:
+                replaced.stop.set()
+
+    def lag(self) -> Lag:
+        """Return how far the location is behind the cluster. Any thread may call this."""
+        recorders = self._recorders
+        if error := self._spool.error:
+            cause = str(error)
+        elif not self._spool.is_empty:
+            cause = f"the uploads to {self._location} are slow"
+        elif not recorders:
+            cause = "it needs a full backup from a healthy member"
+        elif error := recorders[-1].error:
+            cause = f"cannot follow the cluster's changes: {error}"
+        else:
+            cause = "the changes arrive too slowly; check the job's CPU and its connection to the cluster"
+        return Lag(time.monotonic() - self._stored_until, self._upload_seconds, cause)
+
+    def _note_stored(self, until: float) -> None:
+        """Record that every write up to the Unix time `until` is stored."""
+        age_seconds = time.time() - until
+        if age_seconds >= 0:  # Otherwise the clock has gone back, and the age is unknown.
+            self._stored_until = max(self._stored_until, time.monotonic() - age_seconds)
+
+    def _on_stored(self, segment: Segment) -> None:
+        self._note_stored(segment.until)
+        if self._location.path is not None and segment.until:
+            with suppress(OSError):  # The metric then grows old, which raises the alert.
+                write_changes_metric(self._location.path, segment.until)
+
+    def _on_upload_failure(self, error: Exception) -> None:
+        self._upload_warnings.warn(f"cannot store the changes, and will retry: {error}")
+
+    def close(self) -> None:
+        """Store what has been recorded, as far as a few seconds allow."""
+        for recorder in self._recorders:
+            recorder.stop.set()
+        for recorder in self._recorders:
+            recorder.thread.join(_SHUTDOWN_SECONDS)
+        if not self._spool.drain(_DRAIN_SECONDS):
+            self._log("the last changes could not be stored; `dualmode backup list` shows the last stored revision")
+        self._spool.close()
+        self._upstream.close()
