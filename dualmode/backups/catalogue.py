@@ -13,7 +13,6 @@ from dualmode.backups.errors import LocationError
 from dualmode.backups.format.listing import Backup, Listing, read_listing
 from dualmode.backups.format.names import Marker, Record, Upload
 from dualmode.backups.locations.interface import CHANGES_FOLDER, Location, Progress
-from dualmode.backups.planning.chains import Chain, group_chains
 from dualmode.backups.planning.histories import Histories
 from dualmode.backups.planning.leftovers import late_confirmations, leftover_files
 from dualmode.backups.planning.placing import acceptance
@@ -28,11 +27,6 @@ def read_histories(location: Location) -> Histories:
     """Return the histories that `location` has now."""
     listing = _listing(location)
     return Histories(replace(listing, changes=location.names_in(CHANGES_FOLDER) if listing.has_changes else ()))
-
-
-def read_chains(histories: Histories) -> list[Chain]:
-    """Return the chains in the location of `histories`, those with the latest backup first."""
-    return group_chains(histories, histories.listing.changes)
 
 
 def newest_backup(location: Location, candidate: str = "") -> Backup:

@@ -18,6 +18,10 @@ class DiskFullError(LocationError):
         self.missing_bytes = missing_bytes
 
 
+class MissingSourceError(LocationError):
+    """The named file or directory does not exist, which never counts as a location without backups."""
+
+
 class NoBackupsError(StorageError):
     """The location was listed, and it does not have the requested backup."""
 
@@ -29,9 +33,22 @@ class AmbiguousBackupsError(StorageError):
 class DamagedBackupError(StorageError):
     """A backup is truncated, corrupt or not what its name declares."""
 
+    def __init__(self, message: str, alternative: str = "") -> None:
+        super().__init__(message)
+        #: The name of the backup that the message recommends instead, if any.
+        self.alternative = alternative
+
 
 class WrongKeyError(DualmodeError):
     """The backup is encrypted, and no key that decrypts it was given. The file itself may be intact."""
+
+
+class MissingKeyError(WrongKeyError):
+    """The backup is encrypted, and no key at all was given."""
+
+
+class CheckFailedError(StorageError):
+    """A restore of the newest state would fail, or lose more than is allowed."""
 
 
 class UnrestorablePointError(StorageError):

@@ -21,7 +21,8 @@ _UNITS: Final = {
 }
 #: Go's time.Duration is a signed 64-bit count of nanoseconds, or about 292 years.
 MAX_NANOSECONDS: Final = 2**63 - 1
-_PART: Final = re.compile(rf"([0-9]*)(?:\.([0-9]*))?({'|'.join(_UNITS)})")
+_PERIOD_UNITS: Final = _UNITS | {"d": 24 * _UNITS["h"], "w": 7 * 24 * _UNITS["h"]}
+_PART: Final = re.compile(rf"([0-9]*)(?:\.([0-9]*))?({'|'.join(_PERIOD_UNITS)})")
 #: Maximum length of a duration string.
 _MAX_CHARACTERS: Final = 64
 #: Scale factor for summing components exactly, whatever their number of decimals.
@@ -30,6 +31,15 @@ _EXACT: Final[int] = 10**_MAX_CHARACTERS
 
 def parse_duration(text: str) -> int:
     """Parse a Go duration into nanoseconds. Raises ValueError with Go's wording if `text` is invalid."""
+    return _parse(text, _UNITS)
+
+
+def parse_period(text: str) -> int:
+    """Parse a Go duration that may also have days and weeks, such as "1d12h", into nanoseconds. Raises ValueError."""
+    return _parse(text, _PERIOD_UNITS)
+
+
+def _parse(text: str, units: dict[str, int]) -> int:
     sign, rest = (-1, text[1:]) if text.startswith("-") else (1, text.removeprefix("+"))
     if rest == "0":
         return 0
@@ -38,10 +48,10 @@ def parse_duration(text: str) -> int:
     total = position = 0
     while position < len(rest):
         part = _PART.match(rest, position)
-        if part is None or not (part[1] or part[2]):
+        if part is None or not (part[1] or part[2]) or part[3] not in units:
             raise ValueError(_problem(text, rest[position:]))
         whole, decimals = part[1], part[2] or ""
-        total += int(whole + decimals.ljust(_MAX_CHARACTERS, "0")) * _UNITS[part[3]]
+        total += int(whole + decimals.ljust(_MAX_CHARACTERS, "0")) * units[part[3]]
         position = part.end()
     nanoseconds = total // _EXACT  # Go also truncates fractions of a nanosecond.
     if nanoseconds > MAX_NANOSECONDS:

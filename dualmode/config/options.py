@@ -257,7 +257,7 @@ GROUPS: Final = (
                    "--restore-from provides a backup. Set it once the cluster exists.", since=DUALMODE),
             Option("restore-from", TEXT, "",
                    "With --cluster-hosts, start a cluster whose members are all empty from the newest backup in this "
-                   "directory or at this s3://, gs:// or az:// URL.", since=DUALMODE),
+                   "directory or at this s3://, gs:// or az:// URL, or from this snapshot file.", since=DUALMODE),
             Option("restore-candidate", TEXT, "",
                    "Name of the backup to restore if --restore-from has several candidates for the newest one.",
                    since=DUALMODE),
@@ -299,8 +299,8 @@ GROUPS: Final = (
             Option("auto-compaction-mode", choice("periodic", "revision", aliases={"": "periodic"}), "periodic",
                    "Whether --auto-compaction-retention is a duration (periodic) or a number of revisions (revision)."),
             Option("auto-compaction-retention", TEXT, "0",
-                   "Key history that automatic compaction retains: a duration such as 5m in periodic mode (a bare "
-                   "number means hours), or a number of revisions in revision mode. 0 disables automatic compaction."),
+                   "Key history that automatic compaction retains: a duration such as 5m or 7d in periodic mode (a "
+                   "bare number means hours), or a number of revisions in revision mode. 0 disables it."),
             Option("compaction-batch-limit", COUNT, str(COMPACTION_STEP_ROWS),
                    "Maximum number of revisions processed in one compaction batch. 0 selects the default.",
                    aliases=("experimental-compaction-batch-limit",)),

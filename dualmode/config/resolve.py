@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from dualmode.config.durations import SECOND, parse_duration
+from dualmode.config.durations import SECOND, parse_period
 from dualmode.config.features import has_gate, is_enabled
 from dualmode.config.option import Mode
 from dualmode.config.options import BY_NAME
@@ -63,7 +63,7 @@ def retention(mode: str, text: str) -> tuple[int, int]:
         if not (text.isascii() and text.isdigit()):
             raise ValueError(f'"{text}" is not a number of revisions')
         return 0, int(text)
-    nanoseconds = int(text) * 3600 * SECOND if text.isascii() and text.isdigit() else parse_duration(text)
+    nanoseconds = int(text) * 3600 * SECOND if text.isascii() and text.isdigit() else parse_period(text)
     if nanoseconds < 0:
         raise ValueError(f'"{text}" is negative')
     return nanoseconds, 0

@@ -47,7 +47,7 @@ VALUES = list({hashlib.sha256(value).digest()[0]: value for value in map(b"%d"._
 #: Pure functions of a file name. Each check lists the location again, so caching them halves the time of a run.
 _PARSERS = {
     listing: ("parse_marker", "parse_name"),
-    histories: ("parse_segment", "parse_stem"),
+    histories: ("parse_stem",),
     chains: ("parse_segment",),
 }
 

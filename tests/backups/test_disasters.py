@@ -4,19 +4,17 @@ from __future__ import annotations
 
 import pytest
 
-from dualmode.backups.recording import deleting
-
 pytest.importorskip("obstore", reason="pip install 'dualmode[object-storage]'")
 pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'")
 
 from dualmode.backups import catalogue
 from dualmode.backups.errors import NoBackupsError
 from dualmode.backups.format import encryption
-from dualmode.backups.planning import relations
-from dualmode.backups.planning.chains import Chain
+from dualmode.backups.planning import pruning, relations
+from dualmode.backups.planning.chains import Chain, Run
 from dualmode.backups.planning.histories import Histories
+from dualmode.backups.planning.plan import Plan
 from dualmode.backups.recording.following import _RecentWrites
-from dualmode.backups.restoring.past import Past
 from tests.backups import rewinds
 from tests.backups.disasters import run
 
@@ -44,7 +42,7 @@ def newest_by_time(histories, candidate=""):
 @pytest.mark.parametrize(
     ("owner", "name", "bug", "finding"),
     [
-        (deleting, "prunable", prune_by_time, "is lost"),
+        (pruning, "prunable", prune_by_time, "is lost"),
         (catalogue, "select_newest", newest_by_time, "lacks the backup|corrupt member|start empty"),
         (relations, "_evidence", lambda *_: relations._Evidence.SAME, "is lost|lacks the backup|not recover"),
         (encryption, "plaintext_size", lambda *_: pytest.approx(0, abs=1e9), "is lost"),
@@ -66,8 +64,8 @@ def test_each_restore_of_a_continuous_backup_equals_the_model_or_fails(seed):
     ("owner", "name", "bug", "finding"),
     [
         (_RecentWrites, "contradict", lambda *_: False, "differs"),
-        (Chain, "unbroken", property(lambda chain: chain.segments), "differs"),
-        (Past, "furthest", lambda *_: [], "is older"),
+        (Chain, "runs", lambda chain, *_: [Run(chain, chain.start, chain.last, chain.segments)], "differs"),
+        (Plan, "last_revision", lambda _, history: history.tip.record.revision, "is older"),
         (Histories, "is_covered", lambda *_: True, "is lost"),
     ],
     ids=["forks go unnoticed", "gaps go unnoticed", "changes are ignored", "late changes are pruned"],

@@ -44,6 +44,13 @@ class Backup(NamedTuple):
         return self.name.endswith(ENCRYPTED_SUFFIX)
 
 
+class RecordedBackup(NamedTuple):
+    """A backup with its record."""
+
+    backup: Backup
+    record: Record
+
+
 def time_order(backup: Backup) -> tuple[float, int]:
     """Return the key that sorts backups by the times in their names."""
     return backup.taken_at, backup.revision

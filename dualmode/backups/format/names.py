@@ -18,10 +18,13 @@ from __future__ import annotations
 import re
 from datetime import UTC, datetime
 from enum import StrEnum
+from functools import lru_cache
 from typing import Final, NamedTuple
 from zlib import crc32
 
 ENCRYPTED_SUFFIX: Final = ".age"
+#: The least distance of a restored revision from any known one. It is what Kubernetes recommends.
+MINIMUM_BUMP: Final = 1_000_000_000
 _STEM: Final = "[0-9]{8}T[0-9]{6}Z-r[0-9]+"
 _NAME: Final = re.compile(r"(([0-9]{8}T[0-9]{6}Z)-r([0-9]+))\.db(?:\.age)?(.*)", re.DOTALL)
 _TIME: Final = "%Y%m%dT%H%M%SZ"
@@ -80,6 +83,11 @@ class Record(NamedTuple):
     revision: int
     #: Oldest first. The last one is the last write that the snapshot still has.
     samples: tuple[Sample, ...] = ()
+
+    @property
+    def is_prepared(self) -> bool:
+        """Whether `backup prepare` wrote the backup, so that its date and revision are not those of its keys."""
+        return self.health is SourceHealth.SOUND and not self.cluster_id and self.revision > MINIMUM_BUMP
 
     @property
     def file_name(self) -> str:
@@ -193,6 +201,7 @@ def parse_name(name: str) -> ParsedName | None:
     return ParsedName(match[1], taken_at, int(match[3]), match[4])
 
 
+@lru_cache(maxsize=4096)  # Hundreds of segments share each stem.
 def parse_stem(stem: str) -> ParsedName | None:
     """Return the parts of `stem`, or None if it is not the stem of a backup."""
     return parse_name(f"{stem}.db")

@@ -17,10 +17,11 @@ import re
 import struct
 from collections.abc import Sequence
 from pathlib import Path
+from sys import intern
 from typing import Any, Final, NamedTuple
 
 from dualmode.api import mvccpb
-from dualmode.backups.errors import DamagedBackupError, WrongKeyError
+from dualmode.backups.errors import DamagedBackupError, MissingKeyError
 from dualmode.backups.format.encryption import decrypt_bytes, encrypt_bytes
 from dualmode.backups.format.folding import Row, sub_revision_in
 from dualmode.backups.format.lineage import sample_of
@@ -87,12 +88,12 @@ def parse_segment(name: str) -> Segment | None:
         return None
     number, after, last, until = map(int, match.group(3, 4, 5, 6))
     sample = Sample(last, int(match[7], 16), int(match[8], 16)) if match[7] else None
-    return Segment(match[1], match[2], number, after, last, until, match[9], bool(match[10]), sample)
+    return Segment(intern(match[1]), intern(match[2]), number, after, last, until, match[9], bool(match[10]), sample)
 
 
 def parse_renamed(name: str) -> Segment | None:
     """Return the segment whose name `name` extends, as after compression or during a copy, or None."""
-    match = _NAME.match(name)
+    match = None if name.endswith((".changes", ".changes.age")) else _NAME.match(name)
     return parse_segment(match[0]) if match and match[0] != name else None
 
 
@@ -120,10 +121,7 @@ def encode(segment: Segment, contents: Contents, recipients: Sequence[Any]) -> t
 def verify(segment: Segment, data: bytes, address: str) -> None:
     """Raise DamagedBackupError unless `data`, which was read from `address`, matches the name. It needs no key."""
     if _digest(segment, data) != segment.digest:
-        raise DamagedBackupError(
-            f"{address} is damaged or incomplete. `dualmode backup prepare --to {segment.after}` restores the state "
-            "before it"
-        )
+        raise DamagedBackupError(f"{address} is damaged or incomplete")
 
 
 def decode(segment: Segment, data: bytes, identity: Path | None, address: str) -> Contents:
@@ -131,7 +129,7 @@ def decode(segment: Segment, data: bytes, identity: Path | None, address: str) -
     verify(segment, data, address)
     if segment.is_encrypted:
         if identity is None:
-            raise WrongKeyError(f"{address} is encrypted, and no secret key file was given")
+            raise MissingKeyError(f"{address} is encrypted, and no secret key file was given")
         data = decrypt_bytes(data, identity, address)
     position = data.index(b"\n") + 1
     header, rows = json.loads(data[:position]), []

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -24,18 +26,18 @@ _HEAD_BYTES: Final = 1 << 17
 def check_not_truncated(backup: Backup) -> None:
     """Check a backup's size against its first bytes, which needs no key. Raises DamagedBackupError."""
     if not backup.size_bytes:
-        raise DamagedBackupError(f"{backup}: the file is empty")
+        raise _damaged(backup, "the file is empty")
     head = backup.location.read_start(backup.name, _HEAD_BYTES)
     size_bytes = plaintext_size(head, backup.size_bytes) if backup.is_encrypted else backup.size_bytes
     if size_bytes is None:
-        raise DamagedBackupError(f"{backup}: not an age file")
+        raise _damaged(backup, "not an age file")
     if not has_hash(size_bytes):
-        raise DamagedBackupError(f"{backup}: the file is truncated and has no hash")
+        raise _damaged(backup, "the file is truncated and has no hash")
     if not backup.is_encrypted:
         try:
             BboltFile(head, size_bytes - HASH_BYTES)
         except StorageError as error:
-            raise DamagedBackupError(f"{backup}: {error}") from None
+            raise _damaged(backup, str(error)) from None
 
 
 def verify_snapshot(snapshot: Path, progress: Progress = no_progress) -> int:
@@ -48,21 +50,25 @@ def verify_snapshot(snapshot: Path, progress: Progress = no_progress) -> int:
 
 def verify_backup(backup: Backup, snapshot: Path, progress: Progress = no_progress) -> None:
     """Verify `snapshot`, the plaintext of `backup`. Raises DamagedBackupError, or LocationError if it is unreadable."""
-    try:
+    with reported_as_damage(str(backup), snapshot):
         revision = verify_snapshot(snapshot, progress)
+    if revision != backup.revision:
+        raise _damaged(backup, f"the file name does not match its contents, which end at revision {revision}")
+
+
+@contextmanager
+def reported_as_damage(address: str, snapshot: Path) -> Iterator[None]:
+    """Turn a StorageError about `snapshot`, the plaintext of `address`, into DamagedBackupError or LocationError."""
+    try:
+        yield
     except StorageError as error:
         if isinstance(error.__cause__, OSError):
             raise LocationError(str(error)) from None
-        raise DamagedBackupError(f"{backup}: {str(error).removeprefix(f'{snapshot}: ')}") from None
-    check_name(backup, revision)
+        raise _damaged(address, str(error).removeprefix(f"{snapshot}: ")) from None
 
 
-def check_name(backup: Backup, revision: int) -> None:
-    """Raise DamagedBackupError if `revision`, read from the file, differs from the one in its name."""
-    if revision != backup.revision:
-        raise DamagedBackupError(
-            f"{backup}: the file name does not match its contents, which end at revision {revision}"
-        )
+def _damaged(backup: Backup | str, cause: str) -> DamagedBackupError:
+    return DamagedBackupError(f"{backup} is damaged ({cause})")
 
 
 def newest_revision_in(path: Path) -> int:

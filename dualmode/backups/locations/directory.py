@@ -65,10 +65,12 @@ class Directory:
             require_space(self._path, len(data))
             if not target.parent.is_dir():
                 target.parent.mkdir(mode=0o700, exist_ok=True)
+                give_to_owner(target.parent, self._path)
                 sync_directory(self._path)
             with tempfile.TemporaryDirectory(prefix=SCRATCH_PREFIX, dir=self._path) as scratch:
                 with open(staged := Path(scratch, target.name), "wb") as file:
                     os.fchmod(file.fileno(), 0o600)
+                    give_to_owner(file.fileno(), self._path)
                     file.write(data)
                     file.flush()
                     platform.sync_file(file.fileno())
@@ -84,7 +86,8 @@ class Directory:
 
     def store(self, source: Path, name: str, progress: Progress) -> None:
         with _translated(f"write {self.address_of(name)}"):
-            with open(source, "rb") as file:
+            with open(source, "rb", opener=lambda path, flags: os.open(path, flags | os.O_NOFOLLOW)) as file:
+                give_to_owner(file.fileno(), self._path)
                 platform.sync_file(file.fileno())
             source.replace(self._path / name)
             sync_directory(self._path)
@@ -92,6 +95,7 @@ class Directory:
     def mark(self, name: str) -> None:
         with _translated(f"write {self.address_of(name)}"):
             (self._path / name).write_bytes(b"")
+            give_to_owner(self._path / name, self._path)
             sync_directory(self._path)
 
     def delete(self, name: str) -> None:
@@ -107,6 +111,13 @@ class Directory:
             with suppress(OSError):
                 if now - path.stat().st_mtime > ABANDONED_SECONDS:
                     shutil.rmtree(path)
+
+
+def give_to_owner(file: Path | int, directory: Path) -> None:
+    """If root has made `file`, give it to the owner of `directory`, as whom the members and the job run."""
+    if os.geteuid() == 0 and (status := directory.stat()).st_uid != 0:
+        with suppress(OSError):  # Some file systems have fixed owners.
+            os.chown(file, status.st_uid, status.st_gid, follow_symlinks=isinstance(file, int))
 
 
 @contextmanager

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import os
 import re
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from dualmode.backups.errors import LocationError
 from dualmode.backups.format.names import ENCRYPTED_SUFFIX
 from dualmode.backups.locations.directory import Directory
 from dualmode.backups.locations.interface import Location
@@ -51,13 +53,26 @@ def _local_path(text: str) -> Path:
     return Path(text)
 
 
-def single_file(text: str) -> tuple[Location, str] | None:
-    """Return the location and name of the file that `text` names, or None if it names a location. Raises StartError."""
+def open_source(text: str) -> tuple[Location, str]:
+    """Return the location that `text` names and "", or the location and the name of its file. Raises StartError.
+
+    A path that does not exist counts as a file. So does a URL that ends like the name of a backup, because a bucket
+    would list it as a location without backups.
+    """
     url = _URL.fullmatch(text)
     if url is None:
         path = _local_path(text)
-        return None if path.is_dir() else (Directory(path.parent), path.name)
-    if not url[3] or not text.endswith((".db", ENCRYPTED_SUFFIX)):
-        return None
+        return (Directory(path), "") if os.path.isdir(path) else (Directory(path.parent), path.name)
+    if not url[3] or not text.lower().endswith((".db", ENCRYPTED_SUFFIX)):
+        return open_location(text), ""
     parent, _, name = text.rpartition("/")
     return open_location(parent), name
+
+
+def is_object(text: str) -> bool:
+    """Return whether a bucket is known to have a file at the URL `text`, whatever its name."""
+    url = _URL.fullmatch(text)
+    parent, _, name = text.rpartition("/")
+    with suppress(LocationError):  # The credentials may be limited to the prefix.
+        return bool(url and url[3] and name and open_location(parent).size_of(name))
+    return False

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from dualmode.backups.format.lineage import Lineage
 from dualmode.backups.format.names import Coverage, Record, SourceHealth
-from dualmode.backups.planning.chains import Chain, group_chains
+from dualmode.backups.planning.chains import Chain
 from dualmode.backups.planning.histories import Histories, History
 
 
@@ -32,11 +32,11 @@ def coverages(earlier: Histories, record: Record, lineage: Lineage) -> list[Cove
         has_last_write = any(sample.revision == chain.last and lineage.has(sample) for sample in samples)
         return chain.last <= record.revision and (has_last_write or not _is_followed(chain, history))
 
-    chains = (chain for chain in group_chains(earlier, earlier.listing.changes) if chain.is_in(history.name))
+    chains = (chain for chain in earlier.chains if chain.is_in(history.name))
     return [
-        Coverage(chain.segments[0].stem, chain.segments[0].chain_id, chain.last)
+        Coverage(chain.stem, chain.segments[0].chain_id, chain.last)
         for chain in chains
-        if not _is_covered(earlier, chain) and is_continued(chain)
+        if not earlier.is_continued(chain) and is_continued(chain)
     ]
 
 
@@ -49,26 +49,30 @@ def _is_followed(chain: Chain, history: History) -> bool:
     )
 
 
-def _is_covered(histories: Histories, chain: Chain) -> bool:
-    return chain.last == chain.start or histories.is_covered(chain.segments[-1])
-
-
 def uncovered_chains(histories: Histories, history: History) -> list[Chain]:
     """Return the chains of `history` that precede its tip, but whose writes nothing is known to continue."""
-    chains = (chain for chain in group_chains(histories, histories.listing.changes) if chain.is_in(history.name))
-    return [chain for chain in chains if chain.base != history.tip and not _is_covered(histories, chain)]
+    chains = (chain for chain in histories.chains if chain.is_in(history.name))
+    return [chain for chain in chains if chain.base != history.tip and not histories.is_continued(chain)]
 
 
 def stranded_chains(histories: Histories, history: History) -> list[Chain]:
     """Return the uncovered chains of `history` that only a backup with their last write can still cover."""
-    return [chain for chain in uncovered_chains(histories, history) if _is_followed(chain, history)]
+    tip = history.tip.record
+
+    def is_current(chain: Chain) -> bool:
+        """Return whether the chain has passed the tip or ends with its last write, as beside a manual backup."""
+        has_same_end = any(segment.sample in tip.samples[-1:] for segment in chain.segments)
+        return chain.last == history.last_revision and (chain.last > tip.revision or has_same_end)
+
+    uncovered = uncovered_chains(histories, history)
+    return [chain for chain in uncovered if _is_followed(chain, history) and not is_current(chain)]
 
 
-def expired_chains(histories: Histories, chains: list[Chain], name: str, before: float, now: float) -> list[Chain]:
+def expired_chains(histories: Histories, name: str, before: float, now: float) -> list[Chain]:
     """Return the chains that ended before the Unix time `before`, now that the backup `name` has been stored.
 
     The evidence is a `Coverage`, and a sound backup in the chain's history that has its last revision. So the last
-    chain of a lost cluster stays. A chain without its backup cannot be restored, and needs no `Coverage`.
+    chain of a lost cluster stays. A chain without its backup needs no `Coverage`.
     A clock that is far ahead can only shorten the period to which a restore can return.
     """
     own = histories.history_of(name)
@@ -76,10 +80,10 @@ def expired_chains(histories: Histories, chains: list[Chain], name: str, before:
         return []
 
     def is_expired(chain: Chain) -> bool:
-        if chain.base and not _is_covered(histories, chain):
+        if chain.base and not histories.is_continued(chain):
             return False
         history = histories.by_name[chain.base.record.history] if chain.base else own
         is_replaced = any(one.health is SourceHealth.SOUND and one.revision >= chain.last for _, one in history.entries)
         return is_replaced and max(chain.until, chain.base.backup.taken_at if chain.base else 0) < before
 
-    return list(filter(is_expired, chains))
+    return list(filter(is_expired, histories.chains))

@@ -12,18 +12,18 @@ a manual cluster that lost its data, or volumes that were rolled back, begin no 
 Only markers that are present count, so a replica that misses deletions, or a bucket that refuses them, has the same
 newest backup.
 
-`relations.py` compares a new snapshot with the histories, and `placing.py` turns the result into markers. `pruning.py`
-and `selection.py` decide what to delete and what to restore.
+`relations.py` compares a new snapshot with the histories, and `placing.py` turns the result into markers. `plan.py`
+decides what can be restored, and `pruning.py` what may be deleted.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
-from typing import Final, NamedTuple
+from typing import Final
 
 from dualmode.backups.errors import NoBackupsError
-from dualmode.backups.format.listing import Backup, Listing, time_order
+from dualmode.backups.format.listing import Listing, RecordedBackup, time_order
 from dualmode.backups.format.names import (
     Merger,
     Record,
@@ -31,7 +31,8 @@ from dualmode.backups.format.names import (
     SourceHealth,
     parse_stem,
 )
-from dualmode.backups.format.segments import Segment, parse_segment
+from dualmode.backups.format.segments import Segment
+from dualmode.backups.planning.chains import Chain, group_chains
 
 #: Clocks may differ by this much. A backup dated further ahead shows that one of them is or was wrong.
 MAX_CLOCK_SKEW_SECONDS: Final = 3600.0
@@ -40,13 +41,6 @@ DOUBTS: Final = {
     SourceHealth.ISOLATED: "its member had no quorum, so it may lack recent writes",
     SourceHealth.CORRUPT: "its member had the CORRUPT alarm",
 }
-
-
-class RecordedBackup(NamedTuple):
-    """A backup with its record."""
-
-    backup: Backup
-    record: Record
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -67,6 +61,12 @@ class History:
     def last_revision(self) -> int:
         """The revision of its tip, or of its chains if they go further."""
         return max((segment.last for segment in self.later_segments), default=self.tip.record.revision)
+
+    @property
+    def usable_entries(self) -> list[RecordedBackup]:
+        """Its backups whose member was not corrupt, by revision."""
+        entries = (entry for entry in self.entries if entry.record.health is not SourceHealth.CORRUPT)
+        return sorted(entries, key=lambda entry: entry.record.revision)
 
     @property
     def later_samples(self) -> list[Sample]:
@@ -127,12 +127,13 @@ class Histories:
         for entry in self.entries:
             grouped.setdefault(entry.record.history, []).append(entry)
         epochs = {marker.stem: marker.epoch_id for marker in listing.epochs}
-        segments = list(filter(None, map(parse_segment, listing.changes)))
+        #: The chains of all histories, those with the latest backup first.
+        self.chains = group_chains(listing.changes, self.entries, listing.records)
         self._covered = {(one.stem, one.chain_id): one.revision for one in sorted(listing.coverages)}
         self.by_name: dict[str, History] = {}
         for name, entries in grouped.items():
             tip, stems = max(entries, key=self.rank), {record.stem for _, record in entries}
-            own = [one for one in segments if one.stem in stems]
+            own = [one for chain in self.chains if chain.stem in stems for one in chain.segments]
             later = [one for one in own if one.last > tip.record.revision]
             uncovered = [one for one in own if one.last <= tip.record.revision and not self.is_covered(one)]
             epoch_id = max(epochs.get(stem, "") for stem in stems)
@@ -154,6 +155,19 @@ class Histories:
     def is_covered(self, segment: Segment) -> bool:
         """Return whether a later backup or chain is known to continue the chain of `segment` up to its end."""
         return self._covered.get((segment.stem, segment.chain_id), 0) >= segment.last
+
+    def is_continued(self, chain: Chain) -> bool:
+        """Return whether a later backup or chain is known to continue every write of `chain`."""
+        return chain.last == chain.start or self.is_covered(chain.segments[-1])
+
+    def is_given_up(self, history: History) -> bool:
+        """Return whether an operator has chosen another history, in spite of all the changes that this one has."""
+        seen = (marker for marker in self.listing.seen_revisions if marker.stem == history.tip.record.stem)
+        return any(marker.revision >= history.last_revision for marker in seen)
+
+    def history_of_chain(self, chain: Chain) -> History | None:
+        """Return the history that the record of a chain's backup names, or None if either is missing."""
+        return self.by_name.get(self.name_of(chain.record)) if chain.record else None
 
     def _is_superseded(self, history: History) -> bool:
         """Return whether a `Supersession` of the history's tip still applies.
@@ -203,6 +217,8 @@ class Histories:
 
     def merged(self, mergers: Sequence[Merger]) -> Histories:
         """Return these histories as they are once `mergers` are stored."""
+        if not mergers:
+            return self
         return Histories(replace(self.listing, mergers=[*self.listing.mergers, *mergers]))
 
     def dated_ahead(self, history: History, now: float) -> list[RecordedBackup]:

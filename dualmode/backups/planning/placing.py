@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from dualmode.backups.format.lineage import Lineage
+from dualmode.backups.format.listing import RecordedBackup
 from dualmode.backups.format.names import (
     EpochRecord,
     Marker,
@@ -15,7 +16,7 @@ from dualmode.backups.format.names import (
     Supersession,
     stem_of,
 )
-from dualmode.backups.planning.histories import MAX_CLOCK_SKEW_SECONDS, Histories, History, RecordedBackup
+from dualmode.backups.planning.histories import MAX_CLOCK_SKEW_SECONDS, Histories, History
 from dualmode.backups.planning.relations import Origin, SnapshotRelation, relate
 
 

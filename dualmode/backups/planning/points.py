@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Final
 
 from dualmode.backups.format.names import parse_name, parse_stem
+from dualmode.config.durations import SECOND, format_duration
 
 _UNIT_SECONDS: Final = {
     name: seconds
@@ -22,10 +24,24 @@ _UNIT_SECONDS: Final = {
 }
 _AMOUNT: Final = r"([0-9]{1,9}(?:\.[0-9]+)?) ?([a-z]+) ?"
 _RELATIVE: Final = re.compile(rf"-?((?:{_AMOUNT})+?)(?:ago)?")
-_ABSOLUTE: Final = re.compile(
-    r"([0-9]{4}-[0-9]{2}-[0-9]{2})[t ]([0-9]{2}:[0-9]{2}(?::[0-9]{2}(?:[.,][0-9]+)?)?)"
-    r" ?(z|utc|gmt|[+-][0-9]{2}(?::?[0-9]{2})?)?(?:(?<=[0-9]{4}) [a-z]{3,5})?"
+_MONTHS: Final = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
+_YEAR: Final = "(?P<year>[0-9]{4})"
+_MONTH: Final = f"(?P<month>{'|'.join(_MONTHS)})"
+_DAY: Final = "(?P<day>[0-9]{1,2})"
+_CLOCK: Final = (
+    r"(?P<hour>[0-9]{2})(?P<rest>:[0-9]{2}(?::[0-9]{2}(?:[.,][0-9]+)?)?)(?: (?P<half>[ap]m)\b)?"
+    r"(?: ?(?P<zone>[a-z]{1,5}|[+-][0-9]{2}(?::?[0-9]{2})?)(?:(?<=[0-9]{4}) [a-z]{3,5})?)?"
 )
+#: RFC 3339 and systemd, and then `date` in the C locale and in English ones. systemctl appends "; 5min ago".
+_ABSOLUTE: Final = [
+    f"(?:(?:mon|tue|wed|thu|fri|sat|sun),? )?{form}(?:; .* ago)?"
+    for form in (
+        f"{_YEAR}-(?P<month>[0-9]{{2}})-{_DAY}[t ]{_CLOCK}",
+        f"{_MONTH} {_DAY} {_CLOCK} {_YEAR}",
+        f"{_DAY} {_MONTH} {_CLOCK} {_YEAR}",
+        f"{_DAY} {_MONTH} {_YEAR} {_CLOCK}",
+    )
+]
 _FORMS: Final = 'the name of a backup, a revision, or a time such as "2027-01-05 09:30:00+01:00" or "15m ago"'
 
 
@@ -53,8 +69,12 @@ class AtTime:
 Point = AtBackup | AtRevision | AtTime
 
 
-def parse_point(text: str, now: float) -> Point:
-    """Return the point that `text` names. A relative time counts back from the Unix time `now`. Raises ValueError."""
+def parse_point(text: str, now: float, zones: Mapping[str, int] | None = None) -> Point:
+    """Return the point that `text` names. Raises ValueError.
+
+    A relative time counts back from the Unix time `now`. `zones` has the offset in seconds for each name of this
+    machine's time zone. Other names are refused, because one such as CST stands for several zones.
+    """
     text = " ".join(text.split())
     if name := parse_name(text) or parse_stem(text):
         return AtBackup(name.stem)
@@ -63,16 +83,40 @@ def parse_point(text: str, now: float) -> Point:
     text = text.lower()
     if re.fullmatch("[0-9]{1,19}", text) and int(text):
         return AtRevision(int(text))
-    if match := _ABSOLUTE.fullmatch(text):
-        date, time, zone = match.groups()
-        if zone is None:  # The operator, this machine and the logs that were consulted may each have another one.
-            raise ValueError("the time has no time zone; add Z for UTC, or an offset such as +01:00")
-        return AtTime(datetime.fromisoformat(f"{date}T{time}{'Z' if zone.isalpha() else zone}").timestamp())
+    if re.fullmatch(r"@[0-9]{1,11}(\.[0-9]+)?", text):
+        return AtTime(float(text[1:]))
+    for form in _ABSOLUTE:
+        if match := re.fullmatch(form, text):
+            return AtTime(_unix_time(match, {**(zones or {}), "Z": 0, "UTC": 0, "GMT": 0}))
+    if re.fullmatch(f"{_MONTH} {_DAY} {_CLOCK}", text):
+        raise ValueError("the time has no year or time zone; `journalctl --output short-full` prints them")
     if match := _RELATIVE.fullmatch(text):
         amounts = re.findall(_AMOUNT, match[1])
         if all(unit in _UNIT_SECONDS for _, unit in amounts):
             return AtTime(now - sum(float(count) * _UNIT_SECONDS[unit] for count, unit in amounts))
     raise ValueError(f"expected {_FORMS}")
+
+
+def _unix_time(match: re.Match[str], zones: Mapping[str, int]) -> float:
+    if match["zone"] is None:  # The operator, this machine and the logs that were consulted may each have another one.
+        raise ValueError("the time has no time zone; add Z for UTC, or an offset such as +01:00")
+    zone, hour = match["zone"].upper(), int(match["hour"])
+    month = int(match["month"]) if match["month"].isdigit() else 1 + _MONTHS.index(match["month"])
+    if match["half"]:
+        if not 1 <= hour <= 12:
+            raise ValueError("expected an hour from 1 to 12 before AM or PM")
+        hour = hour % 12 + (12 if match["half"] == "pm" else 0)
+    local = f"{match['year']}-{month:02}-{int(match['day']):02}T{hour:02}{match['rest']}"
+    if not zone.isalpha():
+        return datetime.fromisoformat(local + zone).timestamp()
+    if zone not in zones:
+        raise ValueError(f"{zone} is not this machine's time zone; expected UTC, or an offset such as +01:00")
+    return datetime.fromisoformat(f"{local}Z").timestamp() - zones[zone]
+
+
+def format_age(seconds: float) -> str:
+    """Return a duration in whole seconds, such as 2h0m5s. A negative one counts as 0."""
+    return format_duration(max(0, int(seconds)) * SECOND)
 
 
 def format_time(time: float) -> str:

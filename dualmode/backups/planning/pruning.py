@@ -1,12 +1,38 @@
-"""Decide which backups may be deleted. There is no I/O here."""
+"""Decide which backups and chains may be deleted. There is no I/O here."""
 
 from __future__ import annotations
 
-from dualmode.backups.format.listing import Backup, time_order
+from typing import NamedTuple
+
+from dualmode.backups.format.listing import Backup, RecordedBackup, time_order
 from dualmode.backups.format.names import Record, SourceHealth
 from dualmode.backups.locations.interface import ABANDONED_SECONDS
-from dualmode.backups.planning.histories import DOUBTS, Histories, History, RecordedBackup
+from dualmode.backups.planning.chains import Chain
+from dualmode.backups.planning.expiry import expired_chains
+from dualmode.backups.planning.histories import DOUBTS, Histories, History
+from dualmode.backups.planning.plan import Plan
 from dualmode.backups.planning.retention import KeepRule
+
+
+class Deletions(NamedTuple):
+    """The files that may be deleted, oldest first, because a bucket may lock recent objects."""
+
+    chains: list[Chain]
+    #: Each must stay until those of the chains that follow it are gone.
+    backups: list[Backup]
+
+
+def deletions(histories: Histories, name: str, rule: KeepRule, keep_changes_seconds: float, now: float) -> Deletions:
+    """Return what the verified backup `name` replaces, as far as no route to a chain that is kept needs it."""
+    plan = Plan(histories, {})
+    expired = set(expired_chains(histories, name, now - keep_changes_seconds, now))
+    kept = [one for routes in plan.routes.values() for one in routes if one.runs and one.runs[-1].chain not in expired]
+    expired -= {run.chain for route in kept for run in route.runs}
+    needed = {route.entry.backup.stem for route in kept} | {one.stem for one in histories.chains if one not in expired}
+    return Deletions(
+        [chain for chain in reversed(histories.chains) if chain in expired],
+        [backup for backup in prunable(histories, name, rule, now) if backup.stem not in needed],
+    )
 
 
 def is_replaced(histories: Histories, record: Record) -> bool:

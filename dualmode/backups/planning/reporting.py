@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
-from dualmode.backups.format.listing import Backup
+from dualmode.backups.format.listing import Backup, RecordedBackup
 from dualmode.backups.format.names import SourceHealth
 from dualmode.backups.locations.interface import CHANGES_FOLDER
 from dualmode.backups.planning.chains import Chain
 from dualmode.backups.planning.expiry import stranded_chains
-from dualmode.backups.planning.histories import DOUBTS, MAX_CLOCK_SKEW_SECONDS, Histories, History, RecordedBackup
-from dualmode.backups.planning.points import format_time
+from dualmode.backups.planning.histories import DOUBTS, MAX_CLOCK_SKEW_SECONDS, Histories, History
 
 
 def describe_doubt(name: str, health: SourceHealth) -> str:
@@ -93,7 +90,11 @@ def problems_of(histories: Histories, now: float, name: str = "") -> list[str]:
         )
     past = [entry for entry in histories.entries if entry.backup.taken_at <= now + MAX_CLOCK_SKEW_SECONDS]
     for backup, record in [entry for entry in past if name in ("", entry.backup.name)][-1:]:
-        if record.health in DOUBTS:
+        # A continuous backup that has gone on since has the writes that an isolated member may have lacked.
+        chains = (chain for chain in histories.chains if chain.is_in(record.history))
+        is_overtaken = any(chain.until >= backup.taken_at and chain.last >= record.revision for chain in chains)
+        is_harmless = record.health is SourceHealth.ISOLATED and is_overtaken and not name
+        if record.health in DOUBTS and not is_harmless:
             problems.append(describe_doubt(backup.name, record.health))
     return problems
 
@@ -105,36 +106,7 @@ def notes_of(histories: Histories) -> dict[Backup, str]:
     for backup, record in histories.entries:
         state = "" if histories.by_name[record.history] in histories.current else " (superseded)"
         history = f"history {numbers[record.history]}{state}" if len(numbers) > 1 else ""
-        notes[backup] = ", ".join(filter(None, (history, DOUBTS.get(record.health))))
+        notes[backup] = ", ".join(
+            filter(None, (history, "prepared" if record.is_prepared else DOUBTS.get(record.health)))
+        )
     return notes
-
-
-def intervals_of(histories: Histories, chains: Sequence[Chain]) -> list[str]:
-    """Return a line for each unbroken run of revisions that the chains have, and for each chain that is damaged."""
-    lines = []
-    for number, history in enumerate(histories.by_name.values(), 1):
-        #: The first revision and time, and the last revision and time.
-        runs: list[tuple[int, float, int, float]] = []
-        for chain in sorted((chain for chain in chains if chain.is_in(history.name)), key=lambda chain: chain.start):
-            since = chain.since
-            first, last, until = chain.start, chain.reach, max([since, *(one.until for one in chain.unbroken)])
-            if runs and first <= runs[-1][2]:
-                earlier = runs.pop()
-                first, since, last, until = (
-                    earlier[0],
-                    min(since, earlier[1]),
-                    max(last, earlier[2]),
-                    max(until, earlier[3]),
-                )
-            runs.append((first, since, last, until))
-        note = f" (history {number})" * (len(histories.by_name) > 1)
-        lines += [
-            f"Restorable: every revision from {first} to {last}, {format_time(since)} to {format_time(until)}{note}"
-            for first, since, last, until in runs
-        ]
-    for chain in chains:
-        if chain.last > (reach := chain.reach if chain.base else chain.start):
-            lines.append(
-                f"Damaged: the changes after {chain.segments[0].stem} cannot be restored beyond revision {reach}"
-            )
-    return lines

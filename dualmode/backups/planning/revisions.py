@@ -11,11 +11,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from dualmode.backups.planning.chains import Chain
+from dualmode.backups.format.names import MINIMUM_BUMP
 from dualmode.backups.planning.histories import Histories
 
-#: The least distance from any known revision. It is what Kubernetes recommends.
-_MINIMUM_BUMP: Final = 1_000_000_000
 #: More than any cluster writes.
 _REVISIONS_PER_SECOND: Final = 100_000
 #: A backup's age counts from this long before its date, which covers a clock that was set to the wrong time zone.
@@ -26,11 +24,11 @@ _COUNTED_FROM: Final = 1_735_689_600
 _LIMIT: Final = 10**14
 
 
-def known_revisions(histories: Histories, chains: Iterable[Chain]) -> list[tuple[int, float]]:
+def known_revisions(histories: Histories) -> list[tuple[int, float]]:
     """Return the revision and the Unix time of every backup and chain in a location, even a damaged one."""
     listing = histories.listing
     known = [(record.revision, backup.taken_at) for backup, record in histories.entries]
-    known += [(chain.last, chain.base.backup.taken_at if chain.base else chain.until) for chain in chains]
+    known += [(chain.last, chain.base.backup.taken_at if chain.base else chain.until) for chain in histories.chains]
     return known + [(one.revision, one.taken_at) for one in (*listing.backups, *listing.unconfirmed, *listing.renamed)]
 
 
@@ -40,7 +38,7 @@ def new_revision(known: Iterable[tuple[int, float]], now: float) -> int:
     bounds = [int((now - _COUNTED_FROM) * _REVISIONS_PER_SECOND)]
     for revision, seen_at in known:
         age_seconds = max(0.0, now - max(seen_at, _COUNTED_FROM) + CLOCK_ERROR_SECONDS)
-        bounds.append(revision + _MINIMUM_BUMP + int(age_seconds * _REVISIONS_PER_SECOND))
-    least = max(revision for revision, _ in known) + _MINIMUM_BUMP
+        bounds.append(revision + MINIMUM_BUMP + int(age_seconds * _REVISIONS_PER_SECOND))
+    least = max(revision for revision, _ in known) + MINIMUM_BUMP
     # Only a clock that is wrong by decades gives a bound beyond the limit, unless a known revision is there already.
     return max([least, *(bound for bound in bounds if bound < _LIMIT or least >= _LIMIT)])

@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
 from dualmode.backups.errors import AmbiguousBackupsError, DamagedBackupError, NoBackupsError
 from dualmode.backups.format.listing import Backup, time_order
 from dualmode.backups.format.names import SourceHealth
-from dualmode.backups.planning.histories import Histories
+from dualmode.backups.planning.histories import Histories, History
 from dualmode.backups.planning.reporting import describe, describe_end, stranded_hints
 
 
-def select_newest(histories: Histories, candidate: str = "") -> Backup:
+def select_newest(histories: Histories, candidate: str = "", bridged: Collection[str] = ()) -> Backup:
     """Return the newest backup. `candidate` names one of those that could be it.
 
     Raises NoBackupsError only if nothing shows that there ever was a backup, AmbiguousBackupsError if an operator
-    must choose, and DamagedBackupError if the newest is incomplete.
+    must choose, and DamagedBackupError if the newest is incomplete and its stem is not in `bridged`.
     """
     listing, candidates = histories.listing, _candidates(histories)
     # Only a candidate can be chosen, so that an option which is left in place cannot restore stale data later.
@@ -27,10 +29,11 @@ def select_newest(histories: Histories, candidate: str = "") -> Backup:
             + stranded_hints(histories)
         )
     newest = next(iter(candidates), None)
-    if listing.renamed and (newest is None or time_order(listing.renamed[-1]) > time_order(listing.backups[-1])):
+    renamed = [backup for backup in listing.renamed if backup.stem not in bridged]
+    if renamed and (newest is None or time_order(renamed[-1]) > time_order(listing.backups[-1])):
         other = f", or restore {newest} by name" if newest else ""
         raise DamagedBackupError(
-            f"{listing.renamed[-1]} is the newest backup, but it is compressed or incomplete: decompress it, or "
+            f"{renamed[-1]} is the newest backup, but it is compressed or incomplete: decompress it, or "
             f"wait for the copy to finish{other}"
         )
     if newest is not None:
@@ -43,12 +46,11 @@ def select_newest(histories: Histories, candidate: str = "") -> Backup:
     raise NoBackupsError(f"{listing.location} has no backups")
 
 
-def fallbacks(histories: Histories, damaged: Backup) -> list[Backup]:
-    """Return the backups that could be restored instead of `damaged`: those of its history, best first."""
-    names = {record.history for backup, record in histories.entries if backup == damaged}
-    entries = [entry for entry in histories.entries if entry.record.history in names and entry.backup != damaged]
-    usable = [entry for entry in entries if entry.record.health is not SourceHealth.CORRUPT]
-    return [entry.backup for entry in sorted(usable, key=histories.rank, reverse=True)]
+def searched_histories(histories: Histories, candidate: str) -> list[History]:
+    """Return the history of the backup `candidate`, or all. Without any, raises the errors of `select_newest`."""
+    if not histories.entries:
+        select_newest(histories)
+    return [histories.history_of(candidate)] if candidate else list(histories.by_name.values())
 
 
 def _candidates(histories: Histories) -> dict[Backup, str]:

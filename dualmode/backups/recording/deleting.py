@@ -3,37 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import Final, NamedTuple
+from typing import Final
 
-from dualmode.backups.catalogue import read_chains, read_histories, tidy
+from dualmode.backups.catalogue import read_histories, tidy
 from dualmode.backups.errors import DamagedBackupError, DiskFullError, LocationError
-from dualmode.backups.format.listing import Backup
 from dualmode.backups.format.verification import check_not_truncated, verify_backup
 from dualmode.backups.locations.interface import Location
 from dualmode.backups.planning.chains import Chain
-from dualmode.backups.planning.expiry import expired_chains
-from dualmode.backups.planning.histories import Histories
-from dualmode.backups.planning.pruning import prunable
+from dualmode.backups.planning.pruning import Deletions, deletions
 from dualmode.backups.planning.retention import KeepRule
 
 #: The most objects that S3 deletes with one request.
 _BATCH_FILES: Final = 1000
-
-
-class Expired(NamedTuple):
-    """What may be deleted. Each list begins with the oldest, because a bucket may lock recent objects."""
-
-    chains: list[Chain]
-    #: No other chains than those above follow them.
-    backups: list[Backup]
-
-
-def find_expired(histories: Histories, name: str, keep: KeepRule, keep_changes_seconds: float, now: float) -> Expired:
-    """Return what the verified backup `name` makes unnecessary."""
-    chains = read_chains(histories)
-    expired = expired_chains(histories, chains, name, now - keep_changes_seconds, now)
-    needed = {chain.segments[0].stem for chain in set(chains).difference(expired)}
-    return Expired(expired[::-1], [one for one in prunable(histories, name, keep, now) if one.stem not in needed])
 
 
 def _batches(chain: Chain) -> Iterator[list[str]]:
@@ -47,7 +28,7 @@ def _batches(chain: Chain) -> Iterator[list[str]]:
         yield earlier[start : start + _BATCH_FILES]
 
 
-def delete_expired(location: Location, expired: Expired, now: float, is_hurried: Callable[[], bool]) -> str:
+def delete_expired(location: Location, expired: Deletions, now: float, is_hurried: Callable[[], bool]) -> str:
     """Delete `expired`, and return an error message or "". Once `is_hurried`, further chains are left for later."""
     error_text, remaining, pruned = "", list(expired.chains), set()
     try:
@@ -87,7 +68,7 @@ def make_space(
     if len(histories.current) != 1:
         return False
     newest = histories.current[0].tip.backup
-    expired = find_expired(histories, newest.name, keep, keep_changes_seconds, now)
+    expired = deletions(histories, newest.name, keep, keep_changes_seconds, now)
     freed_bytes = sum(backup.size_bytes for backup in expired.backups)
     for chain in expired.chains:
         freed_bytes += sum(location.size_of(segment.path) or 0 for segment in chain.segments)

@@ -30,11 +30,11 @@ from dualmode.backups.locations.space import require_space
 from dualmode.backups.planning.expiry import coverages
 from dualmode.backups.planning.histories import Histories
 from dualmode.backups.planning.placing import mergers, place
-from dualmode.backups.planning.pruning import is_replaced
+from dualmode.backups.planning.pruning import Deletions, deletions, is_replaced
 from dualmode.backups.planning.relations import Origin
 from dualmode.backups.planning.reporting import describe_doubt, problems_of
 from dualmode.backups.planning.retention import KeepRule
-from dualmode.backups.recording.deleting import Expired, delete_expired, find_expired, make_space
+from dualmode.backups.recording.deleting import delete_expired, make_space
 from dualmode.errors import StorageError
 
 #: Saves a snapshot of a running member to the given path, and describes that member.
@@ -192,9 +192,9 @@ def _prune(
     try:
         histories = read_histories(location)
         histories = histories.merged(list(filter(is_written, mergers(histories, record, placement.earlier))))
-        expired = Expired([], [])
+        expired = Deletions([], [])
         if not is_replaced(histories, record):
-            expired = find_expired(histories, name, plan.keep, plan.keep_changes_seconds, now)
+            expired = deletions(histories, name, plan.keep, plan.keep_changes_seconds, now)
     except (LocationError, NoBackupsError) as error:
         return "", [str(error)]
     error_text = delete_expired(location, expired, now, is_hurried)

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import tempfile
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
-from dualmode.backups.errors import DamagedBackupError, WrongKeyError
+from dualmode.backups.errors import MissingKeyError
 from dualmode.backups.format.encryption import decrypt
 from dualmode.backups.format.listing import Backup
 from dualmode.backups.format.names import ENCRYPTED_SUFFIX
@@ -29,7 +29,7 @@ def plaintext(
             yield path
         return
     if identity is None:
-        raise WrongKeyError(f"{location.address_of(name)} is encrypted, and no secret key file was given")
+        raise MissingKeyError(f"{location.address_of(name)} is encrypted, and no secret key file was given")
     with tempfile.TemporaryDirectory(prefix="dualmode-", dir=scratch) as directory:
         decrypted = Path(directory) / name.removesuffix(ENCRYPTED_SUFFIX)
         with location.local_file(name, scratch, progress) as path:
@@ -45,13 +45,3 @@ def fetched(
     with plaintext(backup.location, backup.name, identity, scratch, progress) as snapshot:
         verify_backup(backup, snapshot, progress)
         yield snapshot
-
-
-def newest_intact(backups: Iterable[Backup], identity: Path | None, progress: Progress) -> Backup | None:
-    """Return the first of `backups` that is intact, or that cannot be checked without `identity`."""
-    for backup in backups:
-        if backup.is_encrypted and identity is None:
-            return backup
-        with suppress(DamagedBackupError), fetched(backup, identity, progress=progress):
-            return backup
-    return None

@@ -19,9 +19,11 @@ from dualmode.backups.format.lineage import Lineage, read_lineage
 from dualmode.backups.format.names import backup_name
 from dualmode.backups.format.verification import verify_snapshot
 from dualmode.backups.locations.directory import SCRATCH_PREFIX, Directory
+from dualmode.backups.planning.histories import Histories
 from dualmode.backups.planning.placing import place_above_all
 from dualmode.backups.planning.revisions import known_revisions, new_revision
-from dualmode.backups.restoring.past import Past, PastState
+from dualmode.backups.planning.routes import PastState
+from dualmode.backups.restoring.past import Past
 
 
 class Prepared(NamedTuple):
@@ -33,17 +35,21 @@ class Prepared(NamedTuple):
 
 
 def prepare(
-    past: Past, state: PastState, recipients: Sequence[Any], now: float, output: Path | None = None
+    past: Past,
+    state: PastState,
+    recipients: Sequence[Any],
+    now: float,
+    output: Path | None = None,
+    locations: Sequence[Histories] = (),
 ) -> Prepared:
-    """Store `state` at a new revision, as the newest backup of its location or as the file `output`.
+    """Store `state` at a new revision, as the file `output` or as the newest backup of a location.
 
+    That is the first of `locations`, by default the state's own. The revision passes those in all of them.
     Nothing is deleted. Raises StorageError, OSError and the errors of `Past`.
     """
-    location, histories, revision = (
-        past.location,
-        past.histories,
-        new_revision(known_revisions(past.histories, past.chains), now),
-    )
+    histories = locations[0] if locations else past.histories
+    location = histories.listing.location
+    revision = new_revision((known for one in {past.histories, *locations} for known in known_revisions(one)), now)
     directory = output.parent if output else location.path
     with _written(past, state, revision, recipients, directory) as (file, keys, lineage):
         if output:

@@ -8,9 +8,10 @@ from typing import NamedTuple
 
 from dualmode.api import mvccpb
 from dualmode.backups.format.folding import Row, compacted_revision, is_deletion, revision_in
-from dualmode.backups.format.listing import Backup
+from dualmode.backups.format.listing import Backup, RecordedBackup
 from dualmode.backups.planning.histories import History
-from dualmode.backups.restoring.past import Past, usable_entries
+from dualmode.backups.planning.routes import Route
+from dualmode.backups.restoring.past import Past
 from dualmode.storage.bbolt.reader import BboltFile
 from dualmode.storage.mvcc.keyvalue import key_of
 
@@ -30,42 +31,61 @@ class FoundChange(NamedTuple):
     until: float | None
 
 
-def find_changes(past: Past, history: History, is_wanted: Callable[[bytes], bool], after: int) -> Iterator[FoundChange]:
-    """Yield the changes to the wanted keys after the revision `after`, oldest first. Raises the errors of `Past`."""
-    entries, chains = usable_entries(history), past.chains_of(history)
-    skipped = max(0, sum(entry.record.revision <= after for entry in entries) - 1)
-    since, reached = None, 0
-    #: The row that each wanted key had at the revision `reached`.
-    live: dict[bytes, bytes] = {}
+class ChangeSearch:
+    """A search of one history for the changes to the wanted keys after the revision `after`."""
 
-    def revisions(rows: Iterable[Row]) -> Iterator[tuple[int, list[mvccpb.Event]]]:
-        wanted = (row for row in rows if revision_in(row[0]) > reached and is_wanted(key_of(row[1])))
+    def __init__(self, past: Past, history: History, is_wanted: Callable[[bytes], bool], after: int) -> None:
+        self._past = past
+        self._history = history
+        self._is_wanted = is_wanted
+        self._after = after
+        #: The last revision that has been searched.
+        self.reached = 0
+        #: A Unix time at which the cluster had not passed that revision, if one is known.
+        self._since: float | None = None
+        #: The name of the row that each wanted key had at that revision.
+        self._live: dict[bytes, bytes] = {}
+
+    def changes(self) -> Iterator[FoundChange]:
+        """Yield the changes that the plan reaches, oldest first. Raises the errors of `Past`."""
+        while route := self._next_route():
+            with self._past.skipping_unusable():
+                yield from self._in_backup(route.entry) if route.first > self.reached else self._in_runs(route)
+
+    def _next_route(self) -> Route | None:
+        """Return the preferred route that skips no requested revision, or else the one that skips the fewest."""
+        routes = [route for route in self._past.plan.routes[self._history] if route.last > self.reached]
+        return min(routes, key=lambda route: max(route.first, self.reached, self._after), default=None)
+
+    def _in_backup(self, entry: RecordedBackup) -> Iterator[FoundChange]:
+        backup, file = entry.backup, self._past.snapshot(entry.backup)
+        until = backup.taken_at or None
+        if (oldest := compacted_revision(file)) > self.reached:
+            events = _catch_up(file, oldest, self._is_wanted, self._live)
+            if events and self.reached and oldest > self._after:
+                yield FoundChange(self.reached, oldest, events, backup, self._since, until)
+            self.reached = oldest
+        for revision, events in self._revisions(file.items(b"key")):
+            yield FoundChange(revision - 1, revision, events, backup, self._since, until)
+        self.reached = entry.record.revision
+        self._since = max(one.taken_at for one, record in self._history.entries if record.revision == self.reached)
+
+    def _in_runs(self, route: Route) -> Iterator[FoundChange]:
+        segments = [segment for segment, _ in route.state_at(route.last).segments() if segment.last > self.reached]
+        for segment, (rows, marks, _) in zip(segments, self._past.reader.segments(segments), strict=True):
+            for revision, events in self._revisions(rows):
+                earlier = [self._since, *(mark.time for mark in marks if mark.revision < revision)]
+                until = next((mark.time for mark in marks if mark.revision >= revision), None)
+                yield FoundChange(revision - 1, revision, events, route.entry.backup, earlier[-1], until)
+            self._since, self.reached = segment.until or self._since, segment.last
+            self._past.progress("revision reached", self.reached)
+
+    def _revisions(self, rows: Iterable[Row]) -> Iterator[tuple[int, list[mvccpb.Event]]]:
+        wanted = (row for row in rows if revision_in(row[0]) > self.reached and self._is_wanted(key_of(row[1])))
         for revision, group in groupby(wanted, lambda row: revision_in(row[0])):
-            events = [_apply(name, value, live) for name, value in group]
-            if revision > after:
+            events = [_apply(name, value, self._live) for name, value in group]
+            if revision > self._after:
                 yield revision, events
-
-    for backup, record in entries[skipped:]:
-        if record.revision > reached:
-            file = past.snapshot(backup)
-            if (oldest := compacted_revision(file)) > reached:
-                events = _catch_up(file, oldest, is_wanted, live)
-                if events and reached and oldest > after:
-                    yield FoundChange(reached, oldest, events, backup, since, backup.taken_at)
-                reached = oldest
-            for revision, events in revisions(file.items(b"key")):
-                yield FoundChange(revision - 1, revision, events, backup, since, backup.taken_at)
-            reached = record.revision
-        since = backup.taken_at if record.revision == reached else since
-        for segment in (one for chain in chains if chain.start == record.revision for one in chain.unbroken):
-            if segment.last > reached:
-                rows, marks, _ = past.replayer.read(segment)
-                for revision, events in revisions(rows):
-                    earlier = [since, *(mark.time for mark in marks if mark.revision < revision)]
-                    until = next((mark.time for mark in marks if mark.revision >= revision), None)
-                    yield FoundChange(revision - 1, revision, events, backup, earlier[-1], until)
-                since, reached = segment.until or since, segment.last
-                past.progress("revision reached", reached)
 
 
 def _catch_up(

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, Literal
 
-from dualmode.config.durations import SECOND, parse_duration
+from dualmode.config.durations import SECOND, parse_duration, parse_period
 from dualmode.config.redaction import HIDDEN, check_is_no_key, reason_for, redacted
 from dualmode.ctl.command_line.numbers import HIGHEST, LOWEST, parse_int
 from dualmode.ctl.output.go_strings import quoted
@@ -132,6 +132,11 @@ def path(name: str, help: str, role: PathRole = "input", **options: Any) -> Flag
 def duration(name: str, help: str, default: float = 0.0) -> Flag:  # noqa: A002
     """Define a flag that takes a Go duration and yields seconds."""
     return Flag(name, lambda text: parse_duration(text) / SECOND, default, help)
+
+
+def period(name: str, help: str, default: float = 0.0) -> Flag:  # noqa: A002
+    """Define a flag that takes a Go duration, which may also have days and weeks, and yields seconds."""
+    return Flag(name, lambda text: parse_period(text) / SECOND, default, help)
 
 
 def _parse_bool(text: str) -> bool:

@@ -10,13 +10,16 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from dualmode.api import mvccpb
+from dualmode.backups.planning.histories import History
+from dualmode.backups.planning.plan import Plan
 from dualmode.backups.planning.points import format_time
-from dualmode.backups.restoring.searching import FoundChange, find_changes
-from dualmode.ctl.backup_source import CANDIDATE, IDENTITY, in_range, open_past
+from dualmode.backups.planning.selection import searched_histories
+from dualmode.backups.restoring.searching import ChangeSearch, FoundChange
+from dualmode.ctl.backup_source import CANDIDATE, IDENTITY, in_range, open_past, print_warnings
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import boolean, number, text
 from dualmode.ctl.commands.key_ranges import RANGE_FLAGS, interval
-from dualmode.ctl.errors import bad_arguments
+from dualmode.ctl.errors import Exit, bad_arguments
 from dualmode.ctl.history import RangeHistory, with_remedies
 from dualmode.ctl.output.report import Record, check_form, counted, key_text, render_report
 from dualmode.ctl.progress import ProgressPrinter, print_status
@@ -128,20 +131,19 @@ def _search_backups(
     """List the changes in the backups, each with the flags that name the point before it."""
     shown: deque[tuple[str, Record]] = deque(maxlen=limit or None)
     matches = 0
-    with clean_up_on_signal(), open_past(location, identity) as past:
+    with (
+        clean_up_on_signal(),
+        open_past(location, identity, if_missing=Exit.BAD_ARGUMENTS, without_key=Exit.ERROR) as past,
+    ):
         has_several = len(past.histories.by_name) > 1
-        for history in past.searched(candidate):
-            for change in find_changes(past, history, is_wanted, after):
+        for history in searched_histories(past.histories, candidate):
+            search = ChangeSearch(past, history, is_wanted, after)
+            for change in search.changes():
                 if is_match(found := Revision.of(change.revision, change.events)):
                     record = found._asdict() | {"before_revision": change.before, "backup": change.backup.name}
                     shown.append((_describe_change(found, change, has_several), record))
                     matches += 1
-            reach = max([history.tip.record.revision, *(chain.reach for chain in past.chains_of(history))])
-            if reach < history.last_revision:
-                print_status(
-                    f"warning: revisions {reach + 1} to {history.last_revision} were not searched, because a file of "
-                    f"changes after {history.tip.backup.name} is missing; put it back to search them"
-                )
+            _report_unsearched(past.plan, history, search.reached)
     summary = f"Found {counted(matches, 'change')} in the backups"
     if len(shown) < matches:
         summary += f", of which --limit shows the last {len(shown)}"
@@ -151,12 +153,31 @@ def _search_backups(
         print_status(f"{summary}.")
 
 
+def _report_unsearched(plan: Plan, history: History, reached: int) -> None:
+    """Warn of the files that a search up to the revision `reached` left out. Raises if damage has ended it early."""
+    last = plan.last_revision(history)
+    if reached < last and plan.damage_in(history, reached, last):
+        raise plan.shortfall(history, last)
+    print_warnings([f"{problem}, so it was not searched" for problem in plan.damage_in(history, 0, last)])
+    if reached < last:
+        print_status(
+            f"warning: revisions {reached + 1} to {last} were not searched, because a file of changes after "
+            f"{history.tip.backup.name} is missing; put it back to search them"
+        )
+
+
 def _describe_change(found: Revision, change: FoundChange, names_history: bool) -> str:
     text = found.describe()
     if change.before + 1 < change.revision:
         text = f"revisions {change.before + 1} to {text.removeprefix('revision ')}"
     since, until = (time and format_time(time) for time in (change.since, change.until))
-    when = f"between {since} and {until}" if since and until else f"after {since}" if since else f"by {until}"
+    when = (
+        f"between {since} and {until}"
+        if since and until
+        else f"after {since}"
+        if since
+        else f"by {until or 'the backup'}"
+    )
     return f"{text}, {when}; before it: --to {change.before}" + f" --candidate {change.backup.name}" * names_history
 
 
@@ -171,7 +192,11 @@ CHANGES: Final = Command(
         number("limit", "Show only this many of the latest revisions; 0 shows all.", 20, 0),
         boolean("only-deleted", "Show only revisions that deleted keys."),
         number("min-keys", "Show only revisions that affected at least this many keys.", 1, 1),
-        text("backup", "Search all backups in this directory or URL, instead of the cluster.", role="input"),
+        text(
+            "backup",
+            "Search this backup file, or all backups in this directory or URL, instead of the cluster.",
+            role="input",
+        ),
         CANDIDATE,
         IDENTITY,
     ],

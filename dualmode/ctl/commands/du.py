@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
-from contextlib import closing
+from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from dualmode.ctl.backup_source import IDENTITY, backup_records, select_source
+from dualmode.api import mvccpb
+from dualmode.backups.errors import AmbiguousBackupsError
+from dualmode.backups.format.folding import is_deletion
+from dualmode.backups.planning.selection import select_newest
+from dualmode.ctl.backup_source import IDENTITY, in_range, open_past
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import boolean, number, text
 from dualmode.ctl.commands.key_ranges import as_bytes, interval
 from dualmode.ctl.errors import bad_arguments
 from dualmode.ctl.history import RangeHistory, with_remedies
 from dualmode.ctl.output.report import Record, check_form, columns, render_report
-from dualmode.ctl.progress import ProgressPrinter
+from dualmode.ctl.progress import ProgressPrinter, print_status
 from dualmode.ctl.session import BLOCKING_LINK, Session, command
 from dualmode.ctl.termination import clean_up_on_signal
 from dualmode.ctl.usage import Usage
@@ -44,16 +48,28 @@ async def disk_usage(
     key, range_end = interval([prefix], prefix=True, from_key=False)
     usage = Usage(as_bytes(prefix))
     if backup:
-        source = select_source(backup)
-        with clean_up_on_signal(), closing(backup_records(source, identity, key, range_end)) as records:
-            for kv, is_deletion in records:
-                usage.add(kv.key, len(kv.value), 0 if is_deletion else kv.version)
+        _read_backup(backup, identity, in_range(key, range_end), usage)
     else:
         with with_remedies("measure the keys", "read", "the history was compacted meanwhile, so run this again"):
             await _read(RangeHistory(session.cluster(BLOCKING_LINK), key, range_end), usage, live_only)
     lists = _lists(usage, depth, min_percent, top, live_only)
     simple = "\n\n".join(_TITLES[name] + columns(records) for name, records in lists.items() if records)
     session.write(render_report(session.options.form, simple, lists))
+
+
+def _read_backup(source: str, identity: Path | None, is_wanted: Callable[[bytes], bool], usage: Usage) -> None:
+    """Count every version in the newest backup. Later changes do not show what the cluster has compacted."""
+    with clean_up_on_signal(), open_past(source, identity) as past:
+        try:
+            backup = select_newest(past.histories)
+        except AmbiguousBackupsError as error:
+            raise AmbiguousBackupsError(f"{error}. Specify the path or URL of one") from None
+        print_status(f"reading {backup}")
+        for count, (name, value) in enumerate(past.snapshot(backup).items(b"key")):
+            past.progress("records read", count)
+            kv = mvccpb.KeyValue.FromString(value)
+            if is_wanted(kv.key):
+                usage.add(kv.key, len(kv.value), 0 if is_deletion(name) else kv.version)
 
 
 async def _read(history: RangeHistory, usage: Usage, live_only: bool) -> None:

@@ -21,7 +21,7 @@ from dualmode.config.durations import SECOND, format_duration
 from dualmode.ctl.backup_source import location_in
 from dualmode.ctl.call import Call
 from dualmode.ctl.command_line.commands import Command
-from dualmode.ctl.command_line.flags import Flag, boolean, duration, text
+from dualmode.ctl.command_line.flags import Flag, boolean, duration, period, text
 from dualmode.ctl.errors import CommandError, Exit, bad_arguments
 from dualmode.ctl.output.go_strings import format_size
 from dualmode.ctl.progress import ProgressPrinter, print_status
@@ -173,7 +173,7 @@ TAKE: Final = Command(
     help="Take a snapshot of a running member, verify it, and store it in LOCATION: a directory, or "
     "an s3://, gs:// or az:// URL.",
     flags=[
-        duration("every", "Keep running and take a backup at this interval, such as 1h."),
+        period("every", "Keep running and take a backup at this interval, such as 1h."),
         Flag(
             "keep",
             parse_rule,
@@ -188,7 +188,7 @@ TAKE: Final = Command(
         Flag("to-command", command_line, "", "Run this command with each backup on its standard input."),
         boolean("continuous", "Keep running, and also store every change between the backups. Implies --every 1h."),
         duration("upload-every", "With --continuous, store the changes at this interval (default 10s)."),
-        duration("keep-changes", "Keep changes and their backups this long (default 24h with --keep, else for ever)."),
+        period("keep-changes", "Keep changes and their backups this long (default 24h with --keep, else for ever)."),
         Flag(
             "listen-metrics-urls",
             _metrics_urls,

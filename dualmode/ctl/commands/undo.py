@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import shlex
 from collections import Counter
 from collections.abc import Sequence
-from contextlib import closing
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -15,13 +13,9 @@ from dualmode.ctl.backup_source import (
     CANDIDATE,
     IDENTITY,
     TO,
-    BackupSource,
-    backup_records,
     find_state,
-    has_changes,
     in_range,
     open_past,
-    select_source,
 )
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import boolean, number, text
@@ -47,8 +41,6 @@ class _Target(NamedTuple):
 
     revision: int
     backup: str
-    #: Whether the state is `point` among the location's backups and changes, rather than the last one in a file.
-    searches_location: bool
     point: Point | None
     candidate: str
     identity: Path | None
@@ -114,12 +106,11 @@ def _parse_target(revision: int, point: Point | None, backup: str, candidate: st
         revision, point = point.revision, None
     if point and not backup:
         raise bad_arguments("--to with a time or the name of a backup needs --backup LOCATION")
-    searches_location = bool(point or (backup and has_changes(backup)))
-    if candidate and not searches_location:
-        raise bad_arguments("--candidate needs --backup and --to")
+    if candidate and not backup:
+        raise bad_arguments("--candidate needs --backup")
     if identity and not backup:
         raise bad_arguments("--identity needs --backup")
-    return _Target(revision, backup, searches_location, point, candidate, identity)
+    return _Target(revision, backup, point, candidate, identity)
 
 
 async def _state_at(history: RangeHistory, revision: int, progress: ProgressPrinter) -> State:
@@ -136,14 +127,6 @@ def _stored_state(target: _Target, key: bytes, range_end: bytes) -> tuple[State,
 
     By the next run, a relative time has moved, and the newest backup may contain the unwanted change.
     """
-    if target.searches_location:
-        return _state_at_point(target, key, range_end)
-    source = select_source(target.backup)
-    flags = f"--backup {shlex.quote(str(source))}" if source.newest else ""
-    return _state_in_backup(source, target.identity, key, range_end), flags
-
-
-def _state_at_point(target: _Target, key: bytes, range_end: bytes) -> tuple[State, str]:
     is_wanted = in_range(key, range_end)
     with clean_up_on_signal(), open_past(target.backup, target.identity) as past:
         found = find_state(past, target.point, target.candidate)
@@ -151,20 +134,11 @@ def _state_at_point(target: _Target, key: bytes, range_end: bytes) -> tuple[Stat
         records = (mvccpb.KeyValue.FromString(value) for _, value in past.rows(found))
         state = {kv.key: (kv.value, kv.lease) for kv in records if is_wanted(kv.key)}
     name = found.entry.backup.name
+    if past.file_name:
+        return state, f"--to {found.revision}" if target.point else ""
     if isinstance(target.point, AtBackup) or found.revision == found.entry.record.revision:
         return state, f"--to {name}"
     return state, f"--to {found.revision}" + f" --candidate {name}" * (len(past.histories.by_name) > 1)
-
-
-def _state_in_backup(source: BackupSource, identity: Path | None, key: bytes, range_end: bytes) -> State:
-    state: State = {}
-    with clean_up_on_signal(), closing(backup_records(source, identity, key, range_end)) as records:
-        for kv, is_deletion in records:
-            if is_deletion:
-                state.pop(kv.key, None)
-            else:
-                state[kv.key] = kv.value, kv.lease
-    return state
 
 
 def _report(session: Session, writes: Sequence[Write], is_applied: bool, same_plan: str, until_revision: int) -> None:

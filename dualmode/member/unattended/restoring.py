@@ -8,19 +8,17 @@ from __future__ import annotations
 
 import shutil
 import time
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from typing import Final
 
 import trio
 
 from dualmode.backups.errors import AmbiguousBackupsError, NoBackupsError
-from dualmode.backups.format.names import ENCRYPTED_SUFFIX
-from dualmode.backups.locations.opening import open_location, single_file
+from dualmode.backups.locations.opening import is_object, open_source
 from dualmode.backups.planning.points import format_time
-from dualmode.backups.planning.reporting import stranded_warnings
 from dualmode.backups.planning.revisions import CLOCK_ERROR_SECONDS, known_revisions, new_revision
-from dualmode.backups.restoring.fetching import fetched
-from dualmode.backups.restoring.past import Past, PastState
+from dualmode.backups.planning.routes import PastState
+from dualmode.backups.restoring.past import Past
 from dualmode.config.settings import MemberSettings, UnattendedSettings
 from dualmode.datadir import RESTORING
 from dualmode.errors import StartError
@@ -32,7 +30,6 @@ from dualmode.runtime.directories import make_private_directory, sync_directory,
 from dualmode.storage.failures import classify
 
 _PROGRESS_SECONDS: Final = 5.0
-_NAMING: Final = "name it by its UTC time and the revision from `snapshot status`, as in 20270105T093000Z-r1234.db"
 
 _log = log.get("member")
 
@@ -41,15 +38,9 @@ class Restorer:
     """The steps of a restore at bootstrap. Raises `StartError` if the location is invalid."""
 
     def __init__(self, settings: MemberSettings, unattended: UnattendedSettings) -> None:
-        # A bucket would list no backups below the name of one, and the cluster would start empty.
-        if unattended.restore_from.endswith((".db", ENCRYPTED_SUFFIX)) and single_file(unattended.restore_from):
-            raise StartError(
-                "--restore-from names a single backup: specify the directory or prefix that contains it. For a file "
-                f"from `snapshot save`, {_NAMING}. To restore an older backup, run `dualmode backup prepare LOCATION "
-                "--to NAME` first"
-            )
         self._settings = settings
-        self._location = open_location(unattended.restore_from)
+        self._source = unattended.restore_from
+        open_source(self._source)  # It is opened again for each attempt, because it may appear later.
         self._candidate = unattended.restore_candidate
         self._identity = unattended.restore_identity
         self._staging = settings.data_dir / RESTORING
@@ -82,15 +73,15 @@ class Restorer:
                     f"{error}, and --cluster-forbid-empty is set. Correct --restore-from. For a first installation, "
                     "remove --cluster-forbid-empty from all members"
                 ) from None
-            _log.warning("there is no backup to restore, so this is a first installation", location=str(self._location))
+            _log.warning("there is no backup to restore, so this is a first installation", location=self._source)
             return False
         backup = state.entry.backup
         revision = state.revision if state.chain else backup.revision
         _log.info(
             "restoring the newest backup", backup=str(backup), revision=revision, until=format_time(state.time or 0)
         )
-        for warning in stranded_warnings(past.histories):
-            _log.warning("if the cluster was wiped or set back, the newest backup lacks data", detail=warning)
+        for warning in past.warnings(state, None):
+            _log.warning("the restored state may lack data", detail=warning)
         name, members, token = bootstrap.name, bootstrap.members, bootstrap.cluster_token
         now = time.time()
         if backup.taken_at > now + CLOCK_ERROR_SECONDS:
@@ -98,7 +89,7 @@ class Restorer:
                 "the backup is dated more than a day ahead of this machine's clock; if it has been restored before, "
                 "restart the clients that watch, because its revisions may repeat"
             )
-        bump = new_revision(known_revisions(past.histories, past.chains), now) - revision
+        bump = new_revision(known_revisions(past.histories), now) - revision
         # The alarms are about members that no longer exist. One whose cause remains is raised again.
         data_dir = self._staged_member.parent
         plan = RestorePlan(
@@ -109,17 +100,13 @@ class Restorer:
             members[name],
             bump_revision=bump,
             keeps_alarms=False,
-            backup_revision=backup.revision,
+            backup_revision=backup.revision or state.entry.record.revision,
         )
 
         def restore() -> None:
-            self.discard()
             make_private_directory(self._staging)
             try:
-                source = (
-                    past.file(state) if state.chain else fetched(backup, self._identity, self._staging, self._report)
-                )
-                with past, source as file:
+                with past, past.file_to_restore(state) as file:
                     restore_snapshot(file, plan, self._report)
             except BaseException:
                 self.discard()
@@ -129,16 +116,24 @@ class Restorer:
         return True
 
     def _find_newest(self) -> tuple[Past, PastState]:
-        past = Past(self._location, self._identity, self._staging, self._report)
-        try:
-            return past, past.find(None, self._candidate)
-        except NoBackupsError as error:
-            if others := past.histories.listing.other_snapshots:
-                raise StartError(
-                    f"{error}, but {others[-1]} may be a snapshot. To restore it, {_NAMING}. For a first installation, "
-                    "move it away"
-                ) from None
-            raise
+        self.discard()
+        with ExitStack() as on_failure:
+            on_failure.callback(self.discard)
+            location, name = open_source(self._source)
+            past = on_failure.enter_context(Past(location, self._identity, self._staging, self._report, file_name=name))
+            try:
+                state = past.find(None, self._candidate)
+            except NoBackupsError as error:
+                if others := past.histories.listing.other_snapshots:
+                    raise StartError(
+                        f"{error}, but {others[-1]} may be a snapshot. To restore it, name that file in "
+                        "--restore-from. For a first installation, move it away"
+                    ) from None
+                if is_object(self._source):
+                    raise StartError(f"{self._source} is a file; to restore it, end its name with .db") from None
+                raise
+            on_failure.pop_all()
+        return past, state
 
     def _report(self, stage: str, count: int | None) -> None:
         trio.from_thread.check_cancelled()

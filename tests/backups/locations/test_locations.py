@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from dualmode.backups.errors import LocationError
-from dualmode.backups.locations.opening import open_location, single_file
+from dualmode.backups.locations.opening import open_location, open_source
 from dualmode.errors import StartError
 from dualmode.main import main
 from tests.backups.listing import list_backups
@@ -36,7 +36,7 @@ def test_an_unusable_url_is_refused(monkeypatch, text, expected):
 def test_a_mistyped_url_is_not_taken_for_a_directory(tmp_path, monkeypatch, text):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "s3:" / "b" / "etcd").mkdir(parents=True)  # as release 0.2.0 created it
-    for interpret in (open_location, single_file):
+    for interpret in (open_location, open_source):
         with pytest.raises(StartError, match="looks like a mistyped URL"):
             interpret(text)
 

@@ -12,7 +12,7 @@ import pytest
 from dualmode.backups.format.names import SourceHealth
 from dualmode.backups.format.segments import Segment, encode
 from dualmode.backups.locations.directory import Directory
-from dualmode.backups.planning.points import AtTime, format_time, parse_point
+from dualmode.backups.planning.points import AtRevision, AtTime, format_time, parse_point
 from dualmode.backups.planning.relations import Origin
 from dualmode.backups.planning.retention import KeepRule
 from dualmode.backups.recording.following import Follower, last_rows
@@ -336,7 +336,7 @@ def test_a_printed_time_selects_its_state(tmp_path, cluster, capsys, monkeypatch
     for follow, key in zip(followers * 4, (b"a", b"b", b"c", b"d"), strict=False):
         follow(key)
     with Past(Directory(tmp_path), None) as past:
-        marks = {mark for chain in past.chains for one in chain.segments for mark in past.replayer.read(one).marks}
+        marks = {mark for chain in past.chains for one in chain.segments for mark in past.reader.segment(one).marks}
         for mark in marks:
             assert past.find(parse_point(format_time(mark.time), 0)).revision == mark.revision
     assert run_backup("prepare", tmp_path, "--dry-run") == 0
@@ -354,7 +354,7 @@ def test_a_time_that_selects_an_earlier_state_is_not_printed_as_that_of_a_later_
     follow()
     monkeypatch.setattr(time, "time", lambda: 1.7e9 + 3)
     take(BackupPlan(Directory(tmp_path), "", KeepRule()), saving(cluster))
-    assert "revision 5, recorded after 2023-11-14T22:13:23Z" in str(Past(Directory(tmp_path), None).find(None))
+    assert "revision 5, recorded after 2023-11-14T22:13:23Z" in str(Past(Directory(tmp_path), None).find(AtRevision(5)))
 
 
 def test_a_bumped_restore_of_the_snapshot_alone_leaves_its_chain(tmp_path, cluster):

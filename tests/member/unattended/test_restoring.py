@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from dualmode.backups.errors import NoBackupsError
+from dualmode.backups.errors import LocationError, NoBackupsError
 from dualmode.config.load import load
 from dualmode.config.option import Mode
 from dualmode.config.settings import MemberSettings
@@ -27,12 +27,12 @@ def make_restorer(location: str, data_dir: Path) -> Restorer:
 
 
 @pytest.mark.parametrize("name", ["20261220T013000Z-r1234.db", "20261220T013000Z-r1234.db.age", "snapshot.db"])
-def test_a_restore_location_that_names_a_single_backup_is_rejected(name: str, tmp_path: Path) -> None:
-    for location in (f"s3://bucket/etcd/{name}", str(tmp_path / name)):
-        with pytest.raises(StartError, match="names a single backup"):
-            make_restorer(location, tmp_path / "data")
+def test_a_missing_file_is_no_first_installation(name: str, tmp_path: Path) -> None:
+    restorer, bootstrap = make_restorer(str(tmp_path / name), tmp_path / "data"), Bootstrap("m1", {"m1": ()}, "token")
+    with pytest.raises(LocationError, match="no such file"):
+        trio.run(restorer.stage, bootstrap)
     (tmp_path / name).mkdir()
-    make_restorer(str(tmp_path / name), tmp_path / "data")
+    assert trio.run(restorer.stage, bootstrap) is False
 
 
 def test_a_location_without_backups_is_a_first_installation_unless_that_is_forbidden(tmp_path: Path) -> None:

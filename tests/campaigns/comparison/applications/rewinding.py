@@ -84,7 +84,7 @@ async def _wait_until_stored(scene: Scene) -> None:
         with Past(Directory(_location(site)), None) as past:
             if (
                 not (chain := past.chains[0]).until
-                or past.replayer.read(chain.segments[-1]).marks[-1].revision < revision
+                or past.reader.segment(chain.segments[-1]).marks[-1].revision < revision
             ):
                 raise CallError("its changes end earlier")
 

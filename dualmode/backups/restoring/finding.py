@@ -1,0 +1,161 @@
+"""Find the state that a point in the past names, among the routes of one plan."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from dualmode.backups.errors import AmbiguousBackupsError, DamagedBackupError, UnrestorablePointError
+from dualmode.backups.format.folding import compacted_revision
+from dualmode.backups.planning.chains import Chain
+from dualmode.backups.planning.histories import History
+from dualmode.backups.planning.plan import Plan
+from dualmode.backups.planning.points import AtBackup, AtRevision, AtTime, Point, format_time
+from dualmode.backups.planning.routes import PastState
+from dualmode.backups.planning.selection import searched_histories
+from dualmode.backups.restoring.comparing import Comparer
+from dualmode.backups.restoring.reading import UNUSABLE, Reader
+from dualmode.backups.restoring.timing import Moment, moment_in
+
+
+class Finder:
+    """One search. It reads what names do not show: marks, the history within a backup, and writes to compare."""
+
+    def __init__(self, plan: Plan, reader: Reader, comparer: Comparer, compares_backups: bool) -> None:
+        self._plan = plan
+        self._histories = plan.histories
+        self._location = plan.histories.listing.location
+        self._reader = reader
+        self._comparer = comparer
+        self._compares_backups = compares_backups
+
+    def find(self, point: Point | None, candidate: str) -> PastState:
+        """Return the state at `point`. See `Past.find` for the arguments and errors."""
+        if point is None:
+            return self._dated(self._unforked(self._plan.newest(candidate), is_newest=True))
+        histories = searched_histories(self._histories, candidate)
+        match point:
+            case AtBackup(stem):
+                state = self._at_backup(histories, stem)
+            case AtRevision(revision):
+                state = self._in_named_chain(histories[0], candidate, revision) or self._at_revision(
+                    histories, revision
+                )
+            case AtTime(time):
+                state = self._at_time(histories, time)
+        return self._dated(state)
+
+    def _unforked(self, state: PastState, is_newest: bool = False) -> PastState:
+        if history := self._histories.by_name.get(state.entry.record.history):
+            self._comparer.check_is_unforked(state, history, is_newest, self._compares_backups)
+        return state
+
+    def _at_backup(self, histories: list[History], stem: str) -> PastState:
+        for entry in (entry for history in histories for entry in history.entries):
+            if entry.backup.stem == stem:
+                return PastState.of(entry)
+        raise UnrestorablePointError(f"{self._location} has no backup {stem}; `dualmode backup list` shows the names")
+
+    def _in_named_chain(self, history: History, candidate: str, revision: int) -> PastState | None:
+        """Return the state in a chain of the earlier backup `candidate`, whatever writes the later ones have."""
+        for chain in self._plan.chains_of(history):
+            is_named = chain.base and chain.base.backup.name == candidate and chain.base != history.tip
+            if is_named and (state := self._plan.at_revision(history, revision, chain)):
+                return state
+        return None
+
+    def _at_revision(self, histories: list[History], revision: int) -> PastState:
+        """Search the current histories, and then the superseded ones, which can have used the same revisions."""
+        nearest: list[PastState] = []
+        current = [history for history in histories if history in self._histories.current]
+        for group in (current, [history for history in histories if history not in current]):
+            if found := [state for history in group if (state := self._revision_in(history, revision, nearest))]:
+                return self._only(found, f"revision {revision}")
+        nearest.sort(key=lambda state: state.revision)
+        earlier = [state for state in nearest if state.revision < revision]
+        raise self._unrestorable(f"revision {revision}", [*earlier[-1:], *nearest[len(earlier) :][:1]])
+
+    def _revision_in(self, history: History, revision: int, nearest: list[PastState]) -> PastState | None:
+        """Return the state at `revision` in one history. If it never stored that, add its other states to `nearest`."""
+        plan = self._plan
+        if state := plan.at_revision(history, revision):
+            return self._unforked(state)
+        later = [entry for entry in history.usable_entries if entry.record.revision > revision]
+        # A later backup has compacted at least as much as the first one.
+        if following := next((entry for entry in later if entry.backup.name not in plan.unusable), None):
+            oldest = compacted_revision(self._reader.snapshot(following.backup).bbolt)
+            if oldest <= revision:
+                return self._unforked(PastState(following, revision, None))
+            nearest.append(PastState(following, oldest, None))
+        # Another history may have the same revision, but that is no substitute for one that is damaged here.
+        is_in_backup = any(record.revision == revision for _, record in history.usable_entries)
+        if is_in_backup or any(chain.start < revision <= chain.last for chain in plan.chains_of(history)):
+            raise plan.shortfall(history, revision)
+        if later and later[0] != following and not later[0].record.is_prepared:
+            raise DamagedBackupError(f"{plan.unusable[later[0].backup.name]}, and may have had revision {revision}")
+        nearest += [route.state_at(route.last) for route in plan.routes[history]]
+        return None
+
+    def _at_time(self, histories: list[History], time: float) -> PastState:
+        """Return the last state up to `time`, unless another history was being backed up around that time too."""
+        moments = {one: moment for one in histories if (moment := moment_in(self._plan, self._reader, one, time))}
+        later = [entry for history in histories for entry in history.usable_entries if entry.backup.taken_at > time]
+        continuing = {entry.record.history for entry in later}
+        latest = max((moment.time for moment in moments.values()), default=0)
+        # A chain that two histories share counts once, for the later one.
+        found = {
+            moment: history
+            for history, moment in moments.items()
+            if moment.is_followed or history.name in continuing or moment.time == latest
+        }
+        states = [self._state_of(moment, history) for moment, history in found.items()]
+        if len(found) > 1 or any(not moment.is_in_gap for moment in found):
+            return self._only(states, format_time(time))
+        following = sorted(later, key=lambda entry: entry.backup.taken_at)[:1]
+        raise self._unrestorable(format_time(time), [*states, *map(PastState.of, following)])
+
+    def _state_of(self, moment: Moment, history: History) -> PastState:
+        """Return the state from the files that recorded `moment`, or else from others that agree with them."""
+        source, revision = moment.source, moment.revision
+        entry = source.base if isinstance(source, Chain) else source
+        state = None
+        if entry and entry.record.revision == revision and entry.backup.name not in self._plan.unusable:
+            state = PastState.of(entry)
+        elif isinstance(source, Chain):
+            state = self._plan.at_revision(history, revision, source)
+        state = state or self._revision_in(history, revision, [])
+        if state is None:
+            raise self._plan.shortfall(history, revision)
+        return state._replace(time=moment.time)
+
+    def _dated(self, state: PastState) -> PastState:
+        """Return `state` with `is_later` set, for printing."""
+        (backup, record), time = state.entry, state.time
+        if not state.runs:  # A backup is dated by its start, and another chain may know the state at that time.
+            others = (
+                one for one in self._histories.chains if one.is_in(record.history) and one.start < record.revision
+            )
+            return state._replace(is_later=time == backup.taken_at and any(one.until >= time for one in others))
+        for chain in self._histories.chains:
+            if (time, state.revision) == (chain.until, chain.last):
+                # The last writes of a busy cluster follow the last mark.
+                with suppress(*UNUSABLE):
+                    if self._reader.segment(chain.segments[-1]).marks[-1].revision == chain.last:
+                        return state
+                return state._replace(is_later=True)
+        return state
+
+    def _listed(self, states: list[PastState]) -> str:
+        return "; ".join(str(self._dated(state)) for state in states)
+
+    def _only(self, found: list[PastState], point: str) -> PastState:
+        if len(found) > 1:
+            raise AmbiguousBackupsError(
+                f"{len(found)} histories in {self._location} have a state for {point}: {self._listed(found)}"
+            )
+        return found[0]
+
+    def _unrestorable(self, point: str, nearest: list[PastState]) -> UnrestorablePointError:
+        return UnrestorablePointError(
+            f"no backup in {self._location} has the state of {point}. The nearest that can be restored: "
+            f"{self._listed(nearest) or 'none'}"
+        )
