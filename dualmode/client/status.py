@@ -28,6 +28,8 @@ _OF_RESET: Final = {
     ErrorCode.ENHANCE_YOUR_CALM: Code.RESOURCE_EXHAUSTED,
     ErrorCode.INADEQUATE_SECURITY: Code.PERMISSION_DENIED,
 }
+#: The starts of messages from another gRPC server at a member's address, and from Envoy's access rules.
+_OF_OTHER_SERVERS: Final = ("unknown service etcdserverpb.", "RBAC:")
 
 CLOSED: Final = "the client is closed"
 NO_RESPONSE: Final = "no response in time"
@@ -35,7 +37,7 @@ SILENCE: Final = Reason(NO_RESPONSE, Cause.SILENCE)
 #: The operating system's text for ECONNREFUSED, which also arrives in the messages of libraries and proxies.
 CONNECTION_REFUSED: Final = "Connection refused"
 
-_PICKLED: Final = frozenset({"may_have_left", "trailers", "__notes__"})
+_PICKLED: Final = frozenset({"may_have_left", "is_from_intermediary", "trailers", "__notes__"})
 
 
 class CallError(RpcError):
@@ -54,8 +56,15 @@ class CallError(RpcError):
         self.is_silence = code == Code.DEADLINE_EXCEEDED
         #: Whether the client refused the endpoint because it belongs to another cluster.
         self.is_other_cluster = False
+        #: Whether the response was not a member's verdict, so that `code` says nothing about the request.
+        self.is_from_intermediary = False
         #: After silence, the error of an earlier attempt that failed for another reason.
         self.earlier_failure: CallError | None = None
+
+    @property
+    def is_outage(self) -> bool:
+        """Whether the cluster was unavailable or too slow, or another server responded, such as a load balancer."""
+        return self.is_from_intermediary or self.code in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED)
 
     @property
     def retry_after_seconds(self) -> float | None:
@@ -115,9 +124,11 @@ def from_trailers(http_status: int, fields: Pairs, trailers: Pairs) -> CallError
         carrier = fields
     if found is None:
         if http_status == 200:
-            return CallError(Code.INTERNAL, "the server ended the stream without a status", trailers=trailers)
+            return of_intermediary(Code.INTERNAL, "the server ended the stream without a status", trailers=trailers)
         code = _OF_HTTP_STATUS.get(http_status, Code.UNKNOWN)
-        return CallError(code, f"unexpected HTTP status code received from server: {http_status}", trailers=trailers)
+        return of_intermediary(
+            code, f"unexpected HTTP status code received from server: {http_status}", trailers=trailers
+        )
     number = int(found) if found.isdigit() and len(found) < 4 else -1
     if number == Code.OK:
         return None
@@ -127,7 +138,18 @@ def from_trailers(http_status: int, fields: Pairs, trailers: Pairs) -> CallError
     if message == errors.COMPACTED.message:
         return CompactedError(trailers=carrier)
     known = number in Code.__members__.values()
-    return CallError(Code(number) if known else Code.UNKNOWN, message, trailers=carrier)
+    code = Code(number) if known else Code.UNKNOWN
+    # A member sends each error with status 200 and a message. Envoy's 404 is a bare UNIMPLEMENTED.
+    if http_status != 200 or not message or message.startswith(_OF_OTHER_SERVERS):
+        return of_intermediary(code, message, trailers=carrier)
+    return CallError(code, message, trailers=carrier)
+
+
+def of_intermediary(code: Code, message: str, *, may_have_left: bool = True, trailers: Pairs = ()) -> CallError:
+    """Return the error for a response that is no member's verdict. It is an outage, whatever code gRPC gives it."""
+    error = CallError(code, message, may_have_left=may_have_left, trailers=trailers)
+    error.is_from_intermediary = True
+    return error
 
 
 def from_reset(error_code: int, may_have_left: bool) -> CallError:
@@ -138,7 +160,12 @@ def from_reset(error_code: int, may_have_left: bool) -> CallError:
         name = hex(error_code)
     code = next((code for reset, code in _OF_RESET.items() if reset == error_code), Code.INTERNAL)
     message = f"stream terminated by RST_STREAM with error code: {name}"
-    return CallError(code, message, may_have_left=may_have_left)
+    return of_intermediary(code, message, may_have_left=may_have_left)
+
+
+def is_revision_gone(error: CallError) -> bool:
+    """Return whether a revision that the client has seen was since compacted, or discarded by a restore."""
+    return isinstance(error, CompactedError) or error.message == errors.FUTURE_REVISION.message
 
 
 def describe_failure(error: BaseException) -> str:

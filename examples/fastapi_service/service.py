@@ -10,7 +10,7 @@ import asyncio
 import os
 import socket
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 
 from fastapi import FastAPI, HTTPException
 
@@ -19,6 +19,7 @@ import dualmode
 PREFIX = "flags/"
 INSTANCE = os.environ.get("INSTANCE", f"{socket.gethostname()}-{os.getpid()}")
 TTL_SECONDS = 5
+START_SECONDS = 3
 etcd = dualmode.AsyncClient.from_env(namespace=os.environ.get("NAMESPACE", ""))  # connects on the first call
 flags = etcd.mirror(PREFIX)
 
@@ -33,26 +34,60 @@ async def publish_census(held: dualmode.AsyncHold) -> None:
 
 registration = etcd.register(f"instances/{INSTANCE}", "starting", ttl=TTL_SECONDS)
 leader_loop = etcd.lead("leader", INSTANCE, publish_census, ttl=TTL_SECONDS)
+ready = asyncio.Event()
+
+
+async def load_flags() -> None:
+    """Start the mirror. Only its start can fail because of an outage."""
+    while True:
+        try:
+            await flags.start()
+            return
+        except dualmode.EtcdError as error:
+            if not error.is_outage:
+                raise
+        await asyncio.sleep(0.1)
+
+
+async def run_recipes() -> None:
+    """Take part in the service until cancelled."""
+    async with registration:  # waits until etcd serves
+        await load_flags()
+        async with flags, leader_loop:
+            ready.set()
+            await registration.update("ready")
+            await asyncio.Event().wait()
 
 
 @asynccontextmanager
 async def lifespan(_: FastAPI) -> AsyncIterator[None]:
-    async with etcd, registration, flags, leader_loop:  # the registration waits until etcd serves
-        await registration.update("ready")
+    """Run the recipes in a task, because uvicorn ignores Ctrl-C and SIGTERM until the start has finished."""
+    async with etcd, asyncio.TaskGroup() as tasks:
+        recipes = tasks.create_task(run_recipes())
+        with suppress(TimeoutError):
+            await asyncio.wait_for(ready.wait(), START_SECONDS)
         yield
+        recipes.cancel()
 
 
 app = FastAPI(lifespan=lifespan)
 
 
+def check_ready() -> None:
+    if not ready.is_set():
+        raise HTTPException(503, "the flags have not been loaded from etcd")
+
+
 @app.get("/health")
 async def health() -> dict[str, bool]:
     """Report the state. If a recipe has stopped for good, its property raises, and so the check fails."""
+    check_ready()
     return {"registered": registration.is_registered, "leading": leader_loop.is_leading}
 
 
 @app.get("/flags")
 async def all_flags() -> dict[str, str]:
+    check_ready()
     return {flag.name.removeprefix(PREFIX): flag.text for flag in flags.values()}
 
 

@@ -94,6 +94,7 @@ def test_the_fastapi_example_serves_requests_on_uvicorn_and_uvloop(python: str) 
         member.client() as etcd,
         web_server(command, "fastapi_service", port, ETCDCTL_ENDPOINTS=member.url) as url,
     ):
+        wait_until(lambda: http_request(f"{url}/health")[0] == 200, 60, "the service is ready")
         assert http_request(f"{url}/flags/none/next", "POST")[0] == 404
         assert http_request(f"{url}/flags/rate?value=7", "PUT")[0] == 200
         assert http_request(f"{url}/flags/rate/next", "POST") == (200, "8")
@@ -106,6 +107,14 @@ def test_the_fastapi_example_serves_requests_on_uvicorn_and_uvloop(python: str) 
             for lease in etcd.leases():
                 etcd.revoke_lease(lease)
             etcd.delete("census")
+
+
+@pytest.mark.slow
+def test_the_fastapi_example_starts_and_stops_without_etcd(python: str) -> None:
+    port = free_port()
+    command = [python, "-m", "uvicorn", "service:app", "--port", str(port)]
+    with web_server(command, "fastapi_service", port, ETCDCTL_ENDPOINTS=f"127.0.0.1:{free_port()}") as url:
+        assert [http_request(f"{url}/{path}")[0] for path in ("health", "flags")] == [503, 503]
 
 
 @pytest.mark.slow

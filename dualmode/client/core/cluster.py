@@ -260,6 +260,12 @@ class Cluster:
         """Return whether logging in again may cure `error`."""
         return bool(self._user) and error.message in _TOKEN_ERRORS
 
+    def is_transient(self, error: CallError) -> bool:
+        """Return whether a reader that follows the cluster should try again, because `error` is no refusal."""
+        if error.message == errors.NOT_SUPPORTED_FOR_LEARNER.message:
+            return len(self.servers) > 1
+        return error.is_outage or error.code in (Code.INTERNAL, Code.CANCELLED) or self.needs_login(error)
+
     def forget_token(self, metadata: Any) -> bool:
         """Discard the token in `metadata` unless it was already replaced. Return whether the client can log in."""
         if self._user and all(pair in metadata for pair in self._token or ()):
@@ -423,7 +429,7 @@ class Retries:
             raise status.closed(error.may_have_left) from None
         if error.is_other_cluster:
             self._stray_message = error.message
-        if error.code == Code.UNAVAILABLE and not error.is_silence:
+        if error.is_outage and not error.is_silence:
             self._failure = error, server
         if error.code == Code.DEADLINE_EXCEEDED and error.may_have_left:
             cluster.doubt_token(metadata)
@@ -453,7 +459,7 @@ class Retries:
             cluster.skip(server)
             self._misdirections += 1
             return 0.0 if self._misdirections < count else None
-        if error.code not in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED):
+        if not error.is_outage:
             return None
         cluster.skip(server)
         is_refused = error.message == errors.NO_LEADER.message and REQUIRE_LEADER[0] in metadata
@@ -465,7 +471,7 @@ class Retries:
     def _explained(self, error: CallError, server: ServerEndpoint) -> CallError:
         """Prepare the final error for the caller: add a remedy and drop the client's internal frames."""
         error.may_have_left |= self._may_have_left
-        if error.code in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED):
+        if error.is_outage:
             LOGGER.info("%s failed at %s: %s", self._path, server.url, error.message)
         if (remedy := advice(error, server.tls is None)) and not getattr(error, "__notes__", None):
             error.add_note(remedy)

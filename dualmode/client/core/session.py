@@ -150,7 +150,11 @@ class CallState:
         if not self.is_ended:
             self.error = error
             self.is_ended = True
-            self.waiter.wake()
+            try:
+                self.waiter.wake()
+            except BaseException:  # Ctrl-C must not leave another thread waiting for a call that has ended
+                self.waiter.wake()
+                raise
 
     def response(self) -> bytes:
         """Return the response of a unary call that has ended, or raise its CallError."""
@@ -511,7 +515,7 @@ class ConnectionSession:
                         self._on_data(exchange, data, flow_bytes)
                 case StreamEnded(stream_id, trailers):
                     if (exchange := self._remove(stream_id)) is not None:
-                        exchange.end(status.from_trailers(exchange.http_status, exchange.fields, trailers))
+                        self._on_end(exchange, trailers)
                 case StreamReset(stream_id, error_code, by_peer):
                     self._on_reset(stream_id, error_code, by_peer)
                 case GoawayReceived(last_stream_id):
@@ -531,7 +535,19 @@ class ConnectionSession:
         if event.data:
             self._on_data(exchange, event.data, event.flow_bytes)
         if trailers is not None:
-            exchange.end(status.from_trailers(event.status, event.fields, trailers))
+            self._on_end(exchange, trailers)
+
+    def _on_end(self, exchange: CallState, trailers: Pairs) -> None:
+        error = status.from_trailers(exchange.http_status, exchange.fields, trailers)
+        if error is not None and error.is_from_intermediary:
+            self._retire(exchange, error.message)
+        exchange.end(error)
+
+    def _retire(self, exchange: CallState, reason: str) -> None:
+        """Take no new calls after a response that is no member's, since a new connection may reach one."""
+        if exchange is not self._inquiry_call:  # a gateway may admit only the methods that the program calls
+            self._is_leaving = True
+            self._fail_held(reason)
 
     def _on_data(self, exchange: CallState, data: bytes, flow_bytes: int) -> None:
         exchange.unacknowledged_bytes += flow_bytes
@@ -539,7 +555,8 @@ class ConnectionSession:
             try:
                 exchange.feed(data)
             except RpcError as error:
-                self._cancel(exchange, CallError(error.code, error.message))
+                self._retire(exchange, error.message)
+                self._cancel(exchange, status.of_intermediary(error.code, error.message))
                 return
         if not exchange.messages:
             self.acknowledge(exchange)  # the caller cannot consume part of a message

@@ -27,8 +27,6 @@ _WATCH: Final = "/etcdserverpb.Watch/Watch"
 _DELETE: Final = 1
 #: The least time for a call that resuming needs, such as a login. A caller that polls would otherwise never finish one.
 _SHORTEST_CALL_SECONDS: Final = 1.0
-#: The codes of a failed member or connection. Any other code is the cluster's verdict.
-_TRANSIENT: Final = frozenset({Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.INTERNAL, Code.CANCELLED})
 
 
 class Feed(SharedReading[Event]):
@@ -265,8 +263,7 @@ class Responses:
             self._has_renewed_token = True
             if cluster.forget_token(stream.metadata):
                 return
-        is_learner = error.message == errors.NOT_SUPPORTED_FOR_LEARNER.message and len(cluster.servers) > 1
-        if error.code not in _TRANSIENT and not cluster.needs_login(error) and not is_learner:
+        if not cluster.is_transient(error):
             raise error
         LOGGER.info("a watch was interrupted and will resume at revision %d: %s", self.next_revision, error)
         if stream is not None:

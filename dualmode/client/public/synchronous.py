@@ -328,7 +328,11 @@ class _Kept(_Wrapper[AsyncKept[Any]]):
         return self
 
     def __exit__(self, *exception: object) -> None:
-        finish(self._inner.__aexit__(*exception))
+        try:
+            finish(self._inner.__aexit__(*exception))
+        except BaseException:
+            finish(self._inner._abandon())
+            raise
 
 
 class Registration(_Kept):

@@ -36,7 +36,7 @@ _LASTING: Final = ("larger than max", errors.NO_PASSWORD_USER.message)
 
 def may_pass(error: CallError, cluster: Cluster) -> bool:
     """Return whether an error can end without a change to the program or its permissions, as an outage or an alarm."""
-    if isinstance(error, CompactedError) or cluster.needs_login(error) or error.message in _PASSING:
+    if error.is_outage or isinstance(error, CompactedError) or cluster.needs_login(error) or error.message in _PASSING:
         return True
     return error.code not in _REFUSALS and not any(text in error.message for text in _LASTING)
 
@@ -111,23 +111,31 @@ class Keeper(ABC):
 
     async def finish(self, *, is_hurried: bool) -> None:
         """Stop the job and wait for it. If the cluster does not respond, it continues in the background for a while."""
-        link = self.cluster.link
         self.stop()
         if not self._is_started:  # `start` was interrupted; if the job runs nevertheless, it makes no attempt now
             return
-        await self._wait_for_program()
-        if self._was_cancelled:
-            await self._clean_up(CLEANUP_SECONDS)
-        if is_hurried:
-            await link.wait_shielded(self.ended, CLEANUP_SECONDS)
-            return
         try:
-            await self.ended.wait(self._call_seconds)
+            await self._wait_for_program()
+            if self._was_cancelled:
+                await self._clean_up(CLEANUP_SECONDS)
+            if is_hurried:
+                await self.cluster.link.wait_shielded(self.ended, CLEANUP_SECONDS)
+            else:
+                await self.ended.wait(self._call_seconds)
         except GeneratorExit:
             raise
         except BaseException:
-            await link.wait_shielded(self.ended, CLEANUP_SECONDS)
+            if not is_hurried:  # only a second interruption abandons the program's function
+                await self.finish(is_hurried=True)
             raise
+
+    def check_process(self) -> None:
+        """Raise RuntimeError in a forked child, which learns nothing of the job in its parent."""
+        if self.pid != os.getpid():
+            raise RuntimeError(
+                f"{self._label} belongs to process {self.pid}, which this one was forked from; start it after the "
+                "fork, or read its key with the client"
+            )
 
     def _fail(self, error: BaseException) -> None:
         if self.error is None:
@@ -255,6 +263,13 @@ class AsyncKept(ABC, Generic[Job]):
         if kind is None:
             job.check()
 
+    async def _abandon(self) -> None:
+        """Stop the job and wait briefly, after a signal handler's exception has cut the exit short at any point."""
+        self._is_entered = False
+        if (job := self._job) is not None and job.pid == os.getpid():
+            job.stop()
+            await job.ended.wait(CLEANUP_SECONDS)
+
     @abstractmethod
     def _create_job(self, cluster: Cluster) -> Job:
         """Return the job of a new block."""
@@ -265,14 +280,20 @@ class AsyncKept(ABC, Generic[Job]):
     def _checked_job(self) -> Job | None:
         """Return the job of the latest block, or raise the error that has ended it."""
         if (job := self._job) is not None:
+            job.check_process()
             job.check()
         return job
+
+    def _describe(self, name: bytes, state: str) -> str:
+        """Return the text for `repr`."""
+        if self._job is not None and self._job.pid != os.getpid():
+            state = f"of process {self._job.pid}"
+        return f"<dualmode.{type(self).__name__} {name.decode(errors='replace')!r}, {state}>"
 
     def _own_job(self) -> Job:
         """Return the job of the latest block, which must belong to the caller's process and event loop."""
         if (job := self._job) is None:
             raise RuntimeError(f"{self!r} has not been started: use it in a `with` block")
-        if job.pid != os.getpid():
-            raise RuntimeError(f"{self!r} belongs to process {job.pid}, which this one was forked from")
+        job.check_process()
         job.cluster.link.check_owner()
         return job

@@ -252,7 +252,7 @@ class AsyncLeaderLoop(AsyncKept[_Campaigner]):
 
     def __repr__(self) -> str:
         state = "leading" if self._job is not None and self._job.is_leading else "not leading"
-        return f"<dualmode.{type(self).__name__} {self._name.decode(errors='replace')!r}, {state}>"
+        return self._describe(self._name, state)
 
     @property
     def is_leading(self) -> bool:

@@ -53,7 +53,6 @@ _SHORTEST_CALL_SECONDS: Final = 2.0
 #: A lock that is released sooner than this never opens a watch on its key.
 _WATCH_DELAY_SECONDS: Final = 0.1
 _READER_SUFFIX: Final = b".read"
-_OUTAGE_CODES: Final = (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED)
 
 
 class AsyncClaim(AsyncHold):
@@ -108,6 +107,10 @@ class AsyncClaim(AsyncHold):
 
         The default is the object's own `timeout`. 0 makes one attempt, and -1 is no limit. Raises EtcdError if the
         cluster refuses the client or stays unavailable, or if the lease is lost while waiting (NOT_FOUND).
+
+        While the members are silent or have no leader, an attempt with a short timeout takes about 2 s and returns
+        None, until successive attempts have failed for the client's own timeout. Silence is counted per object, so
+        reuse one. Other errors, such as refused connections or untrusted certificates, raise at the first attempt.
         """
         try:
             owner = await self._take(self._timeout if timeout is None else timeout, "hold")
@@ -231,7 +234,7 @@ class AsyncClaim(AsyncHold):
             acquisition.end()
             owners.close(owner)
             grant = lease._current()
-            if isinstance(error, CallError) and limits.is_call_shortened and error.code in _OUTAGE_CODES:
+            if isinstance(error, CallError) and limits.is_call_shortened and error.is_outage:
                 _revoke_in_background(grant)
                 if self._rides_out(error, cluster, limits.called_at):
                     raise self._timed_out() from error
@@ -274,18 +277,28 @@ class AsyncClaim(AsyncHold):
         cluster = grant.cluster
         key = concurrency.key_of(self._name, lease.id) + self._key_suffix
         joined_at = await queue.join(cluster, key, self._value, lease.id, limits.call_seconds())
+        has_waited = False
         while True:
             read_at = now()
-            blockers, revision = await queue.ahead(
-                cluster,
-                self._prefix,
-                key,
-                joined_at,
-                self._limit,
-                self._waits_for,
-                self._ignores_values,
-                limits.call_seconds(),
-            )
+            try:
+                blockers, revision = await queue.ahead(
+                    cluster,
+                    self._prefix,
+                    key,
+                    joined_at,
+                    self._limit,
+                    self._waits_for,
+                    self._ignores_values,
+                    limits.call_seconds(),
+                )
+            except CallError as error:
+                # A contender keeps its place for as long as its lease lasts, as it does while it watches.
+                if not (has_waited and error.is_outage) or acquisition.is_over or limits.is_call_shortened:
+                    raise
+                await cluster.link.pause(RETRY_SECONDS)
+                if monotonic() >= limits.deadline:
+                    raise
+                continue
             self._silence.seconds = 0.0
             _OUTAGES.pop(cluster, None)
             if acquisition.is_over:
@@ -293,6 +306,7 @@ class AsyncClaim(AsyncHold):
             if len(blockers) < self._limit:
                 break
             await self._wait_for_deletion(acquisition, blockers, revision, limits.deadline)
+            has_waited = True
         grant.confirmed_until = read_at + lease.ttl_seconds
         if not self._owners.confirm(owner, key, joined_at):
             raise queue.left_queue()
@@ -446,7 +460,7 @@ class _KeyGuard:
         except Exception as error:
             LOGGER.info("could not confirm the key of lease %x: %s", grant.id, error)
             # An overloaded member refuses reads but keeps serving renewals and watches, so the claim is kept.
-            if not isinstance(error, CallError) or error.code != Code.RESOURCE_EXHAUSTED:
+            if not isinstance(error, CallError) or error.is_outage or error.code != Code.RESOURCE_EXHAUSTED:
                 await grant.stop.wait(RETRY_SECONDS)
                 return True
         else:

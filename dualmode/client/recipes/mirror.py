@@ -16,7 +16,7 @@ from dualmode.client.core.link import OneTimeEvent, finish
 from dualmode.client.core.logger import LOGGER
 from dualmode.client.core.watching import Responses, event_of
 from dualmode.client.recipes.leases import GetCluster, call_back
-from dualmode.client.status import CallError, CompactedError
+from dualmode.client.status import CallError, CompactedError, is_revision_gone
 from dualmode.client.values import Event, KeyValue, Text, as_bytes, prefix_interval
 from dualmode.errors import Code
 
@@ -25,8 +25,6 @@ OnChange = Callable[[Event], Awaitable[object] | object]
 #: How long the first use in a forked child waits for the changes since the fork.
 _CATCH_UP_SECONDS: Final = 1.0
 _PAGE_KEYS: Final = 1000
-#: Reloading is retried after these errors. Any other stops the mirror.
-_TRANSIENT: Final = frozenset({Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.RESOURCE_EXHAUSTED})
 
 
 # The key type is Any because lookups accept str and bytes, while iteration yields bytes.
@@ -252,7 +250,9 @@ class AsyncMirror(Mapping[Any, KeyValue]):
                 page: pb.RangeResponse = await cluster.call(
                     "/etcdserverpb.KV/Range", request, pb.RangeResponse, repeatable=True, needs_leader=True
                 )
-            except CompactedError:  # between two pages
+            except CallError as error:
+                if not (request.revision and is_revision_gone(error)):
+                    raise
                 request.key, request.revision, found = first, 0, {}
                 continue
             found.update((kv.key, KeyValue.of(kv)) for kv in page.kvs)
@@ -295,5 +295,6 @@ async def _patiently(read: Callable[[Cluster], Awaitable[None]], cluster: Cluste
         try:
             return await read(cluster)
         except CallError as error:
-            if error.code not in _TRANSIENT or await stop.wait(backoff.next_delay_seconds()):
+            may_pass = cluster.is_transient(error) or error.code == Code.RESOURCE_EXHAUSTED
+            if not may_pass or await stop.wait(backoff.next_delay_seconds()):
                 raise

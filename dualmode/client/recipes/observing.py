@@ -10,7 +10,8 @@ from dualmode.client.core.cluster import Cluster
 from dualmode.client.core.shared_reading import SharedReading, raised_while_waiting
 from dualmode.client.core.watching import Feed
 from dualmode.client.recipes import queue
-from dualmode.client.status import CallError, CompactedError
+from dualmode.client.recipes.leases import RETRY_SECONDS
+from dualmode.client.status import CallError, is_revision_gone
 from dualmode.client.values import Event, KeyValue, Text, as_bytes
 
 
@@ -37,7 +38,7 @@ class Leaders(SharedReading[KeyValue]):
         self._changes: Feed | None = None
         #: The revision up to which changes are processed, or 0 if the current leader must be read first.
         self._known_revision = 0
-        self._is_closed = False
+        self._has_begun = self._is_closed = False
 
     async def begin(self) -> None:
         """Read the current leader and wait until the watch is confirmed."""
@@ -62,23 +63,34 @@ class Leaders(SharedReading[KeyValue]):
                     self.close()
                 else:
                     await self._follow(event)
-        except CompactedError:
-            self._known_revision = 0
-            self._rewind()
+        except CallError as error:
+            await self._recover(error, deadline)
         except BaseException as error:
-            if isinstance(error, CallError) and self._cluster.link.is_closed:
-                self.close()
-            else:
-                if event is not None or not raised_while_waiting(error, deadline):
-                    self._rewind()
-                raise
+            if event is not None or not raised_while_waiting(error, deadline):
+                self._rewind()
+            raise
         return not self._is_closed
+
+    async def _recover(self, error: CallError, deadline: float | None) -> None:
+        """Prepare the next attempt. Raises `error` if it is a refusal or the first read's, and TimeoutError."""
+        cluster = self._cluster
+        self._rewind()
+        if cluster.link.is_closed:
+            self.close()
+        elif is_revision_gone(error):
+            self._known_revision = 0
+        elif not (self._has_begun and cluster.is_transient(error)):
+            raise error
+        elif deadline is not None and time.monotonic() >= deadline:
+            raise TimeoutError("no event arrived in time") from error
+        else:
+            await cluster.link.pause(RETRY_SECONDS)
 
     async def _start_watching(self) -> None:
         if not self._known_revision:
             leader, revision = await queue.first(self._cluster, self._prefix)
             self._report(leader)
-            self._known_revision = revision
+            self._known_revision, self._has_begun = revision, True
         if not self._is_closed:
             seen = self._known_revision
             self._changes = Feed(self._cluster, self._prefix, prefix_end(self._prefix), seen + 1, seen_revision=seen)

@@ -215,7 +215,7 @@ class AsyncRegistration(AsyncKept[_Registrar]):
 
     def __repr__(self) -> str:
         state = "registered" if self._job is not None and self._job.is_registered else "not registered"
-        return f"<dualmode.{type(self).__name__} {self._key.decode(errors='replace')!r}, {state}>"
+        return self._describe(self._key, state)
 
     @property
     def is_registered(self) -> bool:

@@ -1,4 +1,4 @@
-"""Ctrl-C leaves no key, job or lock behind, wherever it lands before the end of a block begins."""
+"""Ctrl-C leaves no key, job or lock behind, wherever it lands in a block, its entry or its exit."""
 
 import gc
 import itertools
@@ -17,6 +17,8 @@ def enter_and_wait(block, point, outcome):
     points = itertools.count()
 
     def interrupt(frame, event, argument):
+        if event == "call" and frame.f_code is type(block).__exit__.__code__:
+            return  # No Python code can handle an interrupt before its own first instruction.
         if event in ("call", "c_return") and next(points) == point:
             raise KeyboardInterrupt
 
@@ -24,7 +26,7 @@ def enter_and_wait(block, point, outcome):
         sys.setprofile(interrupt)
         with block:
             block.wait(0.001)
-            sys.setprofile(None)
+        sys.setprofile(None)
     except BaseException as error:
         outcome.set_result(type(error))
     else:

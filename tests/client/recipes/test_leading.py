@@ -4,9 +4,11 @@
 
 import asyncio
 import signal
+import sqlite3
 import subprocess
 import sys
 import threading
+from contextlib import closing
 
 import pytest
 import trio
@@ -20,6 +22,7 @@ from dualmode.embed.member import wait_until
 from tests.client.programs import on_every_driver, sleep, until
 from tests.client.recipes.lasting import LONG_TTL, SHORT_TTL, Work, jobs, leaving_nothing, unique
 from tests.client.relay import Relay
+from tests.embed.examples import write_examples
 
 
 @pytest.fixture
@@ -294,3 +297,21 @@ def test_an_observer_can_be_told_when_there_is_no_leader(run, url):
         assert [(bool(one), one.text) for one in seen] == [(bool(text), text) for text in ("", "a", "", "b", "")]
 
     run(program)
+
+
+@pytest.mark.slow
+def test_the_guides_service_survives_a_database_error_and_hands_over_at_sigterm(shared_member, tmp_path):
+    [source] = [text for file in write_examples(tmp_path)[0] if "jobs.db" in (text := file.read_text())]
+    for old, new in {"localhost:2379": shared_member.url, "timeout=0.1": "", "ttl=10": f"ttl={LONG_TTL}"}.items():
+        source = source.replace(old, new)
+    service = subprocess.Popen([sys.executable, "-c", source], cwd=tmp_path, stderr=subprocess.PIPE, text=True)
+    with service, shared_member.client() as client:
+        try:
+            assert any("no such table" in line for line in service.stderr)
+            with closing(sqlite3.connect(tmp_path / "jobs.db")) as database:
+                database.execute("CREATE TABLE jobs AS SELECT 7 AS id")
+            wait_until(lambda: client.get("schedule/next"), 60, "the leader schedules a job")
+        finally:
+            service.terminate()
+        assert service.wait(60) == 0
+        wait_until(lambda: not (client.leader("leaders/scheduler") or client.get("instances/web-1")), 60, "it has left")

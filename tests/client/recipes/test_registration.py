@@ -238,3 +238,19 @@ def test_a_program_that_cancels_all_its_tasks_leaves_no_key(shared_member):
         with pytest.raises(asyncio.CancelledError):
             asyncio.run(program())
         assert [events.next(60).is_delete for _ in range(2)] == [False, True]
+
+
+def test_a_forked_worker_is_not_told_a_state_that_it_cannot_know(shared_member):
+    def read():
+        for block, name in ((registration, "is_registered"), (registration, "is_taken_over"), (loop, "is_leading")):
+            with pytest.raises(RuntimeError, match="after the fork"):
+                getattr(block, name)
+            assert "of process" in repr(block)
+
+    with (
+        shared_member.client() as client,
+        client.register(unique("web"), "up", ttl=LONG_TTL) as registration,
+        client.lead(unique("election"), "a", lambda held: held.wait_lost(), ttl=LONG_TTL) as loop,
+    ):
+        run_in_fork(read)
+        assert registration.is_registered
