@@ -101,3 +101,13 @@ def test_a_proxy_shows_the_etcd_members_behind_it(browser: Screen, tmp_path: Pat
         browser.open(proxy.url)
         browser.wait_for_text("#health", "healthy")
         browser.wait_for_text("#members", "etcd", "leader", "3.5.1")
+
+
+def test_a_note_is_folded_away_and_leaves_the_cluster_healthy(browser: Screen) -> None:
+    with dualmode.Member(cors="example.org") as member:
+        browser.open(member.url)
+        browser.wait_for_text("#harmless", "1 note")
+        browser.wait_for_text("#health", "healthy")
+        assert not browser.text("#alarms")
+        browser.run("document.getElementById('harmless').open = true")
+        browser.wait_for_text("#harmless", "matches no origin", "dualmode help settings")
