@@ -209,16 +209,17 @@ def command_line(text: str) -> str:
 
 
 def _pipe_to(snapshot: Path, command: str) -> None:
+    program, *arguments = shlex.split(command)  # Errors omit the arguments, which may hold a password.
     with open(snapshot, "rb") as file:
         try:
             # the operator's own command
-            code = subprocess.run(shlex.split(command), stdin=file, check=False).returncode  # noqa: S603
+            code = subprocess.run([program, *arguments], stdin=file, check=False).returncode  # noqa: S603
         except OSError as error:
-            raise StorageError(f"cannot run {command}: {error.strerror}") from None
+            raise StorageError(f"cannot run {program}: {error.strerror}") from None
         read_bytes, size_bytes = os.lseek(file.fileno(), 0, os.SEEK_CUR), os.fstat(file.fileno()).st_size
     if code:
-        raise StorageError(f"--to-command did not store the backup: {command} exited with status {code}")
+        raise StorageError(f"--to-command did not store the backup: {program} exited with status {code}")
     if 0 < read_bytes < size_bytes:  # A command that reopens /dev/stdin leaves this offset at 0.
         raise StorageError(
-            f"--to-command did not store the backup: {command} read only {read_bytes} of {size_bytes} bytes"
+            f"--to-command did not store the backup: {program} read only {read_bytes} of {size_bytes} bytes"
         )
