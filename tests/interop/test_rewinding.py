@@ -6,15 +6,12 @@ import shutil
 import signal
 import sys
 import threading
-import time
 from contextlib import suppress
-from itertools import pairwise
 
 import grpc
 import pytest
 
 import dualmode
-from dualmode.backups.locations.opening import open_location
 from dualmode.main import main
 from tests.backups.commands import run_backup
 from tests.backups.conftest import member
@@ -28,10 +25,6 @@ from tests.interop.snapshots import NAME, restore_flags, run, visible_state, wri
 
 __all__ = ["member", "s3"]
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
-
-INTERVAL_SECONDS = 1
-#: What the reads that confirm a segment's writes may take.
-CONFIRMATION_SECONDS = 4
 
 
 @pytest.mark.parametrize("start", [start_etcd, start_dualmode])
@@ -94,7 +87,8 @@ def test_a_location_of_an_earlier_release_is_rewound_and_continued(release, memb
     assert run_backup("check", backups, "--read-all") == 0
 
 
-def test_a_destroyed_cluster_returns_with_every_write_before_the_last_interval_and_upload(s3, tmp_path):
+def test_a_destroyed_cluster_returns_with_its_writes_up_to_one_moment(s3, tmp_path):
+    """`tests.campaigns.backups` judges how recent that moment is, on a simulated clock."""
     pyrage = pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'")
     secret, key, tls = pyrage.x25519.Identity.generate(), tmp_path / "key", make_certificates(tmp_path / "tls")
     key.write_text(str(secret))
@@ -105,8 +99,8 @@ def test_a_destroyed_cluster_returns_with_every_write_before_the_last_interval_a
         members = list(cluster.members.values())
         flags = (*tls.client_flags(), "--user", cluster.user, "--encrypt-for", secret.to_public())
         endpoints = ",".join(member.url for member in members)
-        with running_job(s3.url, endpoints, *flags, f"--upload-every={INTERVAL_SECONDS}s") as job:
-            acknowledged_at, lost_at, upload_seconds = write_until_destroyed(cluster, job)
+        with running_job(s3.url, endpoints, *flags, "--upload-every=1s") as job:
+            stored_count = write_until_destroyed(cluster, job)
 
         assert run_backup("prepare", s3.url, "--identity", key) == 0
         for member in members:
@@ -121,14 +115,8 @@ def test_a_destroyed_cluster_returns_with_every_write_before_the_last_interval_a
         with pytest.raises(grpc.RpcError, match="permission denied"):
             client.Put(key=b"other")
 
-    lost = [lost_at - at for name, at in acknowledged_at.items() if name not in restored]
-    print(f"lost {len(lost)} of {len(acknowledged_at)} writes, from the last {max(lost, default=0):.2f} s")
-    # A busy machine delays the job as much as the writer.
-    bound_seconds = max(INTERVAL_SECONDS, upload_seconds) + upload_seconds + CONFIRMATION_SECONDS
-    times = [at for at in acknowledged_at.values() if at > lost_at - bound_seconds]
-    stall_seconds = max(b - a for a, b in pairwise([lost_at - bound_seconds, *times, lost_at]))
-    assert max(lost, default=0) <= bound_seconds + stall_seconds
-    assert len(restored) > 100
+    assert len(restored) >= stored_count
+    assert restored == {b"key/%d" % number for number in range(len(restored))}
 
 
 def logged_in(cluster, member):
@@ -144,43 +132,27 @@ def logged_in(cluster, member):
     return client
 
 
-def slowest_upload_seconds(period_seconds):
-    """Upload beside the job for that period, and return the longest time that the S3 server took."""
-    location, deadline, durations = open_location(f"{S3Server.url}-probe"), time.monotonic() + period_seconds, []
-    while (began := time.monotonic()) < deadline:
-        location.write(f"changes/{len(durations)}", b"x")
-        durations.append(time.monotonic() - began)
-        time.sleep(0.2)
-    return max(durations)
-
-
 def write_until_destroyed(cluster, job):
-    """Write, and kill one member and later everything.
-
-    Returns when each key was acknowledged, when everything was killed, and how long an upload took before that.
-    """
+    """Write, and kill one member and later everything. Return how many keys the job had certainly stored."""
     first, *others = cluster.members.values()
-    client, acknowledged_at, is_lost = logged_in(cluster, others[0]), {}, threading.Event()
+    client, revisions, is_lost = logged_in(cluster, others[0]), [], threading.Event()
 
     def write():
         while not is_lost.wait(0.02):
             with suppress(grpc.RpcError):
-                client.Put(key=(name := b"key/%d" % len(acknowledged_at)), value=b"x")
-                acknowledged_at[name] = time.monotonic()
+                revisions.append(client.Put(key=b"key/%d" % len(revisions), value=b"x").header.revision)
 
     writer = threading.Thread(target=write)
     writer.start()
     try:
         first.running.kill()  # The job's watch moves to another member.
-        eventually(lambda: len(acknowledged_at) > 100, "writes succeed", 120)
-        wait_for_revision(S3Server.url, len(acknowledged_at) + 1)
-        # A job that stored nothing from here on would lose too much.
-        upload_seconds = slowest_upload_seconds(INTERVAL_SECONDS + CONFIRMATION_SECONDS + 1.5)
-        lost_at = time.monotonic()
+        eventually(lambda: len(revisions) > 100, "writes succeed", 120)
+        stored_count = len(revisions)
+        wait_for_revision(S3Server.url, revisions[stored_count - 1])
         job.kill()
         for member in others:
             member.signal(signal.SIGKILL)
     finally:
         is_lost.set()
         writer.join()
-    return {name: at for name, at in acknowledged_at.items() if at <= lost_at}, lost_at, upload_seconds
+    return stored_count

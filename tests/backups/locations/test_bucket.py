@@ -280,3 +280,21 @@ def test_googles_federated_credentials_are_refused_with_the_remedy(tmp_path, mon
     monkeypatch.setenv("GOOGLE_BASE_URL", "http://127.0.0.1:1")
     with pytest.raises(StartError, match="set GOOGLE_APPLICATION_CREDENTIALS to a service account's key file"):
         open_location("gs://bucket")
+
+
+def test_a_segment_is_looked_up_without_listing_earlier_ones_and_many_are_deleted_together(s3, monkeypatch):
+    location, names = open_location(s3.url), [f"changes/{number}.changes" for number in range(5)]
+    for name in names:
+        location.write(name, b"abc")
+    listed, objects_in = [], location._objects_in
+
+    def recording(*arguments, **options):
+        listed.extend(found := list(objects_in(*arguments, **options)))
+        return found
+
+    monkeypatch.setattr(location, "_objects_in", recording)
+    assert [location.size_of(name) for name in (names[-1], "changes/5.changes")] == [3, None]
+    assert listed == [(names[-1], 3)]
+    monkeypatch.setattr(location, "delete", None)
+    location.delete_all(["changes/missing", *names[1:]])
+    assert location.names_in("changes") == ["0.changes"]

@@ -6,7 +6,7 @@ import re
 import subprocess
 import sys
 import time
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 
 import httpx
 import pytest
@@ -14,7 +14,11 @@ import pytest
 import dualmode
 from dualmode.backups.locations.opening import open_location
 from dualmode.backups.planning.points import format_time
+from dualmode.backups.recording.upstream import ClusterUpstream
 from dualmode.backups.restoring.past import Past
+from dualmode.client.drivers.blocking import BlockingLink
+from dualmode.ctl.global_flags import GlobalOptions
+from dualmode.ctl.session import Session
 from dualmode.embed.member import wait_until
 from dualmode.errors import DualmodeError
 from dualmode.main import main
@@ -166,7 +170,34 @@ def test_a_change_of_users_begins_a_chain_that_continues_the_previous_one(tmp_pa
         assert ctl(restored.url, capsys, "user list") == "alice\n"
 
 
-@pytest.mark.parametrize("flags", [("--upload-every=1s",), ("--continuous", "--upload-every=-1s")])
+@pytest.mark.parametrize(
+    "flags",
+    [
+        ("--upload-every=1s",),
+        ("--continuous", "--upload-every=-1s"),
+        ("--listen-metrics-urls=http://127.0.0.1:1",),
+        ("--continuous", "--listen-metrics-urls=https://127.0.0.1:1"),
+    ],
+)
 def test_an_option_without_effect_is_refused(tmp_path, flags):
     assert run_backup("take", tmp_path / "b", *flags) != 0
     assert not (tmp_path / "b").exists()
+
+
+def test_a_member_reports_the_epoch_that_its_backups_name(member, tmp_path):
+    def epoch_id(url):
+        with closing(ClusterUpstream(Session(GlobalOptions({})).cluster(BlockingLink(), url))) as upstream:
+            return upstream.epoch_id()
+
+    assert epoch_id(member.url) == ""
+    assert run_backup("take", tmp_path / "b", "--endpoints", member.url) == 0
+    assert run_backup("restore", tmp_path / "b", "--data-dir", tmp_path / "restored") == 0
+    with dualmode.Member(data_dir=tmp_path / "restored") as restored:
+        assert run_backup("take", tmp_path / "b", "--endpoints", restored.url) == 0
+        (history,) = Past(open_location(str(tmp_path / "b")), None).histories.current
+        assert epoch_id(restored.url) == history.epoch_id != ""
+
+
+def test_a_failed_command_is_named_without_its_arguments(member, capfd):
+    assert run_backup("take", "--to-command", "false -u name:secret", "--endpoints", member.url) != 0
+    assert ": false exited with status 1" in capfd.readouterr().err

@@ -1,0 +1,162 @@
+"""What must hold for the job's loss, and for `backup list`, `backup check` and a restore."""
+
+from __future__ import annotations
+
+import math
+import time
+from typing import NamedTuple
+
+from dualmode.api import mvccpb
+from dualmode.backups.planning.points import AtRevision, AtTime
+from dualmode.backups.restoring.checking import check
+from dualmode.backups.restoring.past import Past
+from dualmode.errors import DualmodeError
+from dualmode.member.replica.free_space import reserve_bytes
+from dualmode.storage.bbolt.files import open_mapped
+from dualmode.storage.leases import decode_lease
+from tests.campaigns.backups.cluster import ttl_of
+from tests.campaigns.backups.world import DISK_BYTES, LASTING_LAG_SECONDS, UNIX_SECONDS
+
+#: The loss may exceed the interval between uploads by this much: 15 s with the default interval.
+MARGIN_SECONDS = 5
+#: How long the job may take to notice a lag, and how often it repeats its warning.
+_NOTICE_SECONDS = 2.5
+_WARNING_SECONDS = 60
+
+
+class Restored(NamedTuple):
+    """The contents of a restored snapshot, and the lives that have had exactly its keys."""
+
+    rows: list
+    auth_revision: int
+    lives: list
+
+
+def read_rows(bbolt):
+    return [(name, mvccpb.KeyValue.FromString(value)) for name, value in bbolt.items(b"key")]
+
+
+class Checks:
+    """The checks of one seed. Only a fault that explains a failure excuses it."""
+
+    def __init__(self, world):
+        self._world = world
+        #: The loss is bounded from this time on.
+        self.healthy_from = 0.0
+        #: Whether any file has been damaged, and whether that was since the last backup that is known to be intact.
+        self.has_damage = self.has_recent_damage = False
+        #: Whether a recovery has left stored writes behind, so that an operator may have to choose.
+        self.may_be_ambiguous = False
+
+    def loss_seconds(self, revision):
+        """Return the age of the running cluster's first own write after `revision`."""
+        now, life = self._world.now, self._world.server.life
+        return now - life.written_at.get(max(revision, life.first_revision) + 1, now)
+
+    def check_job(self, job):
+        """The job keeps up or says so, and leaves the member its space."""
+        world = self._world
+        loss_seconds = self.loss_seconds(world.stored_revisions[world.server.life])
+        if world.now >= self.healthy_from:
+            assert loss_seconds <= world.upload_seconds + MARGIN_SECONDS, f"the loss is {loss_seconds:.1f} s"
+            assert "behind" not in job.status, f"a false alarm: {job.status}"
+        excess_seconds = min(loss_seconds, world.now - job.started_at) - world.upload_seconds - _NOTICE_SECONDS
+        if job.is_alive and excess_seconds > MARGIN_SECONDS:
+            assert world.now - job.logged_lag_at <= _WARNING_SECONDS + _NOTICE_SECONDS, "the lag is not logged"
+        if job.is_alive and excess_seconds > LASTING_LAG_SECONDS:
+            assert "behind" in job.status, f"the lag is not in the status: {job.status}"
+        assert world.free_bytes() > reserve_bytes(DISK_BYTES, DISK_BYTES), "the member has no space"
+
+    def open(self):
+        return Past(self._world.location, self._world.identity)
+
+    def restore(self, past, state):
+        """Write the snapshot that a restore loads, and compare it with the model."""
+        with past.file(state) as path, open_mapped(path) as mapped:
+            rows = read_rows(mapped.bbolt)
+            leases = [decode_lease(value) for _, value in mapped.bbolt.items(b"lease")]
+            auth_revision = int.from_bytes(dict(mapped.bbolt.items(b"auth"))[b"authRevision"])
+        keys = {kv.key: kv for _, kv in rows if kv.key}
+        lives = [life for life in self._world.lives if life.states.get(state.revision) == keys]
+        assert lives, f"{state} differs from the model"
+        ttls = {lease.lease_id: lease.ttl_seconds for lease in leases}
+        assert all(ttls.get(kv.lease) == ttl_of(kv.lease) for kv in keys.values() if kv.lease), f"{state} lacks a lease"
+        self._world.counts["restores with changes" if state.chain else "restores"] += 1
+        return Restored(rows, auth_revision, lives)
+
+    def check_failure(self, read_all):
+        """Return the error of `backup check`, or ""."""
+        try:
+            with self.open() as past:
+                check(past, time.time(), math.inf, 0, read_all)
+        except DualmodeError as error:
+            return str(error)
+        return ""
+
+    def check_location(self):
+        """The three commands agree with each other and the model. Return the newest state's contents, if any."""
+        with self.open() as past:
+            if self.has_damage:
+                past.verify_all()
+            intervals = past.listed_plan().intervals()
+            current = [interval for interval in intervals if interval.history in past.histories.current]
+        self._check_retention(intervals)
+        if intervals:
+            self._check_listed(self._world.random.choice(intervals))
+        return self._check_newest(max((interval.last for interval in current), default=0))
+
+    def _check_newest(self, listed_revision):
+        world, life = self._world, self._world.server.life
+        try:
+            with self.open() as past:
+                state = past.find(None)
+                restored = self.restore(past, state)
+        except DualmodeError as error:
+            self._check_refusal(error)
+            return None
+        failure = self.check_failure(read_all=world.random.random() < 0.5)
+        assert not failure or "had no quorum" in failure, f"{state} is restored, but the check fails: {failure}"
+        assert state.revision >= listed_revision, f"{state} is older than the listed revision {listed_revision}"
+        if (stored := world.stored_revisions[life]) > life.first_revision:
+            assert life in restored.lives, f"{state} is from before the recovery"
+            assert state.revision >= stored, f"{state} omits the stored writes up to revision {stored}"
+        return restored
+
+    def _check_refusal(self, error):
+        is_excused = self.has_recent_damage or self.may_be_ambiguous or not self._world.stored_revisions
+        assert is_excused, f"a restore fails without a cause: {error}"
+        assert self.check_failure(read_all=True), f"the check passes, but a restore fails: {error}"
+        self._world.counts["refused restores"] += 1
+
+    def _check_listed(self, interval):
+        world, candidate = self._world, interval.history.tip.backup.name
+        inside = world.random.randint(interval.first, interval.last)
+        revision = world.random.choice([interval.first, inside, inside, interval.last])
+        with self.open() as past:
+            try:
+                state = past.find(AtRevision(revision), candidate)
+            except DualmodeError as error:
+                raise AssertionError(f"revision {revision} is listed, but: {error}") from error
+            assert state.revision == revision
+            self.restore(past, state)
+            if len(world.lives) == 1 and not self.has_damage:
+                self._check_time(past, world.random.uniform(interval.since, interval.until))
+
+    def _check_time(self, past, moment):
+        """A time selects no later write. It can fall into an outage of the job, and is then refused."""
+        try:
+            state = past.find(AtTime(moment))
+        except DualmodeError:
+            self._world.counts["refused times"] += 1
+            return
+        if state.chain:
+            written_at = UNIX_SECONDS + self._world.server.life.written_at[state.revision]
+            assert written_at <= moment + 0.001, f"{state} is later than the requested time"
+
+    def _check_retention(self, intervals):
+        """Every write of the last --keep-changes that was stored is listed."""
+        world = self._world
+        for segment, _ in () if self.has_damage else world.stored_segments:
+            if segment.until > time.time() - world.keep_seconds:
+                is_listed = any(one.first <= segment.after + 1 and segment.last <= one.last for one in intervals)
+                assert is_listed, f"{segment.path} is within --keep-changes, but not listed"

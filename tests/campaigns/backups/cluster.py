@@ -1,0 +1,254 @@
+"""A model of a cluster, which responds to the job's gRPC calls and remembers every state that it has had."""
+
+from __future__ import annotations
+
+import hashlib
+import io
+from dataclasses import dataclass, field, replace
+
+from dualmode import errors
+from dualmode.api import etcdserverpb as pb
+from dualmode.api import mvccpb
+from dualmode.api.snapshot_epochs import EPOCH_REQUEST, NO_EPOCHS, SnapshotEpochs
+from dualmode.backups.format.folding import is_deletion, revision_in, row_name
+from dualmode.client.status import CallError
+from dualmode.errors import Code
+from dualmode.runtime.varints import varint
+from dualmode.storage.bbolt.writer import Writer
+from tests.campaigns.backups.scheduler import Condition
+
+
+def ttl_of(lease_id):
+    """Return the TTL in seconds with which a lease was granted."""
+    return 5000 + lease_id
+
+
+@dataclass(eq=False)
+class Life:
+    """A store from its creation, forcing or restore until the next one."""
+
+    cluster_id: int
+    revision: int = 1
+    #: The writes after this revision are its own.
+    first_revision: int = 1
+    compacted: int = 0
+    epochs: SnapshotEpochs = NO_EPOCHS
+    auth_revision: int = 1
+    #: The (row name, KeyValue) pairs that have not been compacted, by revision.
+    rows: dict = field(default_factory=dict)
+    #: The truth, by revision: the keys, the serialized rows, and the time of the write.
+    states: dict = field(default_factory=lambda: {1: {}})
+    log: dict = field(default_factory=dict)
+    written_at: dict = field(default_factory=dict)
+
+    def commit(self, changes, lease_id, now):
+        """Apply one transaction. A value of None deletes its key, which exists."""
+        state, rows = dict(self.states[self.revision]), []
+        revision = self.revision = self.revision + 1
+        for sub_revision, (key, value) in enumerate(changes.items()):
+            previous, kv = state.pop(key, None), mvccpb.KeyValue(key=key)
+            if value is not None:
+                kv.value, kv.mod_revision, kv.lease = value, revision, lease_id
+                kv.create_revision = previous.create_revision if previous else revision
+                kv.version = previous.version + 1 if previous else 1
+                state[key] = kv
+            rows.append((row_name(revision, sub_revision, value is None), kv))
+        self.rows[revision], self.states[revision], self.written_at[revision] = rows, state, now
+        self.log[revision] = [(name, kv.SerializeToString()) for name, kv in rows]
+
+    def compact(self, revision):
+        """Compact as older releases of etcd do, which also drop the deletions of `revision` itself."""
+        state, self.compacted = self.states[revision], revision
+        for at in [at for at in self.rows if at <= revision]:
+            self.rows[at] = [(name, kv) for name, kv in self.rows[at] if not kv.key or state.get(kv.key) is kv]
+
+    def forced(self, revision, epoch_id):
+        """Return the life that begins when a member that has reached `revision` is forced."""
+        kept = {
+            name: {at: value for at, value in getattr(self, name).items() if at <= revision}
+            for name in ("rows", "states", "log", "written_at")
+        }
+        epochs = self.epochs._replace(ids=(*self.epochs.ids, epoch_id))
+        return replace(self, revision=revision, first_revision=revision, epochs=epochs, **kept)
+
+    @classmethod
+    def restored(cls, cluster_id, revision, rows, epochs):
+        """Return the life that begins with the rows of a snapshot without history."""
+        life = cls(cluster_id, revision, revision, revision, epochs, states={revision: {}})
+        for name, kv in rows:
+            life.rows.setdefault(revision_in(name), []).append((name, kv))
+            if kv.key:
+                life.states[revision][kv.key] = kv
+        return life
+
+    def events(self, first):
+        """Return the events from the revision `first` on."""
+        return [
+            mvccpb.Event(type="DELETE", kv={"key": kv.key, "mod_revision": at}) if is_deletion(name) else {"kv": kv}
+            for at in range(first, self.revision + 1)
+            for name, kv in self.rows.get(at, ())
+            if kv.key
+        ]
+
+    def snapshot(self):
+        """Return a snapshot, without its hash."""
+        rows = [row for rows in self.rows.values() for row in rows]
+        lease_ids = sorted({kv.lease for _, kv in rows} - {0})
+        buckets = {
+            b"auth": [(b"authRevision", self.auth_revision.to_bytes(8))],
+            b"key": [(name, kv.SerializeToString()) for name, kv in rows],
+            b"lease": [(one.to_bytes(8), b"\x08" + varint(one) + b"\x10" + varint(ttl_of(one))) for one in lease_ids],
+            b"meta": [(b"finishedCompactRev", row_name(self.compacted))],
+        }
+        writer = Writer(file := io.BytesIO())
+        for name, items in buckets.items():
+            with writer.bucket(name) as bucket:
+                bucket.put_all(items)
+        writer.finish()
+        return file.getvalue()
+
+
+class Server:
+    """The endpoint at which one life after another is served. `pause(seconds)` is a step at which faults can strike."""
+
+    def __init__(self, scheduler, pause, round_trip_seconds, reports_epoch):
+        self.scheduler, self.pause, self.round_trip_seconds = scheduler, pause, round_trip_seconds
+        #: Up to release 0.5.0, only a member's snapshots name its epoch.
+        self.reports_epoch = reports_epoch
+        self.life, self.term, self.is_reachable = Life(7), 2, True
+        #: Streams that were opened under another number have failed.
+        self.connection_number = 0
+        #: Until this time, watches deliver nothing, and then catch up from the store.
+        self.stalls_until = 0.0
+        self.changed = Condition(scheduler)
+
+    def disconnect(self):
+        self.connection_number += 1
+        self.changed.notify_all()
+
+    def respond(self, method, message):
+        """Return the messages of the response to any call but a watch."""
+        life = self.life
+        header = pb.ResponseHeader(cluster_id=life.cluster_id, member_id=1, revision=life.revision, raft_term=self.term)
+        extension = b""
+        match method:
+            case "Range":
+                response = self._range(pb.RangeRequest.FromString(message), header)
+            case "LeaseTimeToLive":
+                seconds = ttl_of(pb.LeaseTimeToLiveRequest.FromString(message).ID)
+                response = pb.LeaseTimeToLiveResponse(grantedTTL=seconds, TTL=seconds)
+            case "AuthStatus":
+                response = pb.AuthStatusResponse(authRevision=life.auth_revision)
+            case "Alarm":
+                response = pb.AlarmResponse(header=header)
+            case "Status":
+                response = pb.StatusResponse(header=header)
+                extension = life.epochs.encode() if self.reports_epoch and message == EPOCH_REQUEST else b""
+            case "Snapshot":
+                data = life.snapshot()
+                last = pb.SnapshotResponse(blob=hashlib.sha256(data).digest()).SerializeToString()
+                return [pb.SnapshotResponse(blob=data).SerializeToString(), last + life.epochs.encode()]
+        return [response.SerializeToString() + extension]
+
+    def _range(self, request, header):
+        if request.revision < self.life.compacted:
+            raise CallError(Code.OUT_OF_RANGE, errors.COMPACTED.message)
+        if request.revision > self.life.revision:
+            raise CallError(Code.OUT_OF_RANGE, errors.FUTURE_REVISION.message)
+        state = self.life.states[request.revision]
+        if request.count_only:
+            return pb.RangeResponse(header=header, count=len(state))
+        return pb.RangeResponse(header=header, kvs=[state[request.key]] if request.key in state else [])
+
+
+class _Call:
+    """A stand-in for the client's `CallStream`. Calls that are sent together share their round trip."""
+
+    metadata = ()
+
+    def __init__(self, server, method):
+        self.server, self._method, self._connection_number = server, method, server.connection_number
+        self._request, self._responses = b"", None
+        self._arrives_at = server.scheduler.now + server.round_trip_seconds
+
+    def send(self, message, is_last=False):
+        self._request = message
+
+    def cancel(self):
+        self._connection_number = None
+
+    def _is_cut(self):
+        return not self.server.is_reachable or self._connection_number != self.server.connection_number
+
+    async def complete(self, deadline=None):
+        if (seconds := self._arrives_at - self.server.scheduler.now) > 0:
+            self.server.pause(seconds)
+        if self._is_cut():
+            raise CallError(Code.UNAVAILABLE, "connection lost")
+
+    async def receive(self, timeout=None):
+        await self.complete()
+        if self._responses is None:
+            self._responses = self.server.respond(self._method, self._request)
+        return self._responses.pop(0) if self._responses else None
+
+
+class _Watch(_Call):
+    """A watch of all keys. It is always served from the store, as one that lags is."""
+
+    _next = None
+
+    def _has_news(self):
+        server = self.server
+        return self._is_cut() or (self._next <= server.life.revision and server.scheduler.now >= server.stalls_until)
+
+    async def receive(self, timeout=None):
+        if self._next is None:
+            await self.complete()
+            self._next = pb.WatchRequest.FromString(self._request).create_request.start_revision
+            return pb.WatchResponse(created=True).SerializeToString()
+        if not self.server.changed.wait_for(self._has_news, timeout):
+            raise TimeoutError
+        await self.complete()
+        life = self.server.life
+        if self._next < life.compacted:
+            return pb.WatchResponse(canceled=True, compact_revision=life.compacted).SerializeToString()
+        events, self._next = life.events(self._next), life.revision + 1
+        return pb.WatchResponse(events=events).SerializeToString()
+
+
+class Connection:
+    """A stand-in for the client's `Cluster`."""
+
+    timeout = 5.0
+
+    def __init__(self, server, link):
+        self._server, self.link = server, link
+
+    async def stream(self, path, metadata=()):
+        method = path.rpartition("/")[2]
+        return (_Watch if method == "Watch" else _Call)(self._server, method)
+
+    async def read_stream(self, path, read):
+        """Retry until the timeout, as the client does, so that a call can outlast a recovery unnoticed."""
+        deadline = self._server.scheduler.now + self.timeout
+        while True:
+            try:
+                return await read(await self.stream(path), self.timeout)
+            except CallError as error:
+                if error.code != Code.UNAVAILABLE or self._server.scheduler.now >= deadline:
+                    raise
+            self._server.pause(0.5)
+
+    async def call(self, path, request, response_class, **_):
+        async def read(stream, _):
+            stream.send(request.SerializeToString())
+            return response_class.FromString(await stream.receive())
+
+        return await self.read_stream(path, read)
+
+    def forget_token(self, metadata):
+        """Do nothing: the model needs no login."""
+
+    def note_failure(self, server, metadata, error):
+        """Do nothing: the model has one endpoint."""

@@ -1,0 +1,270 @@
+"""One seed: a client writes, faults strike and overlap, and finally everything is repaired."""
+
+from __future__ import annotations
+
+import math
+import tempfile
+import time
+from contextlib import contextmanager, redirect_stderr, redirect_stdout, suppress
+from itertools import count
+from pathlib import Path
+
+import pytest
+
+from dualmode.api.snapshot_epochs import SnapshotEpochs
+from dualmode.backups.catalogue import accept, read_histories
+from dualmode.backups.planning.points import AtRevision
+from dualmode.backups.restoring.preparing import prepare
+from dualmode.errors import DualmodeError
+from tests.campaigns.backups.checks import MARGIN_SECONDS, Checks, read_rows
+from tests.campaigns.backups.cluster import Life
+from tests.campaigns.backups.world import AUTH_SNAPSHOT_SECONDS, DISK_BYTES, World
+
+#: These excuse no loss.
+ROUTINE = {"compact": 3, "elect": 3, "back_up_by_hand": 2, "change_users": 1, "grant_leases": 0.5}
+FAULTS = {"partition": 1, "stall_watch": 1, "kill_job": 1, "fail_location": 1.5, "fill_disk": 2, "damage": 1.5}
+RECOVERIES = {"force": 3, "restore": 1.5, "rewind": 1.5}
+_KEYS = [b"key%d" % number for number in range(12)]
+#: How long after a fault the loss may still be too high.
+_SETTLE_SECONDS = 12
+
+
+class Scenario:
+    """The events of one seed. Each runs in a thread of its own."""
+
+    def __init__(self, world):
+        self.world, self.checks = world, Checks(world)
+        self.server, self.random, self.sleep = world.server, world.random, world.scheduler.sleep
+        self.job, self._serials = world.start_job(), count(1)
+        #: The parts that have a fault now, and the time by which the earlier faults must have been overcome.
+        self._broken, self._settled_at = set(), 0.0
+        self._is_recovering = False
+        world.scheduler.spawn(self._write_for_ever)
+
+    def _write_for_ever(self):
+        while True:
+            self.sleep(self.random.uniform(0.1, 2))
+            self.commit(has_lease=self.random.random() < 0.1)
+            self.checks.check_job(self.job)
+
+    def commit(self, has_lease=False):
+        if not self._is_recovering:
+            life, serial = self.server.life, next(self._serials)
+            keys, existing = self.random.sample(_KEYS, self.random.choice([1, 1, 2])), life.states[life.revision]
+            changes = {key: None if key in existing and self.random.random() < 0.3 else b"%d" % serial for key in keys}
+            life.commit(changes, serial if has_lease else 0, self.world.now)
+            self.server.changed.notify_all()
+
+    @contextmanager
+    def fault(self, part, settle_seconds=_SETTLE_SECONDS):
+        while part in self._broken:
+            self.sleep(1)
+        self._broken.add(part)
+        self.checks.healthy_from = math.inf
+        yield
+        self._broken.remove(part)
+        self._settled_at = max(self._settled_at, self.world.now + settle_seconds)
+        if not self._broken:
+            self.checks.healthy_from = self._settled_at
+
+    def compact(self):
+        self.commit()
+        self.sleep(self.random.choice([0, 0.01]))
+        life = self.server.life
+        life.compact(max(1, life.compacted, life.revision - self.random.choice([0, 0, 1, 10])))
+
+    def elect(self):
+        self.commit()
+        self.sleep(0.01)
+        self.server.term += 1
+        self.server.disconnect()
+
+    def back_up_by_hand(self):
+        process = self.world.start()
+        while process.is_alive:
+            self.sleep(0.5)
+
+    def change_users(self):
+        self.server.life.auth_revision = next(self._serials)
+
+    def grant_leases(self):
+        for _ in range(120):
+            self.commit(has_lease=True)
+
+    def partition(self):
+        with self.fault("cluster"):
+            self.server.is_reachable = False
+            self.server.disconnect()
+            self.sleep(self.random.choice([2, 8, 25]))
+            self.server.is_reachable = True
+
+    def stall_watch(self):
+        """Delay a watch. Half of the time, it then resumes at exactly the compacted revision."""
+        with self.fault("cluster"):
+            seconds = self.random.choice([0.3, 2, 20])
+            self.server.stalls_until = self.world.now + seconds
+            self.commit()
+            if self.random.random() < 0.5:
+                self.server.life.compact(self.server.life.revision)
+            self.sleep(seconds)
+
+    def kill_job(self):
+        with self.fault("job"):
+            self.job.is_alive = False
+            self.sleep(self.random.choice([0, 5]))
+            self.job = self.world.start_job()
+
+    def fail_location(self):
+        with self.fault("location"):
+            self.world.location_fault = self.random.choice(["refusing", "losing responses", "hanging"])
+            print("the location is", self.world.location_fault)
+            self.sleep(self.random.choice([0.03, 3, 25]))
+            self.world.location_fault = ""
+
+    def fill_disk(self):
+        with self.fault("disk"):
+            spare_bytes = self.random.choice([-30_000, 300, 10_000])
+            self.world.capacity_bytes = self.world.used_bytes() + DISK_BYTES // 5 + spare_bytes
+            self.sleep(30)
+            self.world.capacity_bytes = None
+
+    def damage(self):
+        """Change any file, or delete a segment other than the last of its chain, whose loss nothing could show."""
+        location = self.world.location
+        histories = read_histories(location)
+        backups = [backup.name for backup in histories.listing.backups]
+        inner = [segment.path for chain in histories.chains for segment in chain.segments[:-1]]
+        last = [chain.segments[-1].path for chain in histories.chains]
+        if not (names := self.random.choice([backups, inner, last])):
+            return
+        name = self.random.choice(names)
+        self.checks.has_damage = self.checks.has_recent_damage = True
+        print("damaging", name)
+        if names is inner and self.random.random() < 0.5:
+            location.delete(name)
+        else:
+            data = location.read(name)
+            self.world.overwrite(name, data[:-8] + self.random.choice([b"", self.random.randbytes(8)]))
+
+    def _recover(self, next_life):
+        """Stop the cluster, and start the life that `next_life(lost, epoch_id)` returns. The job keeps running."""
+        server = self.server
+        with self.fault("cluster"):
+            self._is_recovering, server.is_reachable = True, False
+            server.disconnect()
+            self.sleep(self.random.choice([1, 7]))
+            with suppress(DualmodeError):  # If the restore is refused, the old cluster returns.
+                server.life = next_life(server.life, f"{next(self._serials):016x}")
+                print("a life begins at revision", server.life.revision, server.life.epochs)
+                self.world.lives.append(server.life)
+            server.term += 1
+            server.disconnect()
+            self._is_recovering, server.is_reachable = False, True
+        if self.random.random() < 0.5:
+            self.commit()
+            self.back_up_by_hand()
+
+    def force(self):
+        def forced(lost, epoch_id):
+            revision = lost.revision - self.random.choice([0, 0, 3])
+            return lost.forced(max(revision, lost.compacted, lost.first_revision), epoch_id)
+
+        self._recover(forced)
+
+    def restore(self):
+        def restored(lost, epoch_id):
+            with self.checks.open() as past:
+                state = past.find(None)
+                rows = self.checks.restore(past, state).rows
+            epochs = SnapshotEpochs((epoch_id,), state.entry.backup.revision)
+            return Life.restored(lost.cluster_id, state.revision, rows, epochs)
+
+        self._recover(restored)
+
+    def rewind(self):
+        def rewound(lost, epoch_id):
+            with self.checks.open() as past:
+                state = past.find(AtRevision(self.random.randint(lost.first_revision, lost.revision)))
+                expected = self.checks.restore(past, state).rows
+                self.world.capacity_bytes = None
+                prepared = prepare(past, state, self.world.recipients, time.time())
+            with self.checks.open() as past:
+                try:
+                    newest = past.find(None)
+                except DualmodeError as error:
+                    raise AssertionError(f"{prepared.name} cannot be restored: {error}") from error
+                rows = read_rows(past.snapshot(newest.entry.backup))
+            assert newest.entry.backup.name == prepared.name
+            assert [kv for _, kv in rows if kv.key] == [kv for _, kv in expected if kv.key], f"{prepared.name} differs"
+            # The job may still hold writes of the old cluster, which the operator has not given up.
+            self.checks.may_be_ambiguous |= self.world.stored_revisions[lost] < lost.revision
+            epochs = SnapshotEpochs((epoch_id,), prepared.revision)
+            return Life.restored(self.random.choice([lost.cluster_id, 8]), prepared.revision, rows, epochs)
+
+        self._recover(rewound)
+
+    def _await_a_step(self):
+        """Return just as a process is about to make a call, or to use the location."""
+        steps, kind = self.world.steps, self.random.choice(["call", "file"])
+        target = steps[kind] + self.random.randint(1, 6)
+        self.world.stepped.wait_for(lambda: steps[kind] >= target, 10)
+
+    def play(self, weights, events):
+        """Start that many events, and check the location after every second one and at the end."""
+        threads = []
+        self.sleep(3)
+        for number in range(events):
+            self.sleep(self.random.choice([0, 0, 3, 10]))
+            self._await_a_step()
+            (event,) = self.random.choices(list(weights), list(weights.values()))
+            print("event:", event)
+            self.world.counts[event] += 1
+            threads.append(self.world.scheduler.spawn(getattr(self, event)))
+            if number % 2:
+                self._await_a_step()
+                self.checks.check_location()
+        while not all(thread.dead for thread in threads):
+            self.sleep(1)
+        self._finish()
+
+    def _finish(self):
+        """Once the faults are over, the manual's remedies suffice, and a restore has the keys and the users."""
+        world, checks = self.world, self.checks
+        self.sleep(max(self._settled_at - world.now, AUTH_SNAPSHOT_SECONDS + world.upload_seconds + MARGIN_SECONDS))
+        if checks.has_recent_damage or checks.may_be_ambiguous:
+            checks.check_location()
+            self.back_up_by_hand()
+            if checks.may_be_ambiguous and checks.check_failure(read_all=True):
+                accept(world.location, read_histories(world.location).entries[-1].backup.name, time.time())
+                world.counts["accepted"] += 1
+            checks.has_recent_damage = checks.may_be_ambiguous = False
+            self.sleep(world.upload_seconds + 1)
+        restored = checks.check_location()
+        assert restored.auth_revision == self.server.life.auth_revision, "a restore has outdated users"
+
+
+@contextmanager
+def simulated(seed):
+    """Yield a scenario whose job starts once its scheduler runs. An error gets a note with all that was printed."""
+    with tempfile.TemporaryDirectory() as directory, pytest.MonkeyPatch.context() as patch:
+        world = World(seed, Path(directory), patch)
+        try:
+            with redirect_stdout(world), redirect_stderr(world):
+                yield Scenario(world)
+        except Exception as error:
+            error.add_note("\n".join([f"seed {seed}, at {world.now:.2f}, after:", *world.trace]))
+            raise
+
+
+def run(seed, events=8):
+    """Run one seed, and count its outcomes. Of seven seeds, one has no fault, and two no recovery."""
+    weights = dict(ROUTINE)
+    if seed % 7 > 0:
+        weights |= FAULTS
+    if seed % 7 > 1:
+        weights |= RECOVERIES
+    with simulated(seed) as scenario:
+        if scenario.world.location.path is None:
+            weights.pop("fill_disk", None)
+        scenario.world.scheduler.run(lambda: scenario.play(weights, events))
+    return scenario.world.counts

@@ -1,0 +1,133 @@
+"""A sample of the campaign, the planted bugs that it must find, and single situations of the job on its clock."""
+
+from __future__ import annotations
+
+import pytest
+
+pytest.importorskip("obstore", reason="pip install 'dualmode[object-storage]'")
+pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'")
+
+from dualmode.backups.catalogue import read_histories
+from dualmode.backups.locations import space
+from dualmode.backups.locations.bucket import Bucket
+from dualmode.backups.recording import upstream
+from dualmode.backups.recording.following import Follower, _Unconfirmed
+from dualmode.backups.recording.status import JobStatus
+from tests.campaigns.backups.scenario import run, simulated
+from tests.campaigns.backups.world import DISK_BYTES
+
+pytestmark = pytest.mark.slow
+
+BUCKET_SEED, DIRECTORY_SEED = 0, 1
+
+
+@pytest.mark.parametrize("seed", range(7))
+def test_the_job_and_its_backups_agree_with_the_model(seed):
+    counts = run(seed)
+    assert counts["restores"] + counts["restores with changes"]
+
+
+def resume_after_unconfirmed_events(follower):
+    follower._unconfirmed = _Unconfirmed(follower._unconfirmed.revision)
+    follower._upstream.watch(follower._unconfirmed.revision + 1)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(
+    ("owner", "name", "bug", "finding"),
+    [
+        (Follower, "connect", resume_after_unconfirmed_events, "differs"),
+        (upstream, "_CONCURRENT_CALLS", 1, "the loss is"),
+        (JobStatus, "log_lag", lambda _: None, "not logged"),
+        (space, "_RESERVE_BYTES", 0, "no space"),
+    ],
+    ids=["unconfirmed events are dropped", "leases in turn", "a silent lag", "no reserve"],
+)
+def test_the_campaign_finds_a_planted_bug(monkeypatch, owner, name, bug, finding):
+    monkeypatch.setattr(owner, name, bug)
+    with pytest.raises(AssertionError) as raised:
+        list(map(run, range(100)))
+    assert finding in str(raised.value)
+
+
+def play(seed, script):
+    """Run `script(scenario, world)` beside a job and a client. The loss is judged all the time."""
+    with simulated(seed) as scenario:
+        scenario.world.scheduler.run(lambda: script(scenario, scenario.world))
+
+
+def backup_names(world):
+    return {backup.name for backup in read_histories(world.location).listing.backups}
+
+
+def test_full_compactions_end_no_chain():
+    def script(scenario, world):
+        for _ in range(5):
+            scenario.sleep(4)
+            scenario.commit()
+            world.server.life.compact(world.server.life.revision)
+        scenario.sleep(2)
+        assert len(backup_names(world)) == 1
+        scenario.checks.check_location()
+
+    play(BUCKET_SEED, script)
+
+
+def test_a_forced_cluster_with_the_same_past_gets_a_chain_in_its_own_history():
+    def script(scenario, world):
+        scenario.sleep(11)
+        world.server.life = world.server.life.forced(world.server.life.revision, "e" * 16)
+        world.lives.append(world.server.life)
+        scenario.elect()
+        scenario.sleep(8)
+        assert [history.epoch_id for history in read_histories(world.location).current] == ["e" * 16]
+
+    play(BUCKET_SEED, script)
+
+
+def test_a_restarted_job_records_while_it_prunes(monkeypatch):
+    def script(scenario, world):
+        scenario.sleep(5)
+        with scenario.fault("job"):
+            scenario.job.is_alive = False
+            scenario.sleep(world.keep_seconds + 1)
+            scenario.job = world.start_job()
+        with monkeypatch.context() as patch:
+            patch.setattr(Bucket, "delete_all", lambda *_: (world.counts.update(["hung"]), scenario.sleep(1000)))
+            scenario.sleep(30)
+        assert world.counts["hung"]
+
+    play(BUCKET_SEED, script)
+
+
+@pytest.mark.parametrize("case", ["enough", "not enough", "damaged"])
+def test_a_full_disk_is_pruned_only_if_an_intact_backup_remains_and_the_job_can_then_continue(case):
+    def script(scenario, world):
+        for _ in range(2):  # Three chains
+            scenario.sleep(5)
+            scenario.job.is_alive, scenario.job = False, world.start_job()
+            scenario.checks.healthy_from = float("inf")
+        scenario.sleep(5)
+        before = backup_names(world)
+        if case == "damaged":
+            world.overwrite(max(before), world.location.read(max(before))[:-8] + bytes(8))
+        if case == "not enough":
+            world.server.life.commit({b"large": bytes(100_000)}, 0, world.now)
+        world.capacity_bytes = world.used_bytes() + DISK_BYTES // 5 + 5000
+        scenario.sleep(world.keep_seconds + world.every_seconds)
+        if case == "enough":
+            assert max(backup_names(world)) > max(before)
+        else:
+            assert backup_names(world) == before
+            assert "the disk is nearly full" in scenario.job.status
+
+    play(DIRECTORY_SEED, script)
+
+
+def test_an_idle_cluster_is_no_lag():
+    def script(scenario, world):
+        scenario.commit = lambda **_: None
+        scenario.sleep(50)
+        assert (scenario.job.status, world.counts["lags logged"]) == ("backups are up to date", 0)
+
+    play(BUCKET_SEED, script)

@@ -1,0 +1,225 @@
+"""The surroundings of `dualmode backup take`: its clock, threads, connections, and its disk or bucket."""
+
+from __future__ import annotations
+
+import os
+import random
+import secrets
+import tempfile
+import time
+from collections import Counter
+from dataclasses import dataclass
+from functools import cache, partial
+from typing import NamedTuple
+
+import pyrage
+
+from dualmode.backups.errors import LocationError
+from dualmode.backups.format import listing
+from dualmode.backups.format.names import parse_name
+from dualmode.backups.format.segments import Segment, encode
+from dualmode.backups.locations import bucket
+from dualmode.backups.locations.directory import Directory
+from dualmode.backups.locations.opening import open_location
+from dualmode.backups.planning import chains
+from dualmode.backups.recording import continuous, monitoring, recorder, spool, status
+from dualmode.backups.restoring import reading
+from dualmode.client.core.link import finish
+from dualmode.client.core.snapshots import save_snapshot
+from dualmode.client.drivers.blocking import BlockingLink
+from dualmode.ctl import termination
+from dualmode.ctl.commands import take
+from dualmode.ctl.session import Session
+from dualmode.main import main
+from dualmode.runtime import platform
+from tests.backups.disasters import Store
+from tests.campaigns.backups.cluster import Connection, Life, Server
+from tests.campaigns.backups.scheduler import Condition, Scheduler
+
+UNIX_SECONDS = 1.8e9
+#: Shorter than the job's own, so that a short run reaches them.
+AUTH_SNAPSHOT_SECONDS = 5.0
+LASTING_LAG_SECONDS = 10.0
+DISK_BYTES = 400_000
+_CHANGING_OPERATIONS = ("write", "mark", "store", "delete")
+
+
+@dataclass
+class Process:
+    """One run of `backup take`."""
+
+    started_at: float
+    is_alive: bool = True
+    #: When it last logged its lag, and what it shows in `systemctl status`.
+    logged_lag_at: float = 0.0
+    status: str = ""
+    #: The life and the revision of its last snapshot.
+    downloaded: tuple | None = None
+
+
+class Recorded(NamedTuple):
+    """A segment with writes, and the life that made the last of them."""
+
+    segment: Segment
+    life: Life
+
+
+class World:
+    """The machines of one seed."""
+
+    def __init__(self, seed, directory, patch):
+        self.random, self.counts, self.trace = random.Random(seed), Counter(), []
+        self.scheduler = Scheduler()
+        choice = self.random.choice
+        self.upload_seconds, self.every_seconds, self.keep_seconds = choice([3, 10]), choice([25, 45]), choice([20, 45])
+        self.server = Server(self.scheduler, partial(self._step, "call"), choice([0.002, 0.04, 0.1]), seed % 5 != 4)
+        self.lives = [self.server.life]
+        #: The number of calls and of file operations that the processes have begun.
+        self.steps, self.stepped = Counter(), Condition(self.scheduler)
+        #: "", "refusing", "losing responses" or "hanging".
+        self.location_fault = ""
+        #: How much of the disk other files leave to the backups and the member, or None for plenty.
+        self.capacity_bytes = None
+        #: What has reached the location: the segments with writes, and the last revision of each life.
+        self.stored_segments, self.stored_revisions, self._sealed = [], Counter(), {}
+        self._store = Store(replica=Store(), on_put=lambda name: None)
+        self._replace_system(patch, directory)
+        (directory / "backups").mkdir()
+        self.location = open_location(str(directory / "backups") if seed % 2 else "s3://main")
+        key, self.identity = pyrage.x25519.Identity.generate(), directory / "key"
+        self.identity.write_text(str(key))
+        self.recipients = [key.to_public()] if self.random.random() < 0.1 else []
+
+    @property
+    def now(self):
+        return self.scheduler.now
+
+    def _replace_system(self, patch, directory):
+        scheduler = self.scheduler
+        patch.setattr(time, "time", lambda: UNIX_SECONDS + scheduler.now)
+        patch.setattr(time, "monotonic", lambda: scheduler.now)
+        patch.setattr(time, "sleep", scheduler.sleep)
+        patch.setattr(secrets, "token_hex", lambda size: self.random.randbytes(size).hex())
+        patch.setattr(tempfile, "tempdir", str(directory))
+        for module in (monitoring, recorder, spool):
+            patch.setattr(module, "threading", scheduler.threading)
+        patch.setattr(reading, "READ_AHEAD", 0)
+        patch.setattr(termination, "_SIGNALS", ())
+        patch.setattr(platform, "_are_syncs_enabled", False)
+        patch.setattr(platform, "disk_status", self._disk_status)
+        patch.setitem(bucket._STORES, "s3", lambda *_, **__: self._store)
+        for owner in (Directory, bucket.Bucket):
+            for name in (*_CHANGING_OPERATIONS, "delete_all", "sizes", "names_in", "size_of"):
+                patch.setattr(owner, name, self._fallible(getattr(owner, name)))
+        patch.setattr(Session, "cluster", lambda _, link, *endpoints: Connection(self.server, link))
+        patch.setattr(take, "save", self._download)
+        patch.setattr(monitoring, "show_status", lambda text: setattr(scheduler.process, "status", text))
+        patch.setattr(recorder, "encode", self._encode)
+        patch.setattr(continuous, "_AUTH_SNAPSHOT_SECONDS", AUTH_SNAPSHOT_SECONDS)
+        patch.setattr(status, "_LASTING_LAG_SECONDS", LASTING_LAG_SECONDS)
+        for module, name in ((listing, "parse_marker"), (listing, "parse_name"), (chains, "parse_segment")):
+            patch.setattr(module, name, cache(getattr(module, name)))
+
+    def start(self, *flags):
+        """Start `backup take` with these additional flags, and return its process."""
+        words = ["backup", "take", str(self.location), "--keep=1h", f"--keep-changes={self.keep_seconds}s", *flags]
+        words += [f"--encrypt-for={recipient}" for recipient in self.recipients]
+        process = Process(self.now)
+
+        def run():
+            main(words, {})
+            assert "--continuous" not in flags, "the job has exited"
+            process.is_alive = False
+
+        self.scheduler.spawn(run, process)
+        return process
+
+    def start_job(self):
+        return self.start("--continuous", f"--every={self.every_seconds}s", f"--upload-every={self.upload_seconds}s")
+
+    def write(self, text):
+        """Receive what is printed."""
+        if text.strip():
+            self.trace.append(f"{self.now:.2f} {text}")
+        if " s behind: " in text:
+            self.scheduler.process.logged_lag_at = self.now
+            self.counts["lags logged"] += 1
+        if "a chain has ended" in text:
+            self.counts["broken chains"] += 1
+
+    def flush(self):
+        """Do nothing: `write` has no buffer."""
+
+    def _step(self, kind, seconds):
+        self.steps[kind] += 1
+        self.stepped.notify_all()
+        self.scheduler.sleep(seconds)
+
+    def _download(self, options, path, endpoint, check_space):
+        saved = finish(save_snapshot(Connection(self.server, BlockingLink()), path, None, check_space))
+        self.scheduler.process.downloaded = self.server.life, self.server.life.revision
+        self._step("file", 0.2)
+        return saved
+
+    def _encode(self, segment, contents, recipients):
+        """Encode a segment, after finding the life that has exactly its writes."""
+        segment, data = encode(segment, contents, recipients)
+        if revisions := range(segment.after + 1, segment.last + 1):
+            lives = (
+                life
+                for life in self.lives
+                if segment.last in life.log
+                and contents.rows == [row for at in revisions for row in life.log.get(at, ())]
+            )
+            life = next(lives, None)
+            assert life, f"{segment.path} differs from the cluster's writes"
+            self._sealed[segment.path] = Recorded(segment, life)
+        return segment, data
+
+    def _fallible(self, operation):
+        """Return a method of a location that takes time, and has the current fault, if a process calls it."""
+
+        def call(location, *arguments):
+            if self.scheduler.process is None:
+                return operation(location, *arguments)
+            self._step("file", 0.02)
+            while self.location_fault == "hanging":
+                self.scheduler.sleep(1)
+            if self.location_fault == "refusing":
+                raise LocationError("access denied")
+            result = operation(location, *arguments)
+            self._note(operation.__name__, arguments)
+            if self.location_fault == "losing responses" and operation.__name__ in _CHANGING_OPERATIONS:
+                raise LocationError("no response")
+            return result
+
+        return call
+
+    def _note(self, operation, arguments):
+        if operation == "write" and (recorded := self._sealed.pop(arguments[0], None)):
+            self.stored_segments.append(recorded)
+            life, revision = recorded.life, recorded.segment.last
+        elif (operation == "store" and self.location.path) or (operation == "mark" and "uploaded-" in arguments[0]):
+            life, revision = self.scheduler.process.downloaded
+        else:
+            if operation == "delete" and parse_name(arguments[0]):
+                self.counts["backups pruned"] += 1
+            return
+        self.stored_revisions[life] = max(self.stored_revisions[life], revision)
+
+    def used_bytes(self):
+        found = os.walk(self.location.path)
+        return sum(os.stat(f"{parent}/{name}").st_size for parent, _, names in found for name in names)
+
+    def free_bytes(self):
+        return DISK_BYTES if self.capacity_bytes is None else self.capacity_bytes - self.used_bytes()
+
+    def _disk_status(self, path):
+        free_bytes = self.free_bytes() if "backups" in path.parts[-2:] else DISK_BYTES
+        return os.statvfs_result((1, 1, DISK_BYTES, free_bytes, free_bytes, 0, 0, 0, 0, 255))
+
+    def overwrite(self, name, data):
+        if self.location.path:
+            (self.location.path / name).write_bytes(data)
+        else:
+            self._store.objects[name] = data
