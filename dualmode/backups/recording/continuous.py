@@ -55,8 +55,8 @@ class ContinuousBackup:
         self._epoch_id = ""
         #: Whether the last backup that was stored is from an isolated or corrupt member.
         self._is_doubtful = False
-        #: The `time.monotonic` value before which no unscheduled snapshot starts.
-        self._rests_until = 0.0
+        #: The `time.monotonic` value at which the last snapshot was started.
+        self._started_at = 0.0
         #: The `time.monotonic` value up to which every write is stored, or at which the job started.
         self._stored_until = time.monotonic()
 
@@ -65,30 +65,20 @@ class ContinuousBackup:
         self._announced = None
         if not self._recorders:  # If the cluster was wiped, the comparison with these changes reports that right away.
             self._spool.drain(_DRAIN_SECONDS)
-        started = time.monotonic()
+        self._started_at = time.monotonic()
         auth_state = self._upstream.auth_state()
         # New connections reach the same member as the chain's will. In a mixed cluster, only some name the epoch.
         with suppress(CallError), closing(self._source.upstream()) as upstream:
             self._epoch_id = upstream.epoch_id() or self._epoch_id
 
         def on_stored() -> None:
-            self._rest_after(started)
             self._is_doubtful = self._announced is None
             if self._announced is not None:
                 self._auth_state = auth_state
-                self._stored_until = max(self._stored_until, started)
+                self._stored_until = max(self._stored_until, self._started_at)
                 self._begin(*self._announced)
 
-        try:
-            return take(self._plan, self._save, progress, self._announce, on_stored, self._has_no_chain)
-        except Exception:
-            self._rest_after(started)
-            raise
-
-    def _rest_after(self, started: float) -> None:
-        """Make sure that chains which keep breaking occupy a member with snapshots at most half of the time."""
-        took_seconds = time.monotonic() - started
-        self._rests_until = started + max(2 * took_seconds, min(self._upload_seconds, _SNAPSHOT_SECONDS))
+        return take(self._plan, self._save, progress, self._announce, on_stored, self._has_no_chain)
 
     def _save(self, path: Path) -> Origin:
         origin = self._source.save(path)
@@ -117,10 +107,12 @@ class ContinuousBackup:
     def wait(self, deadline: float) -> None:
         """Return at the `time.monotonic` value `deadline`, or earlier if a snapshot is needed."""
         auth_at = time.monotonic() + _AUTH_SNAPSHOT_SECONDS
+        # Chains that keep breaking occupy a member with snapshots at most half of the time.
+        earliest = max(self._source.rested_at, self._started_at + min(self._upload_seconds, _SNAPSHOT_SECONDS))
         self._tend()
         while (now := time.monotonic()) < deadline:
             time.sleep(min(deadline - now, _CHECK_SECONDS))
-            if self._needs_snapshot() and now >= self._rests_until and self._source.has_sound_member():
+            if self._needs_snapshot() and now >= earliest and self._source.has_sound_member():
                 return
             if now >= auth_at:
                 auth_at = now + self._upload_seconds

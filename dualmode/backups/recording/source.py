@@ -46,6 +46,8 @@ class Source:
         self._endpoints = endpoints
         self._cluster = cluster
         self._download = download
+        #: The `time.monotonic` value at which the cluster has had as long a rest as the last download took.
+        self.rested_at = 0.0
 
     def upstream(self) -> ClusterUpstream:
         """Return new connections for one thread of a continuous backup."""
@@ -87,7 +89,12 @@ class Source:
         yield from sorted(doubtful, key=lambda item: _BEST_FIRST.index(item[1].health))
 
     def _save_from(self, endpoint: str, origin: Origin, path: Path) -> Origin:
-        saved = self._download(path, endpoint, partial(require_space, path.parent))
+        started = time.monotonic()
+        try:
+            saved = self._download(path, endpoint, partial(require_space, path.parent))
+        finally:
+            took_seconds = time.monotonic() - started
+            self.rested_at = time.monotonic() + took_seconds
         # A download can take long enough for the alarm to be raised meanwhile. Losing the quorum by then does no harm.
         after = self.examine(endpoint, needs_quorum=False)
         health = SourceHealth.CORRUPT if after.health is SourceHealth.CORRUPT else origin.health

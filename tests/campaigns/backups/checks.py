@@ -45,8 +45,6 @@ class Checks:
         self.healthy_from = 0.0
         #: Whether any file has been damaged, and whether that was since the last backup that is known to be intact.
         self.has_damage = self.has_recent_damage = False
-        #: Whether a recovery has left stored writes behind, so that an operator may have to choose.
-        self.may_be_ambiguous = False
 
     def loss_seconds(self, revision):
         """Return the age of the running cluster's first own write after `revision`."""
@@ -112,7 +110,7 @@ class Checks:
                 state = past.find(None)
                 restored = self.restore(past, state)
         except DualmodeError as error:
-            self._check_refusal(error)
+            self._check_refusal(error, listed_revision)
             return None
         failure = self.check_failure(read_all=world.random.random() < 0.5)
         assert not failure or "had no quorum" in failure, f"{state} is restored, but the check fails: {failure}"
@@ -122,8 +120,11 @@ class Checks:
             assert state.revision >= stored, f"{state} omits the stored writes up to revision {stored}"
         return restored
 
-    def _check_refusal(self, error):
-        is_excused = self.has_recent_damage or self.may_be_ambiguous or not self._world.stored_revisions
+    def _check_refusal(self, error, listed_revision):
+        world = self._world
+        lists_everything = len(world.lives) == 1 and listed_revision >= world.stored_revisions[world.server.life]
+        is_damaged = self.has_recent_damage and not lists_everything
+        is_excused = is_damaged or world.may_be_ambiguous or not world.stored_revisions
         assert is_excused, f"a restore fails without a cause: {error}"
         assert self.check_failure(read_all=True), f"the check passes, but a restore fails: {error}"
         self._world.counts["refused restores"] += 1
@@ -154,9 +155,9 @@ class Checks:
             assert written_at <= moment + 0.001, f"{state} is later than the requested time"
 
     def _check_retention(self, intervals):
-        """Every write of the last --keep-changes that was stored is listed."""
+        """Every write of the last --keep-changes that was stored is listed, unless its chain had seemed to be over."""
         world = self._world
-        for segment, _ in () if self.has_damage else world.stored_segments:
-            if segment.until > time.time() - world.keep_seconds:
+        for segment in () if self.has_damage else world.stored_segments:
+            if segment.until > time.time() - world.keep_seconds and segment.chain_id not in world.late_chains:
                 is_listed = any(one.first <= segment.after + 1 and segment.last <= one.last for one in intervals)
                 assert is_listed, f"{segment.path} is within --keep-changes, but not listed"

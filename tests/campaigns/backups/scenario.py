@@ -25,8 +25,8 @@ ROUTINE = {"compact": 3, "elect": 3, "back_up_by_hand": 2, "change_users": 1, "g
 FAULTS = {"partition": 1, "stall_watch": 1, "kill_job": 1, "fail_location": 1.5, "fill_disk": 2, "damage": 1.5}
 RECOVERIES = {"force": 3, "restore": 1.5, "rewind": 1.5}
 _KEYS = [b"key%d" % number for number in range(12)]
-#: How long after a fault the loss may still be too high.
-_SETTLE_SECONDS = 12
+#: How long after a fault the loss may still be too high: 10 s until the next snapshot, the snapshot, and its report.
+_SETTLE_SECONDS = 15
 
 
 class Scenario:
@@ -56,14 +56,14 @@ class Scenario:
             self.server.changed.notify_all()
 
     @contextmanager
-    def fault(self, part, settle_seconds=_SETTLE_SECONDS):
+    def fault(self, part):
         while part in self._broken:
             self.sleep(1)
         self._broken.add(part)
         self.checks.healthy_from = math.inf
         yield
         self._broken.remove(part)
-        self._settled_at = max(self._settled_at, self.world.now + settle_seconds)
+        self._settled_at = max(self._settled_at, self.world.now + _SETTLE_SECONDS)
         if not self._broken:
             self.checks.healthy_from = self._settled_at
 
@@ -117,7 +117,7 @@ class Scenario:
     def fail_location(self):
         with self.fault("location"):
             self.world.location_fault = self.random.choice(["refusing", "losing responses", "hanging"])
-            print("the location is", self.world.location_fault)
+            print(f"the location is {self.world.location_fault}")
             self.sleep(self.random.choice([0.03, 3, 25]))
             self.world.location_fault = ""
 
@@ -139,7 +139,7 @@ class Scenario:
             return
         name = self.random.choice(names)
         self.checks.has_damage = self.checks.has_recent_damage = True
-        print("damaging", name)
+        print(f"damaging {name}")
         if names is inner and self.random.random() < 0.5:
             location.delete(name)
         else:
@@ -155,7 +155,7 @@ class Scenario:
             self.sleep(self.random.choice([1, 7]))
             with suppress(DualmodeError):  # If the restore is refused, the old cluster returns.
                 server.life = next_life(server.life, f"{next(self._serials):016x}")
-                print("a life begins at revision", server.life.revision, server.life.epochs)
+                print(f"a life begins at revision {server.life.revision}, with {server.life.epochs}")
                 self.world.lives.append(server.life)
             server.term += 1
             server.disconnect()
@@ -197,7 +197,7 @@ class Scenario:
             assert newest.entry.backup.name == prepared.name
             assert [kv for _, kv in rows if kv.key] == [kv for _, kv in expected if kv.key], f"{prepared.name} differs"
             # The job may still hold writes of the old cluster, which the operator has not given up.
-            self.checks.may_be_ambiguous |= self.world.stored_revisions[lost] < lost.revision
+            self.world.may_be_ambiguous |= self.world.stored_revisions[lost] < lost.revision
             epochs = SnapshotEpochs((epoch_id,), prepared.revision)
             return Life.restored(self.random.choice([lost.cluster_id, 8]), prepared.revision, rows, epochs)
 
@@ -217,7 +217,7 @@ class Scenario:
             self.sleep(self.random.choice([0, 0, 3, 10]))
             self._await_a_step()
             (event,) = self.random.choices(list(weights), list(weights.values()))
-            print("event:", event)
+            print(f"event: {event}")
             self.world.counts[event] += 1
             threads.append(self.world.scheduler.spawn(getattr(self, event)))
             if number % 2:
@@ -231,13 +231,13 @@ class Scenario:
         """Once the faults are over, the manual's remedies suffice, and a restore has the keys and the users."""
         world, checks = self.world, self.checks
         self.sleep(max(self._settled_at - world.now, AUTH_SNAPSHOT_SECONDS + world.upload_seconds + MARGIN_SECONDS))
-        if checks.has_recent_damage or checks.may_be_ambiguous:
+        if checks.has_recent_damage or world.may_be_ambiguous:
             checks.check_location()
             self.back_up_by_hand()
-            if checks.may_be_ambiguous and checks.check_failure(read_all=True):
+            if world.may_be_ambiguous and checks.check_failure(read_all=True):
                 accept(world.location, read_histories(world.location).entries[-1].backup.name, time.time())
                 world.counts["accepted"] += 1
-            checks.has_recent_damage = checks.may_be_ambiguous = False
+            checks.has_recent_damage = world.may_be_ambiguous = False
             self.sleep(world.upload_seconds + 1)
         restored = checks.check_location()
         assert restored.auth_revision == self.server.life.auth_revision, "a restore has outdated users"

@@ -10,14 +10,13 @@ import time
 from collections import Counter
 from dataclasses import dataclass
 from functools import cache, partial
-from typing import NamedTuple
 
 import pyrage
 
 from dualmode.backups.errors import LocationError
 from dualmode.backups.format import listing
-from dualmode.backups.format.names import parse_name
-from dualmode.backups.format.segments import Segment, encode
+from dualmode.backups.format.names import parse_name, parse_stem
+from dualmode.backups.format.segments import encode, parse_segment
 from dualmode.backups.locations import bucket
 from dualmode.backups.locations.directory import Directory
 from dualmode.backups.locations.opening import open_location
@@ -33,7 +32,7 @@ from dualmode.ctl.session import Session
 from dualmode.main import main
 from dualmode.runtime import platform
 from tests.backups.disasters import Store
-from tests.campaigns.backups.cluster import Connection, Life, Server
+from tests.campaigns.backups.cluster import Connection, Server
 from tests.campaigns.backups.scheduler import Condition, Scheduler
 
 UNIX_SECONDS = 1.8e9
@@ -57,13 +56,6 @@ class Process:
     downloaded: tuple | None = None
 
 
-class Recorded(NamedTuple):
-    """A segment with writes, and the life that made the last of them."""
-
-    segment: Segment
-    life: Life
-
-
 class World:
     """The machines of one seed."""
 
@@ -82,6 +74,10 @@ class World:
         self.capacity_bytes = None
         #: What has reached the location: the segments with writes, and the last revision of each life.
         self.stored_segments, self.stored_revisions, self._sealed = [], Counter(), {}
+        #: The Unix time that each chain has reached, and the chains that were ever silent for --keep-changes.
+        self._chain_times, self.late_chains = {}, set()
+        #: Whether the location may hold writes that no recovery has given up, so that an operator must choose.
+        self.may_be_ambiguous = False
         self._store = Store(replica=Store(), on_put=lambda name: None)
         self._replace_system(patch, directory)
         (directory / "backups").mkdir()
@@ -173,7 +169,7 @@ class World:
             )
             life = next(lives, None)
             assert life, f"{segment.path} differs from the cluster's writes"
-            self._sealed[segment.path] = Recorded(segment, life)
+            self._sealed[segment.path] = life
         return segment, data
 
     def _fallible(self, operation):
@@ -196,16 +192,25 @@ class World:
         return call
 
     def _note(self, operation, arguments):
-        if operation == "write" and (recorded := self._sealed.pop(arguments[0], None)):
-            self.stored_segments.append(recorded)
-            life, revision = recorded.life, recorded.segment.last
+        if operation == "write":
+            self._note_segment(parse_segment(arguments[0].rpartition("/")[2]))
         elif (operation == "store" and self.location.path) or (operation == "mark" and "uploaded-" in arguments[0]):
             life, revision = self.scheduler.process.downloaded
-        else:
-            if operation == "delete" and parse_name(arguments[0]):
-                self.counts["backups pruned"] += 1
-            return
-        self.stored_revisions[life] = max(self.stored_revisions[life], revision)
+            self.stored_revisions[life] = max(self.stored_revisions[life], revision)
+            self.may_be_ambiguous |= life is not self.server.life  # The backup was in flight during a recovery.
+        elif operation == "mark" and "_isolated_0_" in arguments[0]:  # Its member never named its cluster.
+            self.may_be_ambiguous = True
+        elif operation == "delete" and parse_name(arguments[0]):
+            self.counts["backups pruned"] += 1
+
+    def _note_segment(self, segment):
+        taken_at = parse_stem(segment.stem).taken_at
+        if time.time() - self._chain_times.get(segment.chain_id, taken_at) > self.keep_seconds:
+            self.late_chains.add(segment.chain_id)
+        self._chain_times[segment.chain_id] = max(segment.until, taken_at)
+        if life := self._sealed.pop(segment.path, None):
+            self.stored_segments.append(segment)
+            self.stored_revisions[life] = max(self.stored_revisions[life], segment.last)
 
     def used_bytes(self):
         found = os.walk(self.location.path)
