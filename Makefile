@@ -1,4 +1,4 @@
-# On a fresh machine with Python 3.11 to 3.14 and make:
+# On a fresh machine with Python 3.11 or later and make:
 #   make member   sets up and runs one member on 127.0.0.1:2379, with its data in default.etcd
 #   make test     sets up and runs the fast tests
 # PYTHON=path selects an interpreter. The default is the first supported one on the PATH, or else one that uv provides.
@@ -7,8 +7,10 @@ INTERPRETER = $(or $(PYTHON),$(shell for name in python3 python3.14 python3.13 p
   $$name -c '$(IS_SUPPORTED)' 2>/dev/null && echo $$name && break; done))
 # uv's installer puts it in ~/.local/bin, which is on the PATH only in the next shell.
 UV = $(firstword $(shell command -v uv) $(wildcard $(HOME)/.local/bin/uv))
-NO_PYTHON := Python 3.11 to 3.14 is not on the PATH. Pass PYTHON=path, or install uv, through which make gets one: \
+OWN_UV := build/uv
+NO_PYTHON := Python is not on the PATH. Pass PYTHON=path, or install uv, through which make gets one: \
   curl -LsSf https://astral.sh/uv/install.sh | sh
+NO_VENV := Cannot create a virtual environment. On Debian and Ubuntu, install python3-venv, and repeat this command.
 VENV := .venv
 BIN := $(VENV)/bin
 READY := $(VENV)/.ready-run
@@ -16,8 +18,9 @@ READY_DEV := $(VENV)/.ready-dev
 READY_COMPILED := build/.ready-compiled
 READY_PLATFORMS := build/platforms/.ready
 READY_LOWEST := build/.ready-lowest
+CORES = $(shell getconf _NPROCESSORS_ONLN)
 # Two more workers than cores, because many tests wait for elections, leases and processes.
-JOBS ?= $(shell expr $$(getconf _NPROCESSORS_ONLN) + 2)
+JOBS ?= $(shell expr $(CORES) + 2)
 # CAN_COMPILE is non-empty if a C compiler and Python's headers are installed.
 INCLUDE = $(shell $(BIN)/python -c 'import sysconfig; print(sysconfig.get_path("include"))')
 CAN_COMPILE = $(and $(shell command -v cc),$(wildcard $(INCLUDE)/Python.h))
@@ -27,21 +30,46 @@ PYTEST = -m pytest -q -n $(JOBS) --dist worksteal
 # pytest recompiles the whole package of each plugin that it finds by itself, in every worker of a first run.
 NAMED_PLUGINS = --disable-plugin-autoload -p xdist.plugin -p pytest_timeout -p pytest_trio.plugin -p hypothesispytest -p dualmode.testing.plugin
 
-.PHONY: member cluster proxy wheel image release can-compile compile-if-possible test test-slow test-all test-compiled test-image test-platforms test-platforms-long test-python test-released test-lowest docs lint lint-workflows guard sim sim-planted comparison-programs compare judge fuzz bench bench-workloads bench-proxies bench-networks bench-large bench-sustained bench-all protos clean help
+.PHONY: member cluster proxy wheel image release ci-wheel compile-if-possible test test-slow test-full test-all test-compiled test-image test-platforms test-platforms-long test-python test-new-user test-released test-lowest docs lint lint-workflows guard sim sim-planted comparison-programs compare judge fuzz bench bench-workloads bench-proxies bench-networks bench-large bench-sustained bench-all protos clean help
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 21
 
-$(VENV)/bin/python:
-	$(if $(INTERPRETER),$(INTERPRETER) -m venv,$(or $(UV),$(error $(NO_PYTHON))) venv --quiet --seed --python 3.13) $(VENV)
+PIP_INSTALL = -m pip install --quiet --disable-pip-version-check
+python-venv = $(1) -m venv $(2) || { echo "$(NO_VENV)" >&2; exit 1; }
+uv-venv = echo "Getting Python 3.13 through uv."; $(1) venv --quiet --seed --allow-existing --python 3.13 $(VENV)
 
-$(READY): pyproject.toml requirements/locked.txt | $(VENV)/bin/python
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check -c requirements/locked.txt -e .
-	touch $@
+define install-uv
+$(if $(shell command -v python3),,$(error $(NO_PYTHON)))
+echo "dualmode needs Python 3.11 to 3.14. Installing uv into $(OWN_UV), to download one."
+$(call python-venv,python3,--clear $(OWN_UV))
+$(OWN_UV)/bin/python $(PIP_INSTALL) uv
+endef
 
-$(READY_DEV): pyproject.toml requirements/locked.txt | $(VENV)/bin/python
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check -c requirements/locked.txt -e '.[dev]'
-	touch $@ $(READY)
+# An earlier attempt may have left links to another interpreter, or a part of pip.
+define create-venv
+[ ! -e $(VENV)/pyvenv.cfg ] || rm -rf $(BIN)/python* $(VENV)/.ready-* $(addprefix $(VENV)/lib/*/site-packages/,pip pip-*)
+$(if $(INTERPRETER)$(UV),,$(install-uv))
+$(if $(INTERPRETER),$(call python-venv,$(INTERPRETER),$(VENV)),$(call uv-venv,$(or $(UV),$(OWN_UV)/bin/uv)))
+endef
+
+HAS_VENV = $(shell { $(BIN)/python -c '$(IS_SUPPORTED)' && $(BIN)/python -m pip install --help; } >/dev/null 2>&1 && echo yes)
+# pip takes a package for installed once its metadata is unpacked, but writes INSTALLER only after all other files.
+# Most modules are never imported, and compiling them all would double the time.
+define install
+@$(if $(HAS_VENV),,$(create-venv))
+@[ ! -e $(VENV)/pyvenv.cfg ] || for package in $(VENV)/lib/*/site-packages/*.dist-info; do \
+  [ -e "$$package/INSTALLER" ] || rm -rf "$$package"; done
+$(BIN)/python $(PIP_INSTALL) --no-compile -c requirements/locked.txt -e $(1)
+@touch $@ $(READY)
+endef
+unexport PYTHONDONTWRITEBYTECODE
+
+$(READY): pyproject.toml requirements/locked.txt
+	$(call install,.)
+
+$(READY_DEV): pyproject.toml requirements/locked.txt
+	$(call install,'.[dev]')
 
 member: $(READY) ## run one member on 127.0.0.1:2379, with its data in default.etcd (COMPILED=1 uses the compiled build)
 	$(if $(COMPILED),$(MAKE) wheel)
@@ -57,8 +85,13 @@ proxy: $(READY) ## run a proxy in front of 127.0.0.1:2379
 test: $(READY_DEV) ## run the fast tests (ARGS="tests/http -k head" selects some)
 	$(BIN)/python $(PYTEST) $(NAMED_PLUGINS) -m "not slow" $(ARGS)
 
-test-slow: $(READY_DEV) ## run the tests that `make test` leaves out
-	$(BIN)/python $(PYTEST) -m slow $(ARGS)
+test-slow: $(READY_DEV) ## run the slow tests of CI's first tier
+	$(BIN)/python $(PYTEST) $(NAMED_PLUGINS) -m "slow and not full" $(ARGS)
+
+# These keep a core busy each, and more of them at a time would starve their members.
+test-full: JOBS = $(CORES)
+test-full: $(READY_DEV) ## run the expensive tests, which only `.ci/run --full` runs
+	$(BIN)/python $(PYTEST) -m full $(ARGS)
 
 test-all: $(READY_DEV) ## run every test
 	$(BIN)/python $(PYTEST) $(ARGS)
@@ -66,14 +99,15 @@ test-all: $(READY_DEV) ## run every test
 $(READY_COMPILED): $(READY) pyproject.toml hatch_build.py $(shell find dualmode -name '*.py')
 	rm -rf build/wheel build/compiled
 	DUALMODE_COMPILED=1 $(BIN)/python -m pip wheel --disable-pip-version-check --no-deps --wheel-dir build/wheel .
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps --target build/compiled build/wheel/*.whl
+	$(BIN)/python $(PIP_INSTALL) --no-deps --target build/compiled build/wheel/*.whl
 	touch $@
 
 wheel: $(READY_COMPILED) ## build a wheel with the compiled hot path in build/wheel (needs a C compiler)
 	@ls build/wheel
 
-can-compile: $(READY_DEV)
-	@echo $(CAN_COMPILE)
+# For .ci/run, which lints with this environment while it compiles with the one that BUILD_WITH selects.
+ci-wheel: $(if $(BUILD_WITH),,$(READY_DEV))
+	$(MAKE) $(BUILD_WITH) compile-if-possible
 
 # Runs tests beside the installed package in the directory $(1), so that they import it and not the checkout.
 define test-installed
@@ -115,6 +149,9 @@ test-platforms-long: $(READY_DEV) $(READY_PLATFORMS)-docker ## the same, and Doc
 test-python: $(READY_DEV) ## run the end-to-end and client tests on another Python (VENV=build/venv-3.14 PYTHON=python3.14)
 	$(BIN)/python $(PYTEST) tests/test_end_to_end.py tests/edge/tls tests/client/public $(ARGS)
 
+test-new-user: $(READY_DEV) ## run `make member` and, offline, `make test` as an ordinary user of Debian's Python (needs root)
+	$(BIN)/python -m tests.installation.new_user
+
 test-released: $(READY_DEV) ## run the public tests and examples of each release against this checkout (needs the git history)
 	$(BIN)/python -m tools.released_tests -q -n $(JOBS) --dist worksteal $(ARGS)
 
@@ -122,7 +159,7 @@ $(READY_LOWEST): $(READY_DEV) tools/lowest_versions.py
 	rm -rf build/lowest && mkdir -p build/lowest
 	$(BIN)/python -m tools.lowest_versions >build/lowest/requirements.txt
 	$(BIN)/python -m tools.lowest_versions --constraints >build/lowest/constraints.txt
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-warn-conflicts --target build/lowest \
+	$(BIN)/python $(PIP_INSTALL) --no-warn-conflicts --target build/lowest \
 	  -r build/lowest/requirements.txt -c build/lowest/constraints.txt
 	touch $@
 
@@ -136,9 +173,9 @@ test-lowest: $(READY_LOWEST) ## run tests with the lowest version of each depend
 	PYTHONPATH=$(CURDIR)/build/lowest $(BIN)/python $(PYTEST) $(or $(ARGS),$(LOWEST_TESTS))
 
 # The site generator has an environment of its own, so that its dependencies cannot change dualmode's.
-build/docs-venv/.ready: requirements/docs.txt | $(VENV)/bin/python
-	$(BIN)/python -m venv build/docs-venv
-	build/docs-venv/bin/python -m pip install --quiet --disable-pip-version-check -r requirements/docs.txt
+build/docs-venv/.ready: requirements/docs.txt | $(READY_DEV)
+	$(BIN)/python -m venv --clear --without-pip build/docs-venv
+	PIP_PYTHON=build/docs-venv/bin/python $(BIN)/python $(PIP_INSTALL) --no-compile -r requirements/docs.txt
 	touch $@
 
 build/mermaid/mermaid.min.js:
@@ -175,7 +212,7 @@ judge: $(READY_DEV) ## check linearizability for an hour while members fail (ARG
 	$(BIN)/python -m tests.campaigns.linearizability $(ARGS)
 
 fuzz: $(READY_DEV) ## fuzz each parser for five minutes with atheris (ARGS="--seconds 20 peer_codec")
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check 'atheris>=3'
+	$(BIN)/python $(PIP_INSTALL) 'atheris>=3'
 	$(BIN)/python -m tests.campaigns.fuzz $(ARGS)
 
 guard: $(READY_DEV) ## compare the CPU cost of the hot path with the recorded values

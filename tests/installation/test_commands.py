@@ -62,7 +62,7 @@ def new_users_environment():
     return variables | {"PIP_COMPILE": "false"}  # Bytecode for every module would double the time.
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.plain
 @pytest.mark.parametrize("group", GROUPS)
 def test_pip_installs_a_working_package(group, clone, tmp_path):
@@ -98,7 +98,7 @@ def making(target, arguments, is_serving, **options):
                 os.killpg(make.pid, signal.SIGINT)
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.plain
 def test_make_finds_a_supported_python_and_runs_a_member_a_proxy_and_a_cluster(clone, tmp_path):
     options = {"cwd": clone, "env": fake_pythons(tmp_path / "bin", **{"python3.12": sys.executable})}
@@ -116,3 +116,23 @@ def test_make_finds_a_supported_python_and_runs_a_member_a_proxy_and_a_cluster(c
     cluster_flags = "--client-ports {} {} {} --peer-ports {} {} {}".format(*ports)
     with making("cluster", cluster_flags, lambda: all(map(is_listening, ports)), **options):
         assert (clone / "cluster.etcd").is_dir()
+
+
+@pytest.mark.full
+@pytest.mark.plain
+def test_repeating_make_completes_a_failed_or_interrupted_set_up(clone):
+    def make(**variables):
+        command = ["make", "member", "ARGS=--version", f"PYTHON={sys.executable}"]
+        return subprocess.run(command, cwd=clone, env=new_users_environment() | variables).returncode
+
+    # Debian's Python leaves this without python3-venv.
+    subprocess.run([sys.executable, "-m", "venv", "--without-pip", clone / ".venv"], check=True)
+    assert make(PIP_NO_INDEX="1") != 0
+    assert make() == 0
+
+    # pip was interrupted while it unpacked a package.
+    [metadata] = clone.glob(".venv/lib/*/site-packages/trio-*.dist-info")
+    for file in (metadata / "INSTALLER", metadata.parent / "trio" / "_sync.py", clone / ".venv" / ".ready-run"):
+        file.unlink()
+    assert make() == 0
+    subprocess.run([clone / ".venv" / "bin" / "python", "-c", "import trio"], check=True)

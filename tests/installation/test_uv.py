@@ -10,18 +10,19 @@ import pytest
 
 import dualmode
 
-ROOT = Path(__file__).parents[1]
+ROOT = Path(__file__).parents[2]
 PYTHON = ROOT / "build" / "python-3.13"
-pytestmark = [pytest.mark.slow, pytest.mark.plain]
+UNSUPPORTED_PYTHON = ROOT / "build" / "python-3.15" / "bin" / "python3"
+pytestmark = [pytest.mark.full, pytest.mark.plain]
 needs_uv = pytest.mark.skipif(
-    not (shutil.which("uv") and PYTHON.exists()), reason="needs uv and Python 3.13, which .ci/run installs"
+    not (shutil.which("uv") and PYTHON.exists()), reason="needs uv and Python 3.13, which `.ci/run --full` installs"
 )
 
 
 def environment(home, programs):
     """Return variables with which only `programs` are on the PATH, and uv has Python 3.13 without a download."""
     (home / "bin").mkdir()
-    for program in ("make", "expr", "getconf", "find", *programs):
+    for program in ("make", "expr", "getconf", "find", "rm", "touch", *programs):
         (home / "bin" / program).symlink_to(shutil.which(program))
     managed = home / "pythons" / f"cpython-3.13.0-linux-{platform.machine()}-gnu"
     managed.mkdir(parents=True)
@@ -45,14 +46,24 @@ def run(command, variables):
 def test_make_names_the_command_that_installs_uv(tmp_path, target):
     result = run(["make", target, f"VENV={tmp_path}/venv", f"HOME={tmp_path}"], environment(tmp_path, []))
     [line] = (result.stdout + result.stderr).splitlines()
-    assert "Python 3.11 to 3.14 is not on the PATH" in line
+    assert "Python is not on the PATH" in line
     assert "uv/install.sh | sh" in line
     assert result.returncode
 
 
 @needs_uv
 def test_make_member_gets_its_python_through_uv(tmp_path):
-    result = run(["make", "member", f"VENV={tmp_path}/venv", "ARGS=--version"], environment(tmp_path, ["uv", "touch"]))
+    result = run(["make", "member", f"VENV={tmp_path}/venv", "ARGS=--version"], environment(tmp_path, ["uv"]))
+    assert dualmode.__version__ in result.stdout, result.stderr
+
+
+@pytest.mark.skipif(not UNSUPPORTED_PYTHON.exists(), reason="needs Python 3.15, which `.ci/run --full` installs")
+def test_make_member_installs_uv_with_a_python_that_is_too_new(tmp_path):
+    directories = [f"VENV={tmp_path}/venv", f"HOME={tmp_path}", f"OWN_UV={tmp_path}/uv"]
+    variables = environment(tmp_path, [])
+    (tmp_path / "bin" / "python3").symlink_to(UNSUPPORTED_PYTHON)
+    result = run(["make", "member", *directories, "ARGS=--version"], variables)
+    assert "Installing uv into" in result.stdout.splitlines()[0]
     assert dualmode.__version__ in result.stdout, result.stderr
 
 
