@@ -3,13 +3,13 @@
     python -m tools.released_tests [--commit COMMIT] [PYTEST ARGUMENTS]
 
 The tests come from the git history and run in `build/released/COMMIT`, next to a copy of the current package. At a
-release, add its commit to `RELEASES`.
+release, add its commit to `RELEASES`. A test that several releases or the current suite have unchanged runs once.
 """
 
 from __future__ import annotations
 
 import argparse
-import filecmp
+import ast
 import re
 import shutil
 import subprocess
@@ -41,6 +41,16 @@ _PRIVATE_MEMBER_TESTS: Final = {
     "embed/test_member.py::test_a_forked_child_leaves_the_member_alone": _PRIVATE,
     "embed/test_member.py::test_clients_neither_hold_up_a_stop_nor_are_lost_by_it": _PRIVATE,
 }
+
+_SINCE_0_4_0: Final = Release(
+    """client/public/test_*.py client/recipes/test_*.py client/core/test_cluster_guard.py
+    client/core/test_watching.py client/test_transactions.py client/test_values.py embed/test_cluster.py
+    embed/test_examples.py embed/test_member.py embed/test_projects.py embed/test_tls.py testing/test_*.py""",
+    excluded={
+        "client/public/test_compatibility.py::test_the_api_reference_is_generated": "compares the old manual",
+        "client/public/test_compatibility.py::test_the_manual_names_every_public_name": "compares the old manual",
+    },
+)
 
 RELEASES: Final = {
     # It had no Python API.
@@ -127,20 +137,15 @@ RELEASES: Final = {
             "client/public/test_compatibility.py::test_the_manual_names_every_public_name": "compares the old manual",
         },
     ),
-    "d5191ac3": Release(
-        """client/public/test_*.py client/recipes/test_*.py client/core/test_cluster_guard.py
-        client/core/test_watching.py client/test_transactions.py client/test_values.py embed/test_cluster.py
-        embed/test_examples.py embed/test_member.py embed/test_projects.py embed/test_tls.py testing/test_*.py""",
-        excluded={
-            "client/public/test_compatibility.py::test_the_api_reference_is_generated": "compares the old manual",
-            "client/public/test_compatibility.py::test_the_manual_names_every_public_name": "compares the old manual",
-        },
-    ),
+    "d5191ac3": _SINCE_0_4_0,
+    "7db2a359": _SINCE_0_4_0,
 }
 
 #: The files that come from the release, and those that come from this checkout.
 _RELEASED_PATHS: Final = ("tests", "tools", "docs", "examples", "conf", "README.md")
 _CURRENT_PATHS: Final = ("dualmode", "requirements", "pyproject.toml", "hatch_build.py", "hatch_readme.py", "LICENSE")
+_PACKAGED_PAGES: Final = "docs/recover"
+_TIER_MARKER: Final = re.compile(r"^@pytest\.mark\.(slow|full)\n", re.MULTILINE)
 #: These files test the release's documents, so they must run even if the same file is in this checkout.
 _TESTS_OF_EXAMPLES: Final = ("test_examples.py", "test_projects.py")
 _PRIVATE_IMPORT: Final = re.compile(r"^from dualmode\.[\w.]+ import [^(\n]+$", re.MULTILINE)
@@ -172,28 +177,61 @@ def _extract(commit: str, directory: Path) -> None:
     subprocess.run(["tar", "-x"], input=archive, cwd=directory, check=True)
     for name in _CURRENT_PATHS:
         (shutil.copytree if (ROOT / name).is_dir() else shutil.copy)(ROOT / name, directory / name)
+    shutil.copytree(ROOT / _PACKAGED_PAGES, directory / _PACKAGED_PAGES, dirs_exist_ok=True)
 
 
-def _select(release: Release, directory: Path) -> list[str]:
-    """Return pytest's arguments for the release's tests, without the files that the current suite has unchanged."""
-    tests, arguments = directory / "tests", []
+def fingerprints(source: str) -> dict[str, str]:
+    """Return the code of each test function in `source`, with the module's definitions that it uses.
+
+    Comments, layout, the test's tier and the modules from which private names and helpers come make no difference.
+    """
+    definitions: dict[str, ast.stmt] = {}
+    for node in ast.parse(_TIER_MARKER.sub("", source)).body:
+        match node:
+            case ast.FunctionDef(name) | ast.AsyncFunctionDef(name) | ast.ClassDef(name):
+                definitions[name] = node
+            case ast.Assign() | ast.AnnAssign():
+                for target in ast.walk(node):
+                    if isinstance(target, ast.Name) and isinstance(target.ctx, ast.Store):
+                        definitions[target.id] = node
+            case ast.ImportFrom("dualmode" | "dualmode.testing" as module, aliases):
+                definitions |= {one.asname or one.name: ast.ImportFrom(module, [one], 0) for one in aliases}
+    code = {name: ast.unparse(node) for name, node in definitions.items()}
+
+    def with_definitions(name: str) -> str:
+        used = [name]
+        for one in used:
+            used += sorted(code.keys() & set(re.findall(r"\w+", code[one])) - set(used))
+        return "\n".join(code[one] for one in used)
+
+    return {name: with_definitions(name) for name in code if name.startswith(("test_", "Test"))}
+
+
+def _select(release: Release, directory: Path, covered: set[str]) -> list[str]:
+    """Return the release's tests that are neither `covered` nor in the current suite, and add them to `covered`."""
+    tests, selected = directory / "tests", []
     for pattern in release.files.split():
         if not (files := sorted(tests.glob(pattern))):
             raise SystemExit(f"{directory.name} has no tests/{pattern}; correct RELEASES")
         for file in files:
             name = str(file.relative_to(tests))
-            current = ROOT / "tests" / name
-            is_unchanged = current.exists() and filecmp.cmp(file, current, shallow=False)
-            if name not in release.excluded and (not is_unchanged or file.name in _TESTS_OF_EXAMPLES):
-                arguments.append(f"tests/{name}")
-    return arguments + [f"--deselect=tests/{name}" for name in release.excluded]
+            if (current := ROOT / "tests" / name).exists():
+                covered.update(fingerprints(current.read_text(encoding="utf-8")).values())
+            for test, code in fingerprints(file.read_text(encoding="utf-8")).items():
+                if f"{name}::{test}".startswith(tuple(release.excluded)):
+                    continue
+                if code not in covered or file.name in _TESTS_OF_EXAMPLES:
+                    covered.add(code)
+                    selected.append(f"tests/{name}::{test}")
+    return selected
 
 
-def run(commit: str, pytest_arguments: Sequence[str]) -> bool:
-    """Run the tests of one release, and return whether they passed."""
+def run(commit: str, pytest_arguments: Sequence[str], covered: set[str]) -> bool:
+    """Run the tests of one release that are not yet `covered`, and return whether they passed."""
     directory = ROOT / "build" / "released" / commit
     _extract(commit, directory)
-    selection = _select(RELEASES[commit], directory)
+    if not (selection := _select(RELEASES[commit], directory, covered)):
+        return True
     for file in (directory / "tests").rglob("*.py"):
         source = file.read_text(encoding="utf-8")
         for old, new in RELEASES[commit].replaced.items():
@@ -218,7 +256,8 @@ def main() -> None:
             file=sys.stderr,
         )
         raise SystemExit(0 if options.skip_without_history else 1)
-    if failed := [commit for commit in commits if not run(commit, pytest_arguments)]:
+    covered: set[str] = set()
+    if failed := [commit for commit in reversed(commits) if not run(commit, pytest_arguments, covered)]:
         raise SystemExit(f"tests of {', '.join(failed)} failed, so programs written for those releases may break")
 
 

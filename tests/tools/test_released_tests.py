@@ -2,8 +2,10 @@
 
 from pathlib import Path
 
+import pytest
+
 from dualmode.client.core.link import finish
-from tools.released_tests import missing_commits, tolerate_private_imports
+from tools.released_tests import fingerprints, missing_commits, tolerate_private_imports
 
 
 def test_private_imports_that_fail_are_left_undefined() -> None:
@@ -25,3 +27,30 @@ def test_public_imports_are_left_alone() -> None:
 
 def test_every_commit_is_reported_missing_outside_a_git_repository(tmp_path: Path) -> None:
     assert missing_commits(["b7e8cec"], tmp_path) == ["b7e8cec"]
+
+
+MODULE = """
+from dualmode import Client
+from tests.helpers import wait
+TTL = 5
+def lease(): return Client().lease(TTL)
+@pytest.mark.slow
+def test_one(lease): wait(1)
+def test_other(): wait(2)
+"""
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "is_same"),
+    [
+        ("wait(1)", "wait(3)", False),
+        ("TTL = 5", "TTL = 6", False),
+        ("import Client", "import Renamed as Client", False),
+        ("mark.slow", "mark.skip", False),
+        ("mark.slow", "mark.full", True),
+        ("wait(2)", "wait(3)", True),
+        ("tests.helpers", "tests.harness", True),
+    ],
+)
+def test_a_released_test_runs_again_if_anything_that_it_uses_has_changed(old, new, is_same):
+    assert (fingerprints(MODULE)["test_one"] == fingerprints(MODULE.replace(old, new))["test_one"]) == is_same
