@@ -6,6 +6,7 @@ import contextlib
 import gc
 import importlib
 import os
+import random
 import signal
 import sys
 from collections.abc import Generator, Iterator
@@ -16,20 +17,21 @@ import structlog
 from hypothesis import HealthCheck, settings
 
 from tests.compiled import IS_COMPILED
-from tests.extended import is_extended
 from tests.harness import forked
 from tests.harness.processes import ServerProcess
 
-#: Every test in these directories starts real servers or a browser.
+#: Every test in these directories starts real servers.
 SLOW_DIRECTORIES = (
     "tests/campaigns/differential/",
+    "tests/campaigns/runbooks/",
+    "tests/campaigns/soak/",
     "tests/harness/",
     "tests/interop/",
-    "tests/platforms/",
-    "tests/campaigns/soak/",
-    "tests/status/browser/",
-    "tests/campaigns/runbooks/",
 )
+#: Every test in these needs a platform or a browser.
+FULL_DIRECTORIES = ("tests/platforms/", "tests/status/browser/")
+#: The default timeout is in pyproject.toml.
+FULL_TIMEOUT_SECONDS = 1800
 
 # By default Hypothesis fails examples that take too long by the wall clock, which is flaky on a busy machine.
 settings.register_profile("any-machine", deadline=None, suppress_health_check=[HealthCheck.too_slow])
@@ -51,13 +53,17 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 ServerProcess.start_child = staticmethod(forked.start_child)
 
 
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--shuffle", metavar="SEED", help="run the test files in a random order, to expose shared state")
+
+
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """Leave `SLOW_DIRECTORIES` unread in a run of the fast tests."""
+    """Leave the directories of slow tests unread in a run of the fast tests."""
     return _is_left_out(collection_path, config) or None
 
 
 def _is_left_out(path: Path, config: pytest.Config) -> bool:
-    slow = (config.rootpath / directory for directory in SLOW_DIRECTORIES)
+    slow = (config.rootpath / directory for directory in SLOW_DIRECTORIES + FULL_DIRECTORIES)
     return config.option.markexpr == "not slow" and any(map(path.is_relative_to, slow))
 
 
@@ -89,13 +95,18 @@ def _import_share_of_modules(config: pytest.Config) -> None:
 
 
 @pytest.hookimpl(tryfirst=True)  # Before `-m` selects tests by their markers.
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark slow and extended tests, and skip tests that need plain modules in a compiled build."""
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Complete the markers of the tiers, and skip tests that need plain modules in a compiled build."""
+    if seed := config.option.shuffle:
+        items.sort(key=lambda item: random.Random(f"{seed} {item.location[0]}").random())
     for item in items:
-        if item.nodeid.startswith(SLOW_DIRECTORIES) or item.get_closest_marker("full"):
+        if item.nodeid.startswith(FULL_DIRECTORIES):
+            item.add_marker(pytest.mark.full)
+        is_full = item.get_closest_marker("full") is not None
+        if is_full or item.nodeid.startswith(SLOW_DIRECTORIES):
             item.add_marker(pytest.mark.slow)
-        if is_extended(item.nodeid):
-            item.add_marker(pytest.mark.extended)
+        if is_full and not item.get_closest_marker("timeout"):
+            item.add_marker(pytest.mark.timeout(FULL_TIMEOUT_SECONDS))
         if IS_COMPILED and item.get_closest_marker("plain"):
             item.add_marker(pytest.mark.skip(reason="needs the uncompiled modules"))
 

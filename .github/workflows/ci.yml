@@ -3,7 +3,13 @@ on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "23 1 * * *"
   workflow_call: # A release requires this job.
+    inputs:
+      full:
+        type: boolean
+        required: true
 
 permissions:
   contents: read
@@ -16,7 +22,7 @@ jobs:
       options: --privileged # The platform tests create namespaces and cgroups.
       volumes:
         - /tmp # They also mount overlays, which cannot be written to the container's own overlay.
-    timeout-minutes: 180
+    timeout-minutes: 300
     steps:
       - uses: actions/checkout@v6
         with:
@@ -25,4 +31,4 @@ jobs:
       - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
-      - run: bash .ci/run --extended
+      - run: bash .ci/run ${{ (inputs.full || github.event_name == 'schedule') && '--full' || '' }}

@@ -12,6 +12,8 @@ permissions:
 jobs:
   tests:
     uses: ./.github/workflows/ci.yml
+    with:
+      full: true
 
   packages:
     runs-on: ubuntu-latest
