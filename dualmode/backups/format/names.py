@@ -1,16 +1,8 @@
 """The names of the files in a location.
 
 A backup is `STEM.db`, or `STEM.db.age` if it is encrypted, with a stem such as `20261220T013000Z-r1234`. All other
-files are empty markers. Their facts are in their names, because a backup job may list and write but need not read:
-
-    uploading-SIZE-bytes-BACKUP     The upload has started. It hides the backup.
-    uploaded-SIZE-bytes-BACKUP      The server has confirmed the upload. It overrules `uploading`.
-    .record_STEM_HISTORY_HEALTH_CLUSTER_REVISION_SAMPLES_CRC       See `Record`.
-    .merged_HISTORY_HISTORY_CRC                                    See `Merger`.
-    .epoch_STEM_EPOCH_CRC                                          See `EpochRecord`.
-    .superseded_STEM_HISTORY_NUMBER_CRC                            See `Supersession`.
-    .seen_STEM_NUMBER_REVISION_CRC                                 See `SeenRevision`.
-    .covered_STEM_CHAIN_REVISION_CRC                               See `Coverage`.
+files are empty markers. Their facts are in their names, because a backup job may list and write but need not read.
+docs/backup-format.md says who writes each, what it proves and when it is deleted.
 """
 
 from __future__ import annotations
