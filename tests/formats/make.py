@@ -4,7 +4,7 @@
     python -m tests.formats.make ../format1/.venv/bin/dualmode tests/formats/format1
 
 Later releases do not have the bugs that produce the `damaged-*` directories, so use `--only` for them. Format 2 has
-`closed`, `killed` and `of-three`; format 3 also has `upgraded`.
+`closed`, `killed` and `of-three`; format 3 also has `upgraded`. `7db2a359` has format 3 as that release wrote it.
 
 Each data directory is stored as a sparse archive, next to a JSON file of what that release reported to be in it. A new
 format gets a new directory here; existing archives never change.
@@ -34,10 +34,10 @@ from tests.harness.servers import Server, start_member
 from tests.harness.writer import PAIRS_AND_NEW_KEYS, ConcurrentWriters
 
 #: RocksDB's info log is left out: it holds no data, and contains paths of the machine that wrote it.
-_PACK: Final = ("tar", "--sparse", "--owner=0", "--group=0", "--numeric-owner", "--exclude=LOG", "--exclude=LOG.old.*")
+PACK: Final = ("tar", "--sparse", "--owner=0", "--group=0", "--numeric-owner", "--exclude=LOG", "--exclude=LOG.old.*")
 _LEASE_TTL_SECONDS: Final = 1_000_000_000
 #: Password hashing is deliberately slow, which these directories do not need.
-_FLAGS: Final = ("--bcrypt-cost=4",)
+FLAGS: Final = ("--bcrypt-cost=4",)
 
 
 def fill(connection: MemberConnection, rounds: int = 3) -> None:
@@ -103,7 +103,7 @@ def write_load(server: Server, seconds: float) -> None:
 
 def closed(program: str, work: Path) -> tuple[Path, dict[str, Any]]:
     """Create a directory with users and an alarm, after a graceful shutdown."""
-    with start_member((program, "member"), "closed", work, flags=_FLAGS) as server:
+    with start_member((program, "member"), "closed", work, flags=FLAGS) as server:
         with MemberConnection(server.target) as connection:
             fill(connection)
             make_users(connection)
@@ -116,7 +116,7 @@ def closed(program: str, work: Path) -> tuple[Path, dict[str, Any]]:
 
 def killed(program: str, work: Path) -> tuple[Path, dict[str, Any]]:
     """Create a directory by killing the member while four clients write. Its log was never compacted."""
-    with start_member((program, "member"), "killed", work, flags=_FLAGS) as server:
+    with start_member((program, "member"), "killed", work, flags=FLAGS) as server:
         with MemberConnection(server.target) as connection:
             fill(connection)
         write_load(server, 0.3)
@@ -125,7 +125,7 @@ def killed(program: str, work: Path) -> tuple[Path, dict[str, Any]]:
 
 def with_log_snapshots(program: str, work: Path) -> tuple[Path, dict[str, Any]]:
     """Create a directory with log snapshots and two segments, restarted and then killed under load."""
-    flags = (*_FLAGS, "--snapshot-count=50", "--snapshot-catchup-entries=20")
+    flags = (*FLAGS, "--snapshot-count=50", "--snapshot-catchup-entries=20")
     with start_member((program, "member"), "log-snapshots", work, flags=flags) as server:
         with MemberConnection(server.target) as connection:
             for _ in range(65):
@@ -139,7 +139,7 @@ def with_log_snapshots(program: str, work: Path) -> tuple[Path, dict[str, Any]]:
 
 def upgraded(program: str, work: Path) -> tuple[Path, dict[str, Any]]:
     """Create a format 2 directory that the first format 3 release has used, with records in both column families."""
-    server = start_member((program, "member"), "closed", work, flags=_FLAGS)
+    server = start_member((program, "member"), "closed", work, flags=FLAGS)
     server.stop()
     shutil.rmtree(server.data_directory)
     with tarfile.open(Path(__file__).parent / "format2" / "closed.tar.xz") as archive:
@@ -171,7 +171,7 @@ def _copy_and_restart(server: Server, work: Path) -> tuple[Path, dict[str, Any]]
 def of_three(program: str, work: Path) -> tuple[Path, dict[str, Any]]:
     """Create the directory of the last member to join a cluster of three. Its store came from a snapshot."""
     PROGRAMS["released"] = (program, "member")
-    flags = (*_FLAGS, "--snapshot-count=50", "--snapshot-catchup-entries=5")
+    flags = (*FLAGS, "--snapshot-count=50", "--snapshot-catchup-entries=5")
     with Cluster(work, flags) as cluster:
         cluster.start_new({"m0": "released"})
         with MemberConnection(cluster.members["m0"].target) as connection:
@@ -207,7 +207,7 @@ def fill_more(connection: MemberConnection, count: int) -> None:
 
 def without_snapshot_record(program: str, work: Path) -> tuple[Path, dict[str, Any]]:
     """Create a directory whose store names a log snapshot that the log lacks. The first release cannot start it."""
-    flags = (*_FLAGS, "--snapshot-count=1000")
+    flags = (*FLAGS, "--snapshot-count=1000")
     with start_member((program, "member"), "no-record", work, flags=flags) as server:
         with MemberConnection(server.target) as connection:
             fill_more(connection, 700)
@@ -227,7 +227,7 @@ def without_snapshot_record(program: str, work: Path) -> tuple[Path, dict[str, A
 def without_members(program: str, work: Path) -> tuple[Path, dict[str, Any]]:
     """Create a directory whose log snapshot lacks the other two members. The first release would elect itself."""
     PROGRAMS["released"] = (program, "member")
-    with Cluster(work, (*_FLAGS, "--snapshot-count=1000")) as cluster:
+    with Cluster(work, (*FLAGS, "--snapshot-count=1000")) as cluster:
         cluster.start_new({"m0": "released"})
         with MemberConnection(cluster.members["m0"].target) as connection:
             fill_more(connection, 600)
@@ -267,7 +267,7 @@ def main(program: str, output_dir: Path, only: str | None) -> None:
         with tempfile.TemporaryDirectory(prefix="formats-") as work:
             directory, facts = _GENERATORS[name](program, Path(work))
             archive = output_dir / f"{name}.tar.xz"
-            subprocess.run([*_PACK, "-C", directory, "-cJf", archive, "."], check=True)
+            subprocess.run([*PACK, "-C", directory, "-cJf", archive, "."], check=True)
         lines = (f"{json.dumps(fact)}: {json.dumps(value)}" for fact, value in facts.items())
         (output_dir / f"{name}.json").write_text("{\n" + ",\n".join(lines) + "\n}\n")
         print(f"{archive}: {archive.stat().st_size} bytes, revision {facts['revision']}")
