@@ -15,3 +15,11 @@ def member():
         with member.client() as etcd:
             etcd.put("a", "1")
         yield member
+
+
+@pytest.fixture
+def site(tmp_path, monkeypatch, capsys):
+    """A model cluster without keys, and its backup directory."""
+    from tests.backups.scripted import Site  # It needs the optional packages for backups.
+
+    return Site(tmp_path / "backups", monkeypatch, capsys)

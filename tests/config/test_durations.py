@@ -7,6 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dualmode.config.durations import MAX_NANOSECONDS, SECOND, format_duration, parse_duration
+from dualmode.config.resolve import retention
 
 
 @pytest.mark.parametrize(
@@ -89,3 +90,8 @@ def test_any_text_is_a_duration_or_a_value_error(text: str) -> None:
     except ValueError:
         return
     assert abs(nanoseconds) <= MAX_NANOSECONDS
+
+
+@pytest.mark.parametrize(("text", "hours"), [("7d", 168), ("1d12h", 36), ("0.5d", 12), ("2w", 336), ("60m", 1)])
+def test_a_retention_may_have_days_and_weeks(text, hours):
+    assert retention("periodic", text) == (parse_duration(f"{hours}h"), 0)

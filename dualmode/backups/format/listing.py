@@ -21,6 +21,7 @@ from dualmode.backups.format.names import (
     stem_of,
 )
 from dualmode.backups.locations.interface import CHANGES_FOLDER, Location
+from dualmode.storage.bbolt.files import has_hash
 
 
 class Backup(NamedTuple):
@@ -42,6 +43,11 @@ class Backup(NamedTuple):
     @property
     def is_encrypted(self) -> bool:
         return self.name.endswith(ENCRYPTED_SUFFIX)
+
+    @property
+    def has_impossible_size(self) -> bool:
+        """Whether its size alone shows that it is truncated. An encrypted file has a header of any length."""
+        return not (self.is_encrypted or has_hash(self.size_bytes))
 
 
 class RecordedBackup(NamedTuple):

@@ -81,4 +81,5 @@ def describe_replaced(histories: Histories, state: PastState) -> list[str]:
 
 def _end_of(history: History) -> str:
     revision, name = history.last_revision, history.tip.backup.name
-    return f"revision {revision}; `dualmode backup prepare --to {revision} --candidate {name}` chooses it"
+    point = f"{revision} --candidate {name}" if history.later_segments else name
+    return f"revision {revision}; `dualmode backup prepare --to {point}` chooses it"

@@ -63,8 +63,10 @@ class Plan:
         for run in sorted(loose, key=lambda run: run.last):
             sources = [route for route in routes if run.after <= route.last <= run.last]
             if sources := [route for route in sources if Join(route, run) not in self._rejected]:
-                source = max(sources, key=self._preference)
-                routes.append(Route(source.entry, (*source.runs, run)))
+                # The newest backup is the best start, but only the earliest end reaches the run's first revisions.
+                sources.sort(key=self._preference, reverse=True)
+                chosen = dict.fromkeys((sources[0], min(sources, key=lambda route: route.last)))
+                routes += [Route(source.entry, (*source.runs, run)) for source in chosen]
         return sorted(routes, key=self._preference, reverse=True)
 
     def _preference(self, route: Route) -> tuple[tuple[bool, int, bool, float], int]:

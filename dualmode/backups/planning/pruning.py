@@ -24,7 +24,8 @@ class Deletions(NamedTuple):
 
 def deletions(histories: Histories, name: str, rule: KeepRule, keep_changes_seconds: float, now: float) -> Deletions:
     """Return what the verified backup `name` replaces, as far as no route to a chain that is kept needs it."""
-    plan = Plan(histories, {})
+    truncated = {backup.name: "truncated" for backup in histories.listing.backups if backup.has_impossible_size}
+    plan = Plan(histories, truncated)
     expired = set(expired_chains(histories, name, now - keep_changes_seconds, now))
     kept = [one for routes in plan.routes.values() for one in routes if one.runs and one.runs[-1].chain not in expired]
     expired -= {run.chain for route in kept for run in route.runs}

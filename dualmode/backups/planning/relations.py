@@ -139,6 +139,8 @@ def _evidence(history: History, origin: Origin, lineage: Lineage) -> _Evidence:
             return _Evidence.RESTORED
         # etcd and earlier releases name no epoch, whichever one their cluster is in.
         is_same = is_same and not (history.epoch_id and origin.epochs.ids)
+    elif history.epoch_id and known is not None and not (known.cluster_id and origin.cluster_id):
+        is_same = True  # A member that stopped during its backup has named its epoch, but not its cluster.
     if tip.health is SourceHealth.CORRUPT:
         return _Evidence.SAME if is_same else _Evidence.NONE
     last, later = history.last_revision, history.later_samples

@@ -65,7 +65,8 @@ class Comparer:
         """Raise UnrestorablePointError if `history` has other writes for the revisions of `state`.
 
         The chains in question are those that it uses, and those that nothing is known to continue. Without
-        `reads_backups`, only their records stand for the backups.
+        `reads_backups`, only their records stand for the backups. A difference at a later revision counts too, because
+        samples do not show where it began.
         """
         revision, entries = state.revision, history.usable_entries
         chains = [chain for chain in self._histories.chains if chain.is_in(history.name)]
@@ -77,15 +78,16 @@ class Comparer:
             is_doubtful = is_relevant and not self._histories.is_continued(chain)
             if not (is_doubtful or chain in used):
                 continue
-            later = (record for _, record in entries if record.revision > chain.start)
-            samples = {one for record in later for one in record.samples if one.revision > chain.start}
-            if any(self._has(chain, one) is False for one in sorted(samples) if one.revision <= revision):
+            # For an earlier state, a backup from after the chain's end is compared only up to that state.
+            records = [record for _, record in entries if is_newest or record.revision <= chain.last]
+            samples = {one for record in records for one in record.samples if one.revision > chain.start}
+            if (is_newest or chain in used) and any(self._has(chain, one) is False for one in sorted(samples)):
                 raise self._forked(chain, revision)
             if is_doubtful and reads_backups and self._backup_differs(chain, witness, revision):
                 raise self._forked(chain, revision)
         for chain in used:
             for other in chains:
-                if other is not chain and self._chains_differ(chain, other, revision):
+                if other is not chain and self._chains_differ(chain, other):
                     named = [one for one in (chain, other) if one.base]
                     raise self._forked(min(named, key=lambda one: (one.start, one.stem)), revision)
 
@@ -107,9 +109,9 @@ class Comparer:
         name = row_name(*sample[:2])
         return sample in [_sample(row) for row in rows if row[0].startswith(name)]
 
-    def _chains_differ(self, chain: Chain, other: Chain, limit: int | None = None) -> bool:
-        """Return whether two chains differ around the last revision that both have, up to `limit`."""
-        revision = min(chain.last, other.last, limit or chain.last)
+    def _chains_differ(self, chain: Chain, other: Chain) -> bool:
+        """Return whether two chains differ around the last revision that both have."""
+        revision = min(chain.last, other.last)
         if revision <= max(chain.start, other.start):
             return False
         ours, theirs = self._rows_around(chain, revision), self._rows_around(other, revision)

@@ -77,6 +77,10 @@ class Finder:
     def _revision_in(self, history: History, revision: int, nearest: list[PastState]) -> PastState | None:
         """Return the state at `revision` in one history. If it never stored that, add its other states to `nearest`."""
         plan = self._plan
+        exact = [entry for entry in history.usable_entries if entry.record.revision == revision]
+        # The first backup with a revision has the users and leases that are nearest to that write.
+        if intact := next((entry for entry in exact if entry.backup.name not in plan.unusable), None):
+            return self._unforked(PastState.of(intact))
         if state := plan.at_revision(history, revision):
             return self._unforked(state)
         later = [entry for entry in history.usable_entries if entry.record.revision > revision]
@@ -87,8 +91,7 @@ class Finder:
                 return self._unforked(PastState(following, revision, None))
             nearest.append(PastState(following, oldest, None))
         # Another history may have the same revision, but that is no substitute for one that is damaged here.
-        is_in_backup = any(record.revision == revision for _, record in history.usable_entries)
-        if is_in_backup or any(chain.start < revision <= chain.last for chain in plan.chains_of(history)):
+        if exact or any(chain.start < revision <= chain.last for chain in plan.chains_of(history)):
             raise plan.shortfall(history, revision)
         if later and later[0] != following and not later[0].record.is_prepared:
             raise DamagedBackupError(f"{plan.unusable[later[0].backup.name]}, and may have had revision {revision}")

@@ -22,7 +22,6 @@ from dualmode.backups.restoring.finding import Finder
 from dualmode.backups.restoring.reading import UNUSABLE, Reader
 from dualmode.backups.restoring.replaying import Replay
 from dualmode.backups.restoring.single_file import listing_of_file
-from dualmode.storage.bbolt.files import has_hash
 from dualmode.storage.bbolt.reader import BboltFile
 
 
@@ -90,12 +89,16 @@ class Past:
     def listed_plan(self) -> Plan:
         """Return the plan without the backups whose size shows damage. It needs no permission to read."""
         try:
-            for backup in self.histories.listing.backups:
-                if backup.is_encrypted or not has_hash(backup.size_bytes):
+            for count, backup in enumerate(self.histories.listing.backups):
+                self.progress("backups examined", count)
+                if backup.is_encrypted or backup.has_impossible_size:
                     with suppress(DamagedBackupError):
                         self.reader.check_size(backup)
             return self.plan
         except LocationError:
+            while unconfirmed := set(self._plan.joins()) - self._confirmed:
+                self._rejected |= unconfirmed
+                self._plan = Plan(self.histories, self._plan.unusable, self._rejected)
             return self._plan
 
     def find(self, point: Point | None, candidate: str = "", read_all: bool = True) -> PastState:

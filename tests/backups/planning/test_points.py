@@ -18,19 +18,30 @@ NOW = 1_799_141_400  # 2027-01-05T09:30:00Z
         (" 2027-01-05  10:30+01:00\r\n", AtTime(NOW)),
         ("2027-01-05 09:30 UTC", AtTime(NOW)),
         ("2027-01-05 04:30:00 -0500 EST", AtTime(NOW)),
+        ("Tue Jan  5 09:30:00 UTC 2027", AtTime(NOW)),
+        ("Tue Jan  5 09:30:00 PM UTC 2027", AtTime(NOW + 12 * 3600)),
+        ("Tue 05 Jan 2027 12:30:00 AM UTC", AtTime(NOW - 9 * 3600)),
+        ("Tue  5 Jan 09:30:00 UTC 2027", AtTime(NOW)),
+        ("Tue, 05 Jan 2027 10:30:00 +0100", AtTime(NOW)),
+        ("Tue 2027-01-05 09:30:00 UTC; 5min ago", AtTime(NOW)),
+        ("Tue 2027-01-05 10:30:00 CET", AtTime(NOW)),
+        ("Tue 2027-01-05 02:30:00 MST", AtTime(NOW)),
+        (f"@{NOW}", AtTime(NOW)),
         ("15m ago", AtTime(NOW - 900)),
         ("-1h30m", AtTime(NOW - 5400)),
         ("2 Days 1 hour ago", AtTime(NOW - 49 * 3600)),
     ],
 )
 def test_a_point_is_understood(text, point):
-    assert parse_point(text, NOW) == point
+    assert parse_point(text, NOW, {"CET": 3600, "MST": -7 * 3600}) == point
 
 
 @pytest.mark.parametrize(
     ("text", "cause"),
     [
         ("2027-01-05 09:30", "no time zone"),
+        ("Tue Jan  5 09:30:00 PM 2027", "no time zone"),
+        ("Jan 05 09:30:00", "no year"),
         ("1M ago", "minutes or months"),
         ("2027-02-30 09:30Z", "day"),
         *((text, "expected") for text in ("", "0", "-5", "09:30", "2027-01-05", "2027-01-05 09:30 CST", "1 month ago")),

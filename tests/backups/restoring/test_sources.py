@@ -1,0 +1,164 @@
+"""Preparing and restoring from a single file, from several machines' directories, and more than once."""
+
+from __future__ import annotations
+
+import os
+import re
+import threading
+
+import pytest
+
+import dualmode
+from dualmode.backups.locations.directory import Directory
+from dualmode.backups.planning.points import format_time
+from dualmode.backups.restoring.past import Past
+from dualmode.backups.restoring.reading import READ_AHEAD
+from dualmode.backups.restoring.searching import ChangeSearch
+from dualmode.main import main
+from tests.backups.commands import run_backup
+from tests.backups.disasters import Cluster
+from tests.backups.scripted import flip_bit
+
+UNATTENDED = {"cluster_hosts": "localhost", "cluster_size": 1, "cluster_allow_insecure_peers": True}
+
+
+@pytest.mark.parametrize("name", ["snapshot.db", "ETCD Snapshot", ".hidden", "20270115T080000Z-r99.db"])
+def test_a_file_is_a_location_with_one_backup(site, tmp_path, capsys, name):
+    site.write("abc")
+    file = site.take().rename(site.directory / name)
+    os.utime(file, (site.now, site.now))
+    site.write("d")
+    site.take()
+    assert name in site.run("list", source=file)
+    assert name in site.run("check", "--read-all", source=file)
+    assert main(["ctl", "changes", "--backup", str(file)], {}) == 0
+    assert "Found 3 changes" in capsys.readouterr().out
+    site.run("prepare", "--to", 3, source=file)
+    assert site.restored() == "ab"
+    assert "It also replaces" in site.run("prepare", "--from", file)
+    assert site.restored() == "abc"
+    site.directory = tmp_path / "new"
+    site.run("prepare", "--from", file)
+    assert site.restored() == "abc"
+
+
+@pytest.mark.parametrize(("command", "status"), [("list", 6), ("check", 1), ("restore", 1), ("prepare", 128)])
+def test_a_missing_file_is_not_an_empty_location(site, command, status):
+    assert "no such file" in site.run(command, status=status)
+
+
+@pytest.mark.slow
+def test_a_file_in_a_bucket_is_a_location_too(site, s3):
+    site.write("ab")
+    s3.files.mkdir(parents=True, exist_ok=True)
+    site.take().rename(s3.files / "snapshot.db")
+    assert "2 keys" in site.run("prepare", "--from", f"{s3.url}/snapshot.db")
+    assert "cannot download" in site.run("list", source=f"{s3.url}/missing.db", status=1)
+
+
+def test_the_best_state_among_the_machines_is_prepared_for_the_first(site, tmp_path):
+    first, second, empty = site.directory, tmp_path / "m2", tmp_path / "m3"
+    empty.mkdir()
+    site.write("a", site.begin_chain())
+    site.directory = second
+    chain = site.begin_chain()
+    site.write("bcd", chain)
+    site.directory, others = first, ("--from", second, "--from", empty)
+    assert "Chose revision 4 " in site.run("prepare", *others, "--dry-run", "--to", format_time(site.now - 1))
+    flip_bit(chain.files[1])
+    assert "is damaged" in site.run("prepare", *others, status=1)
+    flip_bit(chain.files[1])
+    site.run("prepare", *others)
+    assert site.restored() == "abcd"
+    site.run("prepare", *others, "--to", 3)
+    assert site.restored() == "ab"
+
+
+def test_machines_that_disagree_need_a_candidate(site, tmp_path):
+    site.write("abc")
+    old = site.take()
+    site.directory, site.cluster, site.now = tmp_path / "m2", Cluster(2, 7, 2), site.now + 3600
+    site.write("x")
+    site.take()
+    assert "do not continue each other" in site.run("prepare", "--from", old.parent, status=1)
+    site.run("prepare", "--from", old.parent, "--candidate", old.name)
+    assert site.restored() == "abc"
+
+
+def test_a_repeated_prepare_names_its_loss_and_the_way_back(site):
+    site.write("abc", site.begin_chain())
+    site.run("prepare", "--to", 2)
+    for _ in range(2):
+        printed = site.run("prepare")
+        assert "prepared earlier" in printed
+        assert "not backed up" not in printed
+    site.run("prepare", *re.search("`dualmode backup prepare (.*)`", printed)[1].split())
+    assert site.restored() == "abc"
+
+
+def test_the_dry_run_warns_of_locks_only_if_keys_have_leases(site):
+    site.write("ab")
+    site.cluster.records[-1][1].lease = 9
+    site.take()
+    assert "lease revoke" in site.run("prepare", "--dry-run")
+    assert "lease revoke" not in site.run("prepare", "--dry-run", "--to", 2)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
+def test_roots_files_belong_to_the_owner_of_the_directory(site):
+    site.directory.mkdir()
+    os.chown(site.directory, 999, 998)
+    site.write("a", site.begin_chain())
+    site.run("prepare")
+    assert {(file.stat().st_uid, file.stat().st_gid) for file in site.directory.rglob("*")} == {(999, 998)}
+
+
+def test_a_search_downloads_concurrently_and_skips_segments_without_writes(site):
+    chain, together = site.begin_chain(), threading.Barrier(READ_AHEAD, timeout=30)
+    chain.upload()
+    site.write("a" * 2 * READ_AHEAD, chain)
+
+    class Remote(Directory):
+        def read(self, name):
+            together.wait()
+            return super().read(name)
+
+    remote = Remote(site.directory)
+    remote.path = None
+    with Past(remote, None) as past:
+        changes = ChangeSearch(past, past.histories.current[0], bool, 0).changes()
+        assert [change.revision for change in changes] == list(range(2, site.cluster.revision + 1))
+
+
+@pytest.mark.slow
+def test_a_cluster_restored_from_an_empty_backup_and_its_changes_continues_the_location(site):
+    chain = site.begin_chain()
+    site.write("ab")
+    chain.upload()
+    with dualmode.Member(**UNATTENDED, restore_from=str(site.directory)) as member, member.client() as etcd:
+        etcd.put("b", "the only sampled write is gone")
+        etcd.compact(etcd.get("b").mod_revision, physical=True)
+        site.run("take", "--endpoints", member.url, "--keep-changes", "7d")
+
+
+@pytest.mark.slow
+def test_only_a_cluster_that_was_restored_from_the_prepared_backup_is_confirmed(member, tmp_path, capsys):
+    file, backups = tmp_path / "saved", tmp_path / "backups"
+
+    def refusal(source, *members):
+        capsys.readouterr()
+        status = run_backup("confirm", source, "--endpoints", ",".join(one.url for one in members))
+        return capsys.readouterr().err if status else None
+
+    assert main(["ctl", "--endpoints", member.url, "snapshot", "save", str(file)], {}) == 0
+    assert "no backup was prepared" in refusal(tmp_path, member)
+    assert run_backup("prepare", backups, "--from", file, "--to", 1) == 0
+    with dualmode.Member(**UNATTENDED, restore_from=str(file)) as not_rewound:
+        assert refusal(file, not_rewound) is None
+        assert "does not have the state" in refusal(backups, not_rewound)
+    with dualmode.Member(**UNATTENDED, restore_from=str(backups)) as rewound, rewound.client() as etcd:
+        etcd.put("later", "1")
+        assert refusal(backups, rewound) is None
+        assert f"{member.url} was not restored" in refusal(backups, rewound, member)
+        etcd.compact(etcd.get("later").mod_revision)
+        assert refusal(backups, rewound) is None
