@@ -118,7 +118,7 @@ async def _measure(cluster: Cluster, tls: Certificates, backups: Path, seconds: 
         job = stack.enter_context(subprocess.Popen(command))  # noqa: ASYNC220 - nothing else runs yet
         stack.callback(job.kill)
         client = dualmode.AsyncClient(
-            urls,
+            *urls,
             user=user,
             password=password,
             timeout=60,

@@ -6,6 +6,7 @@ import http.server
 import random
 import threading
 import time
+from urllib.parse import parse_qs
 
 import pytest
 
@@ -282,19 +283,33 @@ def test_googles_federated_credentials_are_refused_with_the_remedy(tmp_path, mon
         open_location("gs://bucket")
 
 
-def test_a_segment_is_looked_up_without_listing_earlier_ones_and_many_are_deleted_together(s3, monkeypatch):
-    location, names = open_location(s3.url), [f"changes/{number}.changes" for number in range(5)]
+def test_segments_are_listed_across_pages_and_deleted_together(s3, monkeypatch):
+    location, names = open_location(s3.url), [f"{number:04}.changes" for number in range(1010)]
+    (s3.files / "changes").mkdir()
     for name in names:
-        location.write(name, b"abc")
-    listed, objects_in = [], location._objects_in
-
-    def recording(*arguments, **options):
-        listed.extend(found := list(objects_in(*arguments, **options)))
-        return found
-
-    monkeypatch.setattr(location, "_objects_in", recording)
-    assert [location.size_of(name) for name in (names[-1], "changes/5.changes")] == [3, None]
-    assert listed == [(names[-1], 3)]
+        (s3.files / "changes" / name).write_bytes(b"abc")
     monkeypatch.setattr(location, "delete", None)
-    location.delete_all(["changes/missing", *names[1:]])
-    assert location.names_in("changes") == ["0.changes"]
+    location.delete_all([f"changes/{name}" for name in ("missing", *names[:5])])
+    assert sorted(location.names_in("changes")) == names[5:]
+    assert [location.size_of(f"changes/{name}") for name in names[4:6]] == [None, 3]
+
+
+def test_a_segment_is_looked_up_without_listing_earlier_ones(s3, monkeypatch):
+    """rclone lists them anyway, so this examines the request."""
+    queries = []
+
+    class Handler(http.server.BaseHTTPRequestHandler):
+        def do_GET(self):
+            queries.append(parse_qs(self.path.partition("?")[2]))
+            self.send_response(200)
+            self.end_headers()
+            self.wfile.write(b"<ListBucketResult></ListBucketResult>")
+
+    with http.server.HTTPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, args=[0.01]).start()
+        try:
+            monkeypatch.setenv("AWS_ENDPOINT_URL", f"http://127.0.0.1:{server.server_port}")
+            assert open_location(s3.url).size_of("changes/5.changes") is None
+        finally:
+            server.shutdown()
+    assert [query["start-after"] for query in queries] == [["cluster/changes/5.change"]]
