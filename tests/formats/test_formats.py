@@ -33,6 +33,7 @@ SINGLE_MEMBER = [
     *("format1/closed", "format1/killed", "format1/log-snapshots"),
     *("format2/closed", "format2/killed"),
     *("format3/closed", "format3/killed", "format3/upgraded"),
+    *("7db2a359/closed", "7db2a359/killed"),
 ]
 
 pytestmark = pytest.mark.interop
