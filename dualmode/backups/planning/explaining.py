@@ -19,8 +19,7 @@ def describe_intervals(plan: Plan) -> list[str]:
         lines.append(f"Restorable: every revision from {first} to {last}, {times}{note}")
     lines += [
         f"Damaged: the changes after {chain.stem} cannot be restored beyond revision {reach}"
-        for chain in plan.histories.chains
-        if (reach := plan.reach(chain)) < chain.last
+        for chain, reach in plan.broken_chains().items()
     ]
     return lines + [f"Unusable: {problem}" for problem in plan.unusable.values()]
 

@@ -106,15 +106,16 @@ class Plan:
                 intervals.append(interval)
         return intervals
 
-    def reach(self, chain: Chain) -> int:
-        """Return the revision up to which the changes of `chain` can be restored without a gap."""
-        reached = chain.start
+    def broken_chains(self) -> dict[Chain, int]:
+        """Return the chains that have a revision which no route reaches, each with the last revision before it."""
+        reached = {chain: chain.start for chain in self.histories.chains}
         for history, routes in self.routes.items():
-            if chain in self.chains_of(history):
-                for route in sorted(routes, key=lambda route: route.first):
-                    if route.first <= reached + 1:
-                        reached = max(reached, route.last)
-        return min(reached, chain.last)
+            spans = sorted((route.first, route.last) for route in routes)
+            for chain in self.chains_of(history):
+                for first, last in spans:
+                    if first <= reached[chain] + 1 <= last:
+                        reached[chain] = last
+        return {chain: revision for chain, revision in reached.items() if revision < chain.last}
 
     def chains_of(self, history: History) -> list[Chain]:
         """Return the chains that follow a backup of `history` or are joined to it, the latest first."""

@@ -77,6 +77,7 @@ def test_a_manual_backup_bridges_a_gap_in_a_chain_that_goes_on(site, damage):
     listed = site.run("list", "--read-all")
     assert "from 1 to 2," in listed
     assert "from 4 to 5," in listed
+    assert "cannot be restored beyond revision 2" in listed
 
 
 @pytest.mark.parametrize("later_letters", ["", "c"])
