@@ -1,4 +1,4 @@
-"""Carry out the decisions of `placing.py`, `selection.py` and `leftovers.py`. Any function can raise LocationError."""
+"""Carry out the decisions of `placing.py` and `leftovers.py`. Any function can raise LocationError."""
 
 from __future__ import annotations
 
@@ -10,13 +10,12 @@ from functools import partial
 from pathlib import Path
 
 from dualmode.backups.errors import LocationError
-from dualmode.backups.format.listing import Backup, Listing, read_listing
+from dualmode.backups.format.listing import Listing, read_listing
 from dualmode.backups.format.names import Marker, Record, Upload
 from dualmode.backups.locations.interface import CHANGES_FOLDER, Location, Progress
 from dualmode.backups.planning.histories import Histories
 from dualmode.backups.planning.leftovers import late_confirmations, leftover_files
 from dualmode.backups.planning.placing import acceptance
-from dualmode.backups.planning.selection import select_newest
 
 
 def _listing(location: Location) -> Listing:
@@ -27,11 +26,6 @@ def read_histories(location: Location) -> Histories:
     """Return the histories that `location` has now."""
     listing = _listing(location)
     return Histories(replace(listing, changes=location.names_in(CHANGES_FOLDER) if listing.has_changes else ()))
-
-
-def newest_backup(location: Location, candidate: str = "") -> Backup:
-    """Return the newest backup, without verifying it. See `select_newest` for the argument and the errors."""
-    return select_newest(read_histories(location), candidate)
 
 
 def write_once(location: Location, name: str, data: bytes = b"") -> None:

@@ -26,7 +26,7 @@ import pyrage
 import pytest
 
 from dualmode.api import mvccpb
-from dualmode.backups.catalogue import accept, newest_backup
+from dualmode.backups.catalogue import accept
 from dualmode.backups.errors import NoBackupsError
 from dualmode.backups.format import listing
 from dualmode.backups.format.names import SourceHealth, parse_name
@@ -36,10 +36,9 @@ from dualmode.backups.planning import chains, histories
 from dualmode.backups.planning.relations import Origin
 from dualmode.backups.planning.retention import KeepRule
 from dualmode.backups.recording.taking import BackupPlan, take
-from dualmode.backups.restoring.fetching import fetched
 from dualmode.errors import DualmodeError
 from dualmode.storage.bbolt.writer import Writer
-from tests.backups.listing import list_backups
+from tests.backups.listing import fetched, list_backups, newest_backup
 
 HOUR = 3600
 #: A sample has 8 bits of its value's hash. These values differ in them, so that no run depends on a collision.

@@ -7,10 +7,9 @@ import pytest
 pytest.importorskip("obstore", reason="pip install 'dualmode[object-storage]'")
 pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'")
 
-from dualmode.backups import catalogue
 from dualmode.backups.errors import NoBackupsError
 from dualmode.backups.format import encryption
-from dualmode.backups.planning import pruning, relations
+from dualmode.backups.planning import plan, pruning, relations
 from dualmode.backups.planning.chains import Chain, Run
 from dualmode.backups.planning.histories import Histories
 from dualmode.backups.planning.plan import Plan
@@ -33,7 +32,7 @@ def prune_by_time(histories, name, rule, now):
     return [backup for backup in histories.listing.backups if backup.taken_at not in kept]
 
 
-def newest_by_time(histories, candidate=""):
+def newest_by_time(histories, *_):
     if not histories.listing.backups:
         raise NoBackupsError("none")
     return histories.listing.backups[-1]
@@ -43,7 +42,7 @@ def newest_by_time(histories, candidate=""):
     ("owner", "name", "bug", "finding"),
     [
         (pruning, "prunable", prune_by_time, "is lost"),
-        (catalogue, "select_newest", newest_by_time, "lacks the backup|corrupt member|start empty"),
+        (plan, "select_newest", newest_by_time, "lacks the backup|corrupt member|start empty"),
         (relations, "_evidence", lambda *_: relations._Evidence.SAME, "is lost|lacks the backup|not recover"),
         (encryption, "plaintext_size", lambda *_: pytest.approx(0, abs=1e9), "is lost"),
     ],

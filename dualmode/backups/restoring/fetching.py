@@ -9,9 +9,7 @@ from pathlib import Path
 
 from dualmode.backups.errors import MissingKeyError
 from dualmode.backups.format.encryption import decrypt
-from dualmode.backups.format.listing import Backup
 from dualmode.backups.format.names import ENCRYPTED_SUFFIX
-from dualmode.backups.format.verification import verify_backup
 from dualmode.backups.locations.interface import Location, Progress, no_progress
 
 
@@ -35,13 +33,3 @@ def plaintext(
         with location.local_file(name, scratch, progress) as path:
             decrypt(path, decrypted, identity, location.address_of(name))
         yield decrypted
-
-
-@contextmanager
-def fetched(
-    backup: Backup, identity: Path | None = None, scratch: Path | None = None, progress: Progress = no_progress
-) -> Iterator[Path]:
-    """Yield the path of the verified snapshot in `backup`. The arguments and errors are those of `plaintext`."""
-    with plaintext(backup.location, backup.name, identity, scratch, progress) as snapshot:
-        verify_backup(backup, snapshot, progress)
-        yield snapshot

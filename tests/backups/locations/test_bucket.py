@@ -11,7 +11,7 @@ from urllib.parse import parse_qs
 import pytest
 
 import dualmode
-from dualmode.backups.catalogue import newest_backup, publish, tidy
+from dualmode.backups.catalogue import publish, tidy
 from dualmode.backups.errors import (
     AmbiguousBackupsError,
     DamagedBackupError,
@@ -22,10 +22,9 @@ from dualmode.backups.errors import (
 from dualmode.backups.format.names import backup_name
 from dualmode.backups.locations.interface import no_progress
 from dualmode.backups.locations.opening import open_location
-from dualmode.backups.restoring.fetching import fetched
 from dualmode.errors import StartError
 from tests.backups.commands import run_backup
-from tests.backups.listing import list_backups
+from tests.backups.listing import fetched, list_backups, newest_backup
 
 pytestmark = pytest.mark.slow
 

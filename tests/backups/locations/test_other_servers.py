@@ -14,11 +14,10 @@ from email.utils import formatdate
 import httpx
 import pytest
 
-from dualmode.backups.catalogue import newest_backup
 from dualmode.backups.errors import LocationError, NoBackupsError
 from dualmode.backups.locations.opening import open_location
 from tests.backups.commands import run_backup
-from tests.backups.listing import list_backups
+from tests.backups.listing import list_backups, newest_backup
 from tests.harness.processes import free_port, start_program
 
 pytestmark = pytest.mark.slow

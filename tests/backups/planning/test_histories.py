@@ -17,14 +17,13 @@ import pytest
 
 import dualmode
 from dualmode.api import etcdserverpb as pb
-from dualmode.backups.catalogue import newest_backup
 from dualmode.backups.format.names import SourceHealth, backup_name
 from dualmode.backups.locations.directory import Directory
 from dualmode.backups.planning.relations import Origin
 from dualmode.backups.recording.source import Source
 from dualmode.ctl.snapshot_save import save
 from tests.backups.commands import run_backup
-from tests.backups.listing import list_backups
+from tests.backups.listing import list_backups, newest_backup
 from tests.campaigns.runbooks.page import ROOT, moved, operators_environment, own_address
 from tests.harness.grpc_client import Client
 from tests.harness.processes import free_port

@@ -10,13 +10,13 @@ from types import SimpleNamespace
 import pytest
 
 import dualmode
-from dualmode.backups.catalogue import newest_backup
 from dualmode.backups.locations.directory import Directory
 from dualmode.backups.planning.points import format_time
 from dualmode.main import main
 from dualmode.storage.bbolt.files import open_mapped
 from dualmode.storage.leases import decode_lease
 from tests.backups.commands import run_backup
+from tests.backups.listing import newest_backup
 
 pytestmark = pytest.mark.slow
 

@@ -137,7 +137,8 @@ def test_a_cluster_restored_from_an_empty_backup_and_its_changes_continues_the_l
     chain.upload()
     with dualmode.Member(**UNATTENDED, restore_from=str(site.directory)) as member, member.client() as etcd:
         etcd.put("b", "the only sampled write is gone")
-        etcd.compact(etcd.get("b").mod_revision, physical=True)
+        revision = str(etcd.get("b").mod_revision)
+        assert main(["ctl", "--endpoints", member.url, "compaction", "--physical", revision], {}) == 0
         site.run("take", "--endpoints", member.url, "--keep-changes", "7d")
 
 
