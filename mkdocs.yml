@@ -30,7 +30,7 @@ nav:
       - Use: [keys.md, watches.md, leases.md, clients.md, python.md]
       - Deploy: [deploying.md, systemd.md, containers.md, kubernetes.md]
       - Secure: [tls.md, authentication.md]
-      - Operate: [operations.md, clusters.md, monitoring.md, backup.md, recover/everything-lost.md, rewinding.md]
+      - Operate: [operations.md, clusters.md, monitoring.md, backup.md, recover/everything-lost.md]
   - Look-up:
       - Problems:
           - faq.md

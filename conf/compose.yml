@@ -53,7 +53,12 @@ services:
   backup:
     <<: *member
     # For a continuous backup, set BACKUP_FLAGS=--continuous. podman-compose needs a default of exactly one word.
-    command: backup take /data --every 1h --keep 24h,7d,4w ${BACKUP_FLAGS:---continuous=false}
+    command: backup take /data --every 1h --keep 24h,7d,4w --listen-metrics-urls http://0.0.0.0:2381 ${BACKUP_FLAGS:---continuous=false}
+    # The job is unhealthy while its backups fail or are behind. A restart would drop the changes that it holds.
+    healthcheck:
+      test: [CMD, python, -I, -m, dualmode.container.health, "2381"]
+      interval: 10s
+      start_period: 5m
     environment:
       <<: *environment
       ETCDCTL_ENDPOINTS: https://m1:2379,https://m2:2379,https://m3:2379

@@ -14,7 +14,7 @@ fullnameOverride: ""
 # for a rename, and refuses.
 addedCluster: ""
 
-# The number of members. Lower it by less than half at a time.
+# The number of members. Lower it by less than half at a time. `helm upgrade` checks that, but `helm rollback` does not.
 replicas: 3
 # "required" keeps members on separate nodes. Use "preferred" on a cluster with fewer nodes than members.
 antiAffinity: required
@@ -61,6 +61,9 @@ witnessTimeout: ""
 # cluster exists.
 forbidEmptyCluster: false
 
+# Whether to stop the members and the backup job, as a restore needs. The members' pods idle with their volumes mounted.
+maintenance: false
+
 # Further flags for the members, such as --auto-compaction-retention=1h.
 extraArgs: []
 
@@ -80,6 +83,7 @@ backup:
   location: ""
   schedule: "0 * * * *"
   # Whether to store every change too, every 10 s. A Deployment then takes hourly backups, whatever the schedule.
+  # Its pod is not ready while the backups fail or are behind.
   continuous: false
   keep: 24h,7d,4w
   # An age public key. Empty stores the backups unencrypted.
@@ -92,7 +96,8 @@ backup:
 restore:
   # Whether a cluster whose volumes are all empty starts from the newest backup.
   enabled: false
-  # Where to restore from, if not from backup.location. It is only read, so a drill can name production's backups here.
+  # Where to restore from, if not from backup.location: a URL, or a path in the first pod. It is only read, so a drill can name
+  # production's backups here.
   location: ""
   # A Secret with the provider's variables for restoring, if not backup.credentialsSecretName.
   credentialsSecretName: ""

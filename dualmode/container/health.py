@@ -1,7 +1,8 @@
-"""The image's health check: `python -m dualmode.container.health`.
+"""The image's health check: `python -m dualmode.container.health [PORT]`.
 
 It requests /readyz on a Unix socket that the entry point adds to the server's metrics listeners, so it needs no
-address, certificate or password. It runs every few seconds, and therefore imports as little as possible.
+address, certificate or password. With PORT, it uses that port on loopback, such as a backup job's. It runs every few
+seconds, and therefore imports as little as possible.
 """
 
 import os
@@ -18,12 +19,12 @@ def socket_path() -> str:
     return f"/dev/shm/dualmode-{os.stat('/proc/self/ns/mnt').st_ino}.sock"  # noqa: S108
 
 
-def main() -> int:
+def main(port: str = "") -> int:
     """Print the server's readiness, and return 0 if it is ready and 1 otherwise."""
     try:
-        with socket.socket(socket.AF_UNIX) as connection:
+        with socket.socket(socket.AF_INET if port else socket.AF_UNIX) as connection:
             connection.settimeout(_TIMEOUT_SECONDS)
-            connection.connect(socket_path())
+            connection.connect(("127.0.0.1", int(port)) if port else socket_path())
             connection.sendall(b"GET /readyz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
             response = connection.makefile("rb").read(_MAX_RESPONSE_BYTES)
     except FileNotFoundError:  # The container runs a tool, several workers or another entry point.
@@ -36,4 +37,4 @@ def main() -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(main(*sys.argv[1:]))

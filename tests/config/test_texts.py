@@ -20,7 +20,11 @@ from dualmode.errors import ConfigError
 
 ROOT = Path(__file__).parents[2]
 #: Member and proxy samples only; the alert rules are in Prometheus's format.
-SAMPLES = [path for path in sorted((ROOT / "conf").glob("**/*.yml")) if path.name not in ("alerts.yml", "compose.yml")]
+SAMPLES = [
+    path
+    for path in sorted((ROOT / "conf").glob("**/*.yml"))
+    if path.name not in ("alerts.yml", "compose.yml", "compose-restore.yml")
+]
 
 
 @pytest.mark.parametrize("mode", list(Mode))

@@ -84,13 +84,12 @@ def test_the_pages_for_lost_data(reader):
         dualmode backup take backups; dualmode ctl compaction $((deleted + 3))"""
     before = {"Undoing the change": DELETE_KEYS, "If the revision has been compacted": compact}
     recover(reader, "keys-deleted", before, replaced=revisions)
-    before = {
-        "1. Check the backup": "dualmode backup take backups",
-        "2. Stop all members and move their data aside": "lose m1; stop m2 m3",
-        "Returning to an earlier point": "dualmode backup take backups; lose m1 m2 m3",
-    }
-    reader.follow("recover/everything-lost", before, revisions)
-    reader.run("for name in m1 m2 m3; do start $name --restore-from backups; done; healthy")
+    for choice in ("", "--to $((deleted - 1))"):
+        before = {
+            "1. Choose the point": f"dualmode backup take backups; choice=({choice})",
+            "2. Stop the members and the backup job": "lose m1",
+        }
+        reader.follow("recover/everything-lost", before)
     reader.run("dualmode ctl get app/users/ben", "... app/users/ben 2")
     wipe = "lose m1 m2 m3; start m1; start m2; start m3; healthy; dualmode backup take backups || true"
     restore = """lose m1 m2 m3; last=$(ls backups | grep db$ | tail -n 2 | head -n 1)

@@ -13,7 +13,10 @@ LOSE_THE_FIRST_SITE = """learner=$!
 dualmode ctl --endpoints http://127.0.0.1:12379 put hello last
 until dualmode ctl --endpoints http://127.0.0.1:22379 get hello --consistency s | grep last; do sleep 1; done
 until dualmode backup check backups | grep 'reach revision 3'; do sleep 1; done
-kill -9 $first; wait $first || true"""
+kill -9 $first; wait $first || true
+dualmode backup prepare backups; dualmode backup restore backups --data-dir second.etcd
+dualmode member --data-dir second.etcd &
+until dualmode ctl endpoint health; do sleep 1; done"""
 
 
 @pytest.mark.slow

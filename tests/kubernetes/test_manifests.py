@@ -367,12 +367,26 @@ def test_the_proxy_responds_to_its_probes_itself():
     assert paths == ["/proxy/metrics", "/proxy/metrics", "/proxy/health"]
 
 
-def test_continuous_backup_runs_the_same_job_as_a_deployment():
+def test_continuous_backup_runs_the_same_job_as_a_deployment_with_only_a_readiness_probe():
     scheduled = render(backup=EVERYTHING["backup"])["CronJob", f"{RELEASE}-backup"]
     manifests = render(backup=EVERYTHING["backup"] | {"continuous": True})
     assert ("CronJob", f"{RELEASE}-backup") not in manifests
     pod = manifests["Deployment", f"{RELEASE}-backup"]["spec"]["template"]["spec"]
-    pod["containers"][0]["args"].remove("--continuous")
+    [job] = pod["containers"]
+    [port] = job.pop("ports")
+    assert job.pop("readinessProbe")["httpGet"] == {"path": "/readyz", "port": port["name"]}
+    job["args"].remove(f"--listen-metrics-urls=http://0.0.0.0:{port['containerPort']}")
+    job["args"].remove("--continuous")
     assert pod | {"restartPolicy": "Never"} == scheduled["spec"]["jobTemplate"]["spec"]["template"]["spec"]
     with pytest.raises(RenderError, match=r"needs backup\.location"):
         render(backup={"continuous": True})
+
+
+@pytest.mark.parametrize("continuous", [False, True])
+def test_maintenance_keeps_the_volumes_mounted_but_runs_no_member_and_no_backup_job(continuous):
+    manifests = render(maintenance=True, backup=EVERYTHING["backup"] | {"continuous": continuous})
+    assert f"{RELEASE}-backup" not in {name for _, name in manifests}
+    [idle] = manifests["StatefulSet", RELEASE]["spec"]["template"]["spec"]["containers"]
+    assert "dualmode" not in idle["command"]
+    assert not idle.keys() & {"args", "startupProbe", "livenessProbe"}
+    assert {"name": "data", "mountPath": "/var/lib/dualmode"} in idle["volumeMounts"]

@@ -11,10 +11,12 @@ _MASKED = (
 
 
 def prepare(enclosure):
-    """Create a network namespace for each machine, on one bridge."""
+    """Create a network namespace for each machine, on one bridge. Root can log in from each to the others."""
     enclosure.run(f"""
         systemctl --root=/ mask {_MASKED}
         find /etc/systemd/system -name 'podman*' -delete -o -name 'netavark*' -delete -o -name 'cni*' -delete
+        ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519; cp ~/.ssh/id_ed25519.pub ~/.ssh/authorized_keys
+        echo "m? $(cat /etc/ssh/ssh_host_ed25519_key.pub)" >~/.ssh/known_hosts
         ip link add lan up type bridge
         ip address add 10.77.0.254/24 dev lan
     """)

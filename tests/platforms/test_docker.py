@@ -9,7 +9,7 @@ from tests.platforms import images
 from tests.platforms.checks import check_security, check_service, issue_test_certificates, long_scenario
 from tests.platforms.enclosure import Enclosure
 
-pytestmark = long_scenario
+pytestmark = [long_scenario, pytest.mark.timeout(1800)]
 
 MANUAL = {
     heading: commands.replace("podman-compose", "docker compose").replace("podman", "docker")

@@ -12,8 +12,9 @@ from tests.platforms import images, node
 from tests.platforms.checks import check_security, check_service, etcdctl, issue_test_certificates, long_scenario
 from tests.platforms.enclosure import Enclosure
 from tests.platforms.release import TIMEOUT_SECONDS, Release
+from tests.platforms.restoring import CONFIRMED, OCCASIONS, Deployment, Terminal, steps
 
-pytestmark = needs(*node.PROGRAMS)
+pytestmark = [needs(*node.PROGRAMS), pytest.mark.timeout(1800)]
 
 MANUAL = runbooks(["kubernetes"])
 #: All pods must fit on one small node.
@@ -21,6 +22,14 @@ ONE_NODE = f"{node.IMAGE} --set antiAffinity=preferred --set resources.requests.
 #: A pause of the writes that an election does not explain.
 QUORUM_LOSS_SECONDS = 10
 S3_ADDRESS = f"{node.ADDRESS}:9000"
+BUCKET = "s3://backups/etcd"
+#: With an explicit endpoint and static credentials, nothing contacts a cloud service.
+S3_VARIABLES = (
+    f"AWS_ENDPOINT_URL=http://{S3_ADDRESS}",
+    f"AWS_METADATA_ENDPOINT=http://{S3_ADDRESS}",
+    "AWS_ALLOW_HTTP=true",
+)
+S3_ACCESS = f"{' '.join(S3_VARIABLES)} AWS_REGION=test AWS_ACCESS_KEY_ID=test AWS_SECRET_ACCESS_KEY=test"
 
 
 @pytest.fixture(scope="module")
@@ -45,9 +54,7 @@ def s3_literals(installed):
     """Start an S3 server, and return the options that put its address in a Secret."""
     installed.host.run("mkdir -p /srv/s3/backups")
     installed.host.start("s3", f"rclone serve s3 /srv/s3 --addr {S3_ADDRESS} --auth-key test,test")
-    # With an explicit endpoint and static credentials, the pods contact no cloud service.
-    endpoints = [f"--from-literal=AWS_{name}=http://{S3_ADDRESS}" for name in ("ENDPOINT_URL", "METADATA_ENDPOINT")]
-    return " ".join([*endpoints, "--from-literal=AWS_ALLOW_HTTP=true"])
+    return " ".join(f"--from-literal={variable}" for variable in S3_VARIABLES)
 
 
 def test_the_manuals_release_is_secure_and_keeps_its_keys_when_the_node_loses_power(release):
@@ -222,14 +229,32 @@ def test_the_members_wait_after_quorum_loss_until_the_survivor_is_forced(release
     check_service(release.host, release.addresses())
 
 
-@long_scenario
-def test_a_cluster_without_data_restores_the_backup_of_its_job(release, s3_literals):
-    host = release.host
+def restore(release, choice, has_bucket=True):
+    """Paste the manual's blocks, except those for the other kind of location."""
+    terminal = Terminal(release.host, f"export {S3_ACCESS}; {choice}")
+    for introduction, commands in steps("kubernetes"):
+        if not introduction.endswith("Without a bucket:" if has_bucket else "With a bucket:"):
+            terminal.paste(commands.replace("s3://BUCKET/etcd", BUCKET))
+    assert CONFIRMED in terminal.transcript
+
+
+def test_the_restore_procedure_without_a_bucket(release):
+    release.host.run(MANUAL["Saving a snapshot"])
+    release.ctl("put hello mistake")
+    restore(release, "choice=(--from snapshot.db)", has_bucket=False)
+    release.wait()
+    check_service(release.host, release.addresses())
+
+
+@pytest.fixture(scope="module")
+def backed_up(installed, s3_literals):
+    """Enable the manual's backups."""
+    release, host = installed, installed.host
     release.kubectl("create serviceaccount backups")
     script = MANUAL["Backups"].replace("etcd-s3 ", f"etcd-s3 {s3_literals} ")
     create_key, _, rest = script.replace("...", "test").partition("\n")
     backup = {
-        "location": "s3://backups/etcd",
+        "location": BUCKET,
         "credentialsSecretName": "etcd-s3",
         "encryptFor": host.run(f"{create_key}; age-keygen -y identity.txt"),
         "serviceAccountName": "backups",
@@ -238,6 +263,12 @@ def test_a_cluster_without_data_restores_the_backup_of_its_job(release, s3_liter
     host.write("backup-values.yaml", json.dumps({"forbidEmptyCluster": True, "backup": backup, "restore": restore}))
     host.run(rest)
     release.wait()
+
+
+@long_scenario
+@pytest.mark.usefixtures("backed_up")
+def test_a_cluster_without_data_restores_the_backup_of_its_job(release):
+    host = release.host
     release.kubectl("create job now --from=cronjob/etcd-backup")
     release.kubectl("wait --for=condition=Complete job/now --timeout=5m")
     with release.stopped(0, 1, 2):
@@ -245,3 +276,40 @@ def test_a_cluster_without_data_restores_the_backup_of_its_job(release, s3_liter
     release.wait()
     check_service(host, release.addresses())
     assert "Status: true" in release.ctl("auth status")
+
+
+@pytest.fixture(scope="module")
+def deployment(installed, backed_up):
+    """Make the backup continuous."""
+    installed.upgrade(backup={"continuous": True})
+    installed.kubectl("rollout status deployment/etcd-backup")
+    return Deployment(
+        installed.host, installed.addresses(), installed.host, f"{S3_ACCESS} dualmode backup {{}} {BUCKET}"
+    )
+
+
+@pytest.mark.parametrize("occasion", OCCASIONS)
+def test_the_restore_procedure(release, deployment, occasion):
+    with deployment.restored(occasion) as choice:
+        if occasion == "total-loss":
+            release.host.run(f"""
+                helm get values etcd -n db -o yaml >former.yaml
+                helm uninstall etcd -n db; kubectl -n db delete pod --all; rm -r {release.volume("*")}/*
+                helm install etcd conf/helm -n db -f former.yaml --set maintenance=true
+            """)
+        restore(release, choice)
+
+
+def test_a_job_that_cannot_reach_its_bucket_is_not_ready_and_catches_up_without_a_restart(release, deployment):
+    job = "pod -l app.kubernetes.io/component=backup,pod-template-hash"
+    release.kubectl(f"wait --for=condition=Ready {job} --timeout=4m")
+    container = release.kubectl(f"get {job} -o jsonpath={{..containerID}}")
+    rule = "INPUT -p tcp --dport 9000 -j DROP"
+    release.host.run(f"iptables -I {rule}")
+    revision = deployment.write("put late write")
+    release.kubectl("wait --for=condition=Available=false deployment/etcd-backup --timeout=4m")
+    assert "behind" in release.kubectl("logs deployment/etcd-backup")
+    release.host.run(f"iptables -D {rule}")
+    release.kubectl(f"wait --for=condition=Ready {job} --timeout=4m")
+    deployment.wait_until_stored(revision)
+    assert release.kubectl(f"get {job} -o jsonpath={{..containerID}}") == container

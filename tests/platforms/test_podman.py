@@ -11,13 +11,17 @@ from tests.kubernetes.chart import needs
 from tests.platforms import images
 from tests.platforms.checks import check_security, check_service, etcdctl, issue_test_certificates, long_scenario
 from tests.platforms.enclosure import Enclosure
+from tests.platforms.restoring import CONFIRMED, OCCASIONS, Deployment, Terminal, steps
 
-MANUAL = runbooks(["containers", "upgrading"])
+pytestmark = pytest.mark.timeout(1800)
+
+MANUAL = runbooks(["containers", "migrating", "upgrading"])
 #: The user and the command line of 0.3.0's image.
 FORMER_IMAGE = (
     "--user dualmode --entrypoint dualmode dualmode member --data-dir=/data/member "
     "--listen-client-urls=http://0.0.0.0:2379 --advertise-client-urls=http://127.0.0.1:2379"
 )
+CONTINUOUS = "export BACKUP_FLAGS=--continuous\n"
 TARGETS = ("dualmode:latest", "dualmode:nonroot")
 URL_FLAGS = "--listen-client-urls http://0.0.0.0:2379 -advertise-client-urls=http://etcd:2379"
 URL_VARIABLES = ["ETCD_LISTEN_CLIENT_URLS=http://0.0.0.0:2379", "ETCD_ADVERTISE_CLIENT_URLS=http://etcd:2379"]
@@ -85,6 +89,48 @@ def test_the_compose_cluster_is_secure_and_keeps_its_keys(host):
     host.wait_for("podman healthcheck run dualmode_m1_1")
     host.run("podman stop dualmode_m2_1 dualmode_m3_1")
     assert host.attempt("podman healthcheck run dualmode_m1_1").stdout == "unhealthy\n"
+
+
+def start_with_continuous_backup(host):
+    host.run(CONTINUOUS + MANUAL["Three members with Compose"])
+    host.run("podman restart dualmode_backup_1")  # The job would take up to a minute to record the users.
+    host.wait_for("podman healthcheck run dualmode_backup_1")
+    addresses = [f"127.0.0.1:{number}2379" for number in (1, 2, 3)]
+    return Deployment(host, addresses, host, "podman exec dualmode_backup_1 dualmode backup {} /data")
+
+
+def test_the_restore_procedure(host):
+    deployment = start_with_continuous_backup(host)
+    variables = "\n".join(re.findall(r"export (?:IMAGE|COMPOSE_FILE).*", MANUAL["Three members with Compose"]))
+    for occasion in OCCASIONS:
+        with deployment.restored(occasion) as choice:
+            if occasion == "total-loss":
+                host.run("podman rm -af -t 0; podman volume rm dualmode_m{1,2,3}")
+            terminal = Terminal(host, f"{CONTINUOUS}{variables}\n{choice}")
+            for introduction, commands in steps("containers"):
+                if occasion == "snapshot-file" or not introduction.endswith("Only for a snapshot file:"):
+                    terminal.paste(commands)
+            assert CONFIRMED in terminal.transcript
+
+
+def test_a_job_that_is_behind_is_unhealthy_and_catches_up_without_a_restart(host):
+    deployment, job = start_with_continuous_backup(host), "dualmode_backup_1"
+    process = host.run(f"podman inspect --format '{{{{.State.Pid}}}}' {job}")
+    host.wait_for(f"podman exec {job} chmod 500 /data/changes")
+    revision = deployment.write("put hello again")
+    host.run(f"while podman healthcheck run {job}; do sleep 5; done")
+    assert "behind" in host.run(f"podman inspect --format '{{{{json .State.Health}}}}' {job}")
+    host.run(f"podman exec {job} chmod 700 /data/changes")
+    host.wait_for(f"podman healthcheck run {job}")
+    deployment.wait_until_stored(revision)
+    assert host.run(f"podman inspect --format '{{{{.State.Pid}}}}' {job}") == process
+
+
+def test_one_member_is_restored_from_a_snapshot_file(host):
+    host.run(MANUAL["One member"])
+    host.run("etcdctl snapshot save snapshot.db; etcdctl put hello mistake")
+    assert CONFIRMED in host.run(MANUAL["Restoring one member"])
+    assert host.run("etcdctl get hello") == "hello\nworld"
 
 
 def test_one_member_runs_without_root_with_both_targets_and_the_tools_can_restore_its_backup(host):
@@ -280,13 +326,13 @@ def test_writes_of_0_4_0_move_to_bitnamis_volume_and_survive_a_rollback(host):
 @needs("etcd")
 @pytest.mark.parametrize("target", TARGETS)
 def test_a_volume_of_bitnamis_image_is_refused_until_it_is_imported(host, target):
-    [compose] = re.findall("```yaml\n(.*?)```", (ROOT / "docs/containers.md").read_text(), re.DOTALL)
+    [compose] = re.findall("```yaml\n(.*?)```", (ROOT / "docs/migrating.md").read_text(), re.DOTALL)
     host.write("shop/compose.yml", compose.replace("dualmode:nonroot", target))
     fill_as_bitnami(host, "shop_etcd_data")
     user = "--user 1001" if "nonroot" in target else ""
     refusal = host.attempt(f"podman run {user} -v shop_etcd_data:/bitnami/etcd {target}")
     assert "dualmode snapshot import /bitnami/etcd/data" in refusal.stderr
-    host.run("cd shop\n" + MANUAL["Replacing Bitnami's image"])
+    host.run("cd shop\n" + MANUAL["From Bitnami's image"])
     assert host.wait_for("etcdctl get hello") == "hello\nworld"
     host.run("etcdctl put hello again; cd shop; podman-compose down; podman-compose up --detach")
     assert host.wait_for("etcdctl get hello") == "hello\nagain"

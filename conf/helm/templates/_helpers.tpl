@@ -123,6 +123,7 @@ readinessProbe:
 containers:
   - name: backup
     {{- include "dualmode.container" (list $ .) | nindent 4 }}
+    command: [dualmode]
     args:
       - backup
       - take
@@ -130,6 +131,7 @@ containers:
       - {{ printf "--keep=%v" .keep | quote }}
       {{- if .continuous }}
       - --continuous
+      - --listen-metrics-urls=http://0.0.0.0:2381
       {{- end }}
       {{- with .encryptFor }}
       - {{ printf "--encrypt-for=%s" . | quote }}
@@ -141,6 +143,14 @@ containers:
       {{- include "dualmode.items" (list $ . "extraEnv") | nindent 6 }}
     {{- with .credentialsSecretName }}
     envFrom: [{secretRef: {name: {{ quote . }}}}]
+    {{- end }}
+    {{- if .continuous }}
+    ports: [{name: metrics, containerPort: 2381}]
+    # There is no liveness probe, because a restart would drop the changes that the job has not stored yet.
+    readinessProbe:
+      httpGet: {path: /readyz, port: metrics}
+      periodSeconds: 10
+      timeoutSeconds: 5
     {{- end }}
     resources: {{ .resources | default (dict "requests" (dict "cpu" "100m" "memory" "256Mi")) | toJson }}
     volumeMounts:

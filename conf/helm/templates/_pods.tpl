@@ -122,6 +122,5 @@ image: {{ required "set image to the image built from conf/Containerfile" (first
 {{- with (first .).Values.imagePullPolicy }}
 imagePullPolicy: {{ . }}
 {{- end }}
-command: [dualmode]
 securityContext: {{ include "dualmode.withDefaults" (concat . (list "securityContext" $defaults)) }}
 {{- end }}

@@ -42,6 +42,10 @@ spec:
       containers:
         - name: member
           {{- include "dualmode.container" (list . dict) | nindent 10 }}
+          {{- if .Values.maintenance }}
+          command: [sh, -c, "trap 'exit 0' TERM; echo 'no member runs, because maintenance is set'; sleep infinity & wait"]
+          {{- else }}
+          command: [dualmode]
           args:
             - member
             - --name=$(POD_NAME)
@@ -83,6 +87,8 @@ spec:
             {{- range .Values.extraArgs }}
             - {{ quote . }}
             {{- end }}
+          {{- include "dualmode.probes" (dict "live" "/livez" "ready" "/readyz") | nindent 10 }}
+          {{- end }}
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -100,7 +106,6 @@ spec:
             - {name: client, containerPort: 2379}
             - {name: peer, containerPort: 2380}
             - {name: metrics, containerPort: 2381}
-          {{- include "dualmode.probes" (dict "live" "/livez" "ready" "/readyz") | nindent 10 }}
           resources: {{ toJson .Values.resources }}
           volumeMounts:
             - {name: data, mountPath: /var/lib/dualmode}

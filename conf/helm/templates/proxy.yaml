@@ -16,6 +16,7 @@ spec:
       containers:
         - name: proxy
           {{- include "dualmode.container" (list . .Values.proxy) | nindent 10 }}
+          command: [dualmode]
           args:
             # Unlike `dualmode proxy`, this form needs no data directory and follows a restored cluster.
             - grpc-proxy

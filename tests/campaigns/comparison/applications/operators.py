@@ -20,6 +20,8 @@ from tests.harness.processes import environment, reserve_port
 
 #: The page with the recoveries that the manual of 0.4.0 has in `clusters` and `backup`.
 _MANUAL_CLUSTERS: Final = "recover/manual-clusters"
+#: Stands for the flags that select a point in the restore procedure.
+CHOICE: Final = '"${choice[@]}"'
 _START: Final = "start the member: "
 #: `dualmode member` only reports its arguments, because the site has to know its members' processes.
 _DUALMODE: Final = f"""
@@ -103,6 +105,16 @@ class Operator:
         if not self._site.program.source:
             commands = commands.replace("dualmode ctl member promote", "promote_etcd")
         await self.run(commands)
+
+    async def restore(self, choice: str = "") -> None:
+        """Follow the restore procedure for an unattended cluster whose members are down. `choice` has its flags."""
+        page = "recover/everything-lost"
+        if "## The procedure" in (self._program.source / "docs" / f"{page}.md").read_text(encoding="utf-8"):
+            steps = ("1. Choose", "3. Move", "4. Prepare", "5. Start", "6. Check")
+            await self.follow(page, *steps, replaced={CHOICE: choice})
+        else:  # Up to 0.5.0, nothing is prepared, and the members take the candidate.
+            flags = f"--cluster-forbid-empty {choice.replace('--candidate', '--restore-candidate')}"
+            await self.follow(page, "2. Stop all", "3. Start all", replaced={"--cluster-forbid-empty": flags})
 
     async def run(self, commands: str) -> str:
         """Run commands with bash, and return their output. Raises `CallError` if one fails or they take too long."""

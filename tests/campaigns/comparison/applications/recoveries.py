@@ -122,7 +122,7 @@ async def everything_lost(scene: Scene) -> None:
     lose(scene, *scene.site.members)
     await scene.start_late()
     if scene.site.is_unattended:
-        await scene.operator.follow("recover/everything-lost", "1. Check", "2. Stop all", "3. Start all")
+        await scene.operator.restore()
     else:
         await scene.operator.follow("backup", "Restoring a cluster")
     await scene.judge()
@@ -142,8 +142,7 @@ async def backup_check(scene: Scene) -> None:
     lose(scene, *site.members)
     await scene.start_late()
     if site.is_unattended:
-        candidate = {"--cluster-forbid-empty": f"--cluster-forbid-empty --restore-candidate {backup.name}"}
-        await operator.follow("recover/everything-lost", "3. Start all", replaced=candidate)
+        await operator.restore(f"--candidate {backup.name}")
     else:
         await operator.follow("backup", "Restoring a cluster")
     await scene.judge()

@@ -12,6 +12,7 @@ import httpx
 from dualmode.backups.locations.directory import Directory
 from dualmode.backups.restoring.past import Past
 from tests.campaigns.comparison.applications.kubernetes import ApiServer
+from tests.campaigns.comparison.applications.operators import CHOICE
 from tests.campaigns.comparison.applications.processes import Supervised, root_certificates
 from tests.campaigns.comparison.applications.recoveries import lose, restart
 from tests.campaigns.comparison.applications.scene import Scene
@@ -22,7 +23,6 @@ from tests.campaigns.comparison.site import Site
 _NAMESPACE: Final = "/api/v1/namespaces/shop"
 _OBJECTS: Final = f"{_NAMESPACE}/configmaps"
 _TIMEOUT_SECONDS: Final = 60
-_TIME_IN_MANUAL: Final = "2027-01-05 09:30:00Z"
 _REVISION: Final = """dualmode ctl get a -w fields | awk '/"Revision"/ {print $3}'"""
 
 
@@ -132,8 +132,7 @@ async def namespace_deleted(scene: Scene) -> None:
     if site.program.source == CHECKOUT.source:
         before = await _mistake_under_continuous_backup(scene, shop)
         await scene.start_late()
-        await operator.follow("rewinding", "1. Stop", "2. Prepare", replaced={_TIME_IN_MANUAL: before})
-        start = ("rewinding", "3. Start")
+        choice = f"--to '{before}'"
     else:
         await shop.create()
         await operator.run("dualmode backup take backups")
@@ -141,10 +140,12 @@ async def namespace_deleted(scene: Scene) -> None:
         await _continue_and_compact(scene)
         lose(scene, *site.members)
         await scene.start_late()
-        start = ("recover/everything-lost", "3. Start all")
+        choice = ""
     if site.is_unattended:
-        await operator.follow(*start)
+        await operator.restore(choice)
     else:
+        if choice:
+            await operator.follow("recover/everything-lost", "3. Move", "4. Prepare", replaced={CHOICE: choice})
         await operator.follow("backup", "Restoring a cluster")
     await scene.judge()
     await site.retried("the namespace is not back", shop.check_is_back)
