@@ -50,6 +50,7 @@ class Load:
         self._autopilot_check = AutopilotCheck(world) if plan.has_autopilot else None
         #: The calls that wait for a response after their clients have moved on.
         self._patient_calls = 0
+        self._watching = trio.CancelScope()
 
     def start(self, fault_phase: trio.Nursery, whole_run: trio.Nursery) -> None:
         """Start the clients. Those in the first nursery stop when the faults end."""
@@ -65,10 +66,22 @@ class Load:
                 fault_phase.start_soon(self.operator.run)
         if self._autopilot_check is not None:
             whole_run.start_soon(self._autopilot_check.run)
-        if self._contenders:
-            whole_run.start_soon(observe_election, world)
-        for watcher in self._watchers:
-            whole_run.start_soon(watcher.run)
+        whole_run.start_soon(self._watch)
+
+    async def _watch(self) -> None:
+        with self._watching:
+            async with trio.open_nursery() as nursery:
+                if self._contenders:
+                    nursery.start_soon(observe_election, self._world)
+                for watcher in self._watchers:
+                    nursery.start_soon(watcher.run)
+
+    def leave(self) -> None:
+        """Disconnect the remaining clients."""
+        self._watching.cancel()
+        for process in self._world.processes:
+            for call in list(process.calls):
+                call.disconnect()
 
     async def _send(self, method: str, request: Any, identity: Identity) -> Any:
         process = await self._world.any_voter(self._rng)

@@ -32,6 +32,7 @@ from tests.campaigns.sim.inspections import Inspector
 from tests.campaigns.sim.load import Load
 from tests.campaigns.sim.logs import failing_on_tracebacks
 from tests.campaigns.sim.plan import Plan, make_plan
+from tests.campaigns.sim.rest import check_at_rest
 from tests.campaigns.sim.rows import Database, in_place_of_rocksdb
 from tests.campaigns.sim.single_faults import inject_single_fault
 from tests.campaigns.sim.system_calls import simulated
@@ -91,6 +92,8 @@ async def simulate(world: World) -> None:
         await load.use_healthy_cluster(await wait_for_convergence(world, load.operator))
         await inject_single_fault(world, await wait_for_convergence(world, load.operator))
         load.check()
+        load.leave()
+        await check_at_rest(lambda: {process.node.name: process.member for process in world.processes})
         await _cut_all_power(world)
         await wait_for_convergence(world, load.operator)
         world.nursery.cancel_scope.cancel()

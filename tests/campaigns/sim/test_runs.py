@@ -30,7 +30,7 @@ pytestmark = pytest.mark.plain
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", range(27))
 def test_a_seeded_simulation_violates_no_invariant(seed: int) -> None:
     outcome = run_seed(seed)
     assert outcome.violation is None, describe_failure(outcome)

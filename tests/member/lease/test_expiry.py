@@ -95,6 +95,19 @@ async def test_a_revocation_that_timed_out_is_proposed_again(autojump_clock: Any
         assert (kind, request.ID) == (requests.LEASE_REVOKE, 1)
 
 
+async def test_failed_revocations_make_room_for_later_ones(autojump_clock: Any) -> None:
+    leases = LeaseHarness(applies_immediately=False)
+    for number in range(1, LEASE_REVOKES_IN_FLIGHT + 1):
+        leases.lessor.grant(number, 5, trio.current_time())
+        leases.rows.save(number, 5)
+    async with running_expiry(leases):
+        await trio.sleep(5.6)
+        while leases.proposed:
+            leases.proposed.popleft()[2].fail(errors.TIMEOUT())
+        await trio.sleep(LEASE_REVOKE_RETRY_SECONDS + limits.LEASE_EXPIRY_INTERVAL_SECONDS)
+        assert len(leases.proposed) == LEASE_REVOKES_IN_FLIGHT
+
+
 async def test_a_rejected_revocation_is_proposed_again(autojump_clock: Any) -> None:
     """The lease expires after 5 s, while proposals are refused. The revocation is retried 3 s later."""
     leases = LeaseHarness()

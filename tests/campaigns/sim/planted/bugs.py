@@ -45,7 +45,7 @@ INVENTED_BUGS: Final = (
     ),
 )
 
-#: Bugs that dualmode never had, and that only seeds with single-key watches or the check of the budget can find.
+#: Bugs that dualmode never had, and that only seeds with single-key watches or the final checks can find.
 UNNOTICED_BUGS: Final = (
     Bug(
         "large-revisions-skip-single-key-watches",
@@ -67,6 +67,7 @@ UNNOTICED_BUGS: Final = (
         "pass",
         mode="program",
     ),
+    Bug("failed-revocation-stays-in-flight", "member/lease/expiry.py", 'self.reply(b"")', "self._wake.set()"),
 )
 
 FORMER_BUGS: Final = (

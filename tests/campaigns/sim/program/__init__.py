@@ -17,6 +17,7 @@
     witnesses.py     the invariants of a member that returns with its data
     connections.py   the check that an idle proxy closes its additional connections
     budgets.py       the check that the memory budget is refunded
+    servers.py       the memory limits of members and proxies, and the check that they come to rest
     liveness.py      the checks that the cluster recovers
     healthy.py       the healthy phase, in which nothing may fail
     run.py           the phases of a run

@@ -87,6 +87,8 @@ class Plan:
 
     #: The size of the memory budget's pools, or 0 to leave it to the thresholds.
     pool_bytes: int = 0
+    #: The memory limits that members and the proxy have in turn. 0 is no limit.
+    memory_limits_bytes: tuple[int, ...] = (0,)
 
     applications: tuple[str, ...] = ()
     #: Whether `whole_api` runs instead of the applications and procedures.
@@ -143,7 +145,17 @@ def make_plan(seed: int) -> Plan:
     """Return the plan for `seed`."""
     focus, narrow = _ROTATION[seed % len(_ROTATION)]
     rng = random.Random(f"plan {seed}")
-    return narrow(_draw(seed, focus, rng), rng)
+    plan = narrow(_draw(seed, focus, rng), rng)
+    return replace(plan, memory_limits_bytes=_memory_limits(plan))
+
+
+def _memory_limits(plan: Plan) -> tuple[int, ...]:
+    """Return limits that are about as large, relative to the plan's values, as real ones are to real values."""
+    least_bytes = (256 if plan.large_values else 8) << 20
+    choices = [(least_bytes,), (least_bytes, 4 * least_bytes), (0, least_bytes)]
+    if plan.focus != "memory":
+        choices += [(0,)] * 2
+    return plan.fork("memory limits").choice(choices)
 
 
 def _some(rng: random.Random, choices: tuple[str, ...], probability: float) -> tuple[str, ...]:

@@ -20,6 +20,7 @@ from tests.campaigns.sim.program.incidents import Incidents
 from tests.campaigns.sim.program.liveness import check_quorum_serves
 from tests.campaigns.sim.program.plan import make_plan
 from tests.campaigns.sim.program.procedures import Operator
+from tests.campaigns.sim.program.servers import Servers, memory_limits, used_by_proxy
 from tests.campaigns.sim.program.system.install import seed_system
 from tests.campaigns.sim.program.system.kernel import KERNEL
 from tests.campaigns.sim.program.thresholds import shrunk_for
@@ -42,6 +43,7 @@ def simulate(seed: int, changes: dict[str, Any], echo: Callable[[str], None] | N
         world = World(plan, trace)
         with (
             shrunk_for(plan),
+            memory_limits(plan),
             world.pausing_entries(),
             Witnesses(world).observed(),
             redirect_stderr(world.standard_error),
@@ -59,8 +61,14 @@ def simulate(seed: int, changes: dict[str, Any], echo: Callable[[str], None] | N
 
 
 async def _run(world: World) -> None:
-    connections, budgets = ProxyConnections(world), Budgets(world)
-    with trio.fail_after(_LONGEST_RUN_SECONDS), with_certificates(world), connections.observed(), budgets.observed():
+    connections, budgets, servers = ProxyConnections(world), Budgets(world), Servers()
+    with (
+        trio.fail_after(_LONGEST_RUN_SECONDS),
+        with_certificates(world),
+        connections.observed(),
+        budgets.observed(),
+        servers.observed(),
+    ):
         operator, faults = Operator(world), Faults(world)
         if world.plan.uses_whole_api:
             with observed(world) as oracle:
@@ -76,8 +84,10 @@ async def _run(world: World) -> None:
         await connections.check_idle()
         await budgets.check_refunded()
         if world.proxy is not None:  # Its open connections hide what the members have not refunded to it.
+            await servers.check_at_rest([world.proxy], used_by_proxy(world.plan))
             await world.proxy.retire()
             await budgets.check_refunded()
+        await servers.check_at_rest(world.all_members)
 
 
 async def _use(world: World, operator: Operator, faults: Faults | None) -> History:

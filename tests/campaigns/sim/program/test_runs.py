@@ -1,4 +1,4 @@
-"""A sample of short runs of the whole program holds the guarantees, and a seed replays in another process."""
+"""A sample of runs of the whole program holds the guarantees, and a seed replays in another process."""
 
 from __future__ import annotations
 
@@ -7,11 +7,12 @@ from multiprocessing import get_context
 
 import pytest
 
+from tests.campaigns.sim.__main__ import describe_failure
 from tests.campaigns.sim.program import run_seed
 
 pytestmark = pytest.mark.slow
 
-#: Every change to dualmode changes what a seed does, so these runs are mild. `make sim` explores.
+#: The changes that make any plan short and mild.
 SHORT = {
     "size": 3,
     "has_auth": False,
@@ -33,6 +34,12 @@ SHORT = {
     "settles": False,
     "uses_whole_api": False,
 }
+
+
+@pytest.mark.parametrize("seed", range(27))
+def test_a_seed_of_each_focus_violates_no_invariant(seed: int) -> None:
+    outcome = run_seed(seed)
+    assert outcome.violation is None, describe_failure(outcome, "program")
 
 
 def test_a_run_with_crashes_and_a_proxy_replays_identically_in_another_process() -> None:
