@@ -220,6 +220,11 @@ class UpstreamConnection(FlusherMember):
         self._http.acknowledge(stream_id, flow_bytes)
         self._flusher.mark(self)
 
+    def grant(self, stream_id: int, size_bytes: int) -> None:
+        """Enlarge a stream's window by exactly `size_bytes`. A stream uses either this or `acknowledge`."""
+        self._http.grant(stream_id, size_bytes)
+        self._flusher.mark(self)
+
     def narrow(self) -> None:
         """Let responses send only their first bytes before they are acknowledged, until memory is no longer short."""
         self._was_memory_short = True

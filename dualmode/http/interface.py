@@ -184,5 +184,8 @@ class HttpClientConnection(HttpConnection, Protocol):
     def open_stream(self, head: Fields, body: bytes = b"", end: bool = False) -> int:
         """Send a request head, with pseudo-headers first, and optionally its body. Return the stream ID."""
 
+    def grant(self, stream_id: int, size_bytes: int) -> None:
+        """Enlarge a stream's window by exactly `size_bytes`. A stream uses either this or `acknowledge`."""
+
     def set_narrow(self, is_narrow: bool) -> None:
         """Shrink or restore the initial window. While it is small, a response continues only if it is acknowledged."""

@@ -214,6 +214,9 @@ def _parts(
     users, logins = TokenUsers(upstreams, discovery.client_logged_in, worker), None
     if settings.credentials_file is not None:
         logins = Logins(EndpointCalls(upstreams), settings.credentials_file, users)
+        upstreams.on_switch(logins.forget_all)
+    upstreams.on_switch(users.forget_all)
+    upstreams.on_switch(proxy_user.forget_login)
     limits = client_limits(settings.serving.rates, users, logins)
     observers, call_metrics = _observers(settings)
     numbers = serving.bindings() | call_metrics
@@ -226,13 +229,7 @@ def _parts(
         deadlines=Deadlines(),
         mark=connector.mark,
         users=users,
-        watches=SharedWatchService(
-            upstreams,
-            users,
-            inside,
-            shares=settings.shares_watches,
-            memory_limit_bytes=lambda: serving.budget.limit_bytes,
-        ),
+        watches=SharedWatchService(upstreams, users, inside, shares=settings.shares_watches, budget=serving.budget),
         keep_alives=KeepAliveService(upstreams, users),
         long_lived_streams=LongLivedStreams(),
         departed_clients=DepartedClients(),

@@ -24,6 +24,7 @@ class ReceivedCall:
     body: bytes
     is_ended: bool = False
     reset_code: int | None = None
+    granted_bytes: int = 0
 
     @property
     def messages(self) -> list[bytes]:
@@ -138,6 +139,9 @@ class FakeUpstreams:
 
     def acknowledge(self, stream_id: int, flow_bytes: int) -> None:
         self.acknowledged_bytes += flow_bytes
+
+    def grant(self, stream_id: int, size_bytes: int) -> None:
+        self.received[stream_id - 1].granted_bytes += size_bytes
 
     def reserve(self, client: object) -> bool:
         self.reserved_for = client

@@ -36,6 +36,13 @@ class ClientConnection(H2EngineConnection):
             and len(self._streams) < self._h2.remote_settings.max_concurrent_streams
         )
 
+    def grant(self, stream_id: int, size_bytes: int) -> None:
+        """Enlarge a stream's window by exactly `size_bytes`. A stream uses either this or `acknowledge`."""
+        stream = self._streams.get(stream_id)
+        if stream is not None and not stream.peer_ended:
+            stream.window_used -= size_bytes
+            self._h2.increment_flow_control_window(size_bytes, stream_id)
+
     def open_stream(self, head: Fields, body: bytes = b"", end: bool = False) -> int:
         """Send a request head and optionally its body, and return the stream ID."""
         assert self.can_open_stream(), "check can_open_stream first"

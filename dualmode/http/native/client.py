@@ -18,7 +18,15 @@ from dualmode.http.interface import (
 )
 from dualmode.http.native.connection import NativeConnection
 from dualmode.http.native.errors import Http2StreamError, protocol_error
-from dualmode.http.native.frames import DATA, END_HEADERS, END_STREAM, HEADERS, MAX_STREAM_ID, pack_header
+from dualmode.http.native.frames import (
+    DATA,
+    END_HEADERS,
+    END_STREAM,
+    HEADERS,
+    MAX_STREAM_ID,
+    build_window_update,
+    pack_header,
+)
 from dualmode.http.native.header_blocks import HeaderDecoder
 from dualmode.http.native.states import (
     AFTER_OUR_END,
@@ -71,6 +79,13 @@ class ClientConnection(NativeConnection):
             and self._goaway_last is None
             and not self._is_ended
         )
+
+    def grant(self, stream_id: int, size_bytes: int) -> None:
+        """Enlarge a stream's window by exactly `size_bytes`. A stream uses either this or `acknowledge`."""
+        stream = self._streams.get(stream_id)
+        if stream is not None and stream.state <= HALF_CLOSED_LOCAL:
+            stream.window_left += size_bytes
+            self._outgoing.parts.append(build_window_update(stream_id, size_bytes))
 
     def open_stream(self, head: Fields, body: bytes = b"", end: bool = False) -> int:
         """Send a request head and optionally its body, and return the stream ID."""

@@ -150,6 +150,12 @@ class _Listener:
         self.send_now(message.head + middle + message.tail)
         return False
 
+    def send_part(self, part: bytes, left_bytes: int) -> None:
+        raise AssertionError("a stream that ends with its member is not relayed to")
+
+    async def wait_for_capacity(self) -> None:
+        """Return immediately."""
+
     def send_frames(self, data: bytes, count: int) -> None:
         for message in unframed(data):
             self.send_now(message)

@@ -125,6 +125,7 @@ class Upstreams:
         #: Incremented at each such switch. Revisions and leases from an earlier generation are meaningless.
         self.cluster_generation = 0
         self._switched = Signal()
+        self._on_switch: list[Callable[[], None]] = []
         #: Why the current endpoint cannot serve requests although it is connected; empty if it can.
         self.degradation = ""
         #: Counters for the metrics.
@@ -235,6 +236,12 @@ class Upstreams:
         self.cluster_generation += 1
         self.pool.abort_all("the proxy has switched to another cluster")
         self._switched.set()
+        for call in self._on_switch:
+            call()
+
+    def on_switch(self, call: Callable[[], None]) -> None:
+        """Call `call` whenever the proxy leaves its cluster, before it uses the next one."""
+        self._on_switch.append(call)
 
     async def until_switched(self, generation: int) -> None:
         """Wait until the proxy has left the cluster that it used at `generation`."""

@@ -145,6 +145,10 @@ class Logins:
         if known is not None and known[0].token == token:
             del self._known[user]
 
+    def forget_all(self) -> None:
+        """Drop all cached logins, because their cluster has been replaced."""
+        self._known.clear()
+
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Run the logins, and reload the file when it changes, until cancelled."""
         async with trio.open_nursery() as self._nursery:

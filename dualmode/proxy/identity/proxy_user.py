@@ -76,6 +76,10 @@ class ProxyUser:
             raise copy_of(self._refusal)
         return self._token
 
+    def forget_login(self) -> None:
+        """Drop the cached token or refusal, because its cluster has been replaced."""
+        self._token, self._refusal = "", None
+
     def is_stale(self, error: CallError) -> bool:
         """Return whether `error` refuses the current token.
 

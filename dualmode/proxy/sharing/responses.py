@@ -21,9 +21,10 @@ NO_WATCH: Final = -1
 class ParsedResponse:
     """A parsed WatchResponse. `oldest` and `newest` are the revisions of its events, or 0 if it has none."""
 
-    __slots__ = ("_head", "_message", "_shared", "compacted", "fragments", "newest", "oldest", "revision", "shared_on")
+    __slots__ = ("_head", "compacted", "fragments", "newest", "oldest", "revision", "shared", "shared_on")
 
     def __init__(self, message: etcdserverpb.WatchResponse) -> None:
+        """Take over `message`, which loses its header."""
         self.revision: int = message.header.revision
         #: The compaction revision if a compaction cancelled the watch, otherwise 0.
         self.compacted: int = message.compact_revision
@@ -32,8 +33,13 @@ class ParsedResponse:
         self.newest = max(revisions, default=0)
         header = message.header.SerializeToString()
         self._head: bytes = b"\x0a" + varint(len(header)) + header
-        self._message = message
-        self._shared: SharedMessage | None = None
+        # The parsed message is not kept, because it takes several times the memory that is charged for it.
+        watch_id = message.watch_id
+        message.ClearField("header")
+        message.ClearField("watch_id")
+        #: The serialized response, split around the position of `watch_id`.
+        self.shared = SharedMessage(self._head, message.SerializeToString())
+        message.watch_id = watch_id
         #: The last client stream that can queue the response again without a copy.
         self.shared_on: object = None
         #: The earlier fragments of the response, if this is its last one.
@@ -43,26 +49,6 @@ class ParsedResponse:
         """Make this last fragment stand for the whole response, which began with `fragments`."""
         self.fragments = fragments
         self.oldest = fragments[0].oldest
-
-    def split(self, revision: int) -> tuple[ParsedResponse, ParsedResponse]:
-        """Divide a fragment into a last fragment with the events before `revision`, and one with the others."""
-        before, after = etcdserverpb.WatchResponse(), etcdserverpb.WatchResponse(fragment=True)
-        for part in (before, after):
-            part.header.CopyFrom(self._message.header)
-        for event in self._message.events:
-            (before if event.kv.mod_revision < revision else after).events.append(event)
-        return ParsedResponse(before), ParsedResponse(after)
-
-    @property
-    def shared(self) -> SharedMessage:
-        """The serialized response, split around the position of `watch_id`."""
-        if self._shared is None:
-            rest = etcdserverpb.WatchResponse()
-            rest.CopyFrom(self._message)
-            rest.ClearField("header")
-            rest.ClearField("watch_id")
-            self._shared = SharedMessage(self._head, bytes(rest.SerializeToString()))
-        return self._shared
 
     def addressed(self, watch_id: int) -> bytes:
         """Return the serialized response with the given `watch_id`."""
@@ -75,11 +61,8 @@ class ParsedResponse:
     def _above(self, watch_id: int, floor: int) -> bytes:
         if floor < self.oldest:
             return self.addressed(watch_id)
-        kept = etcdserverpb.WatchResponse()
-        kept.CopyFrom(self._message)
-        kept.watch_id = watch_id
-        del kept.events[:]
-        kept.events.extend(event for event in self._message.events if event.kv.mod_revision > floor)
+        kept = etcdserverpb.WatchResponse.FromString(self.addressed(watch_id))
+        del kept.events[: sum(event.kv.mod_revision <= floor for event in kept.events)]
         return bytes(kept.SerializeToString())
 
     @property

@@ -192,6 +192,7 @@ class ResumableCall:
                 while (message := await self._call.receive()) is not None:
                     self._lost_at = math.inf
                     self._owner.on_message(message)
+                    del message  # An idle stream would keep its last message.
             except CallError as cause:
                 error, is_lost = client_error(cause), self._can_resume(cause)
             except RpcError as cause:  # the owner has rejected a message

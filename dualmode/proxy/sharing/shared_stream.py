@@ -11,17 +11,18 @@ import trio
 from google.protobuf.message import DecodeError
 
 from dualmode.api import etcdserverpb
-from dualmode.client import calls
 from dualmode.client.connection import UpstreamConnection
 from dualmode.errors import COMPACTED, Code, LimitReached, RpcError
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.limits import QUEUED_REQUESTS
 from dualmode.proxy.sharing.identities import Identity, Renew, identity_from, metadata_of
-from dualmode.proxy.sharing.oversized import FilteredStream
+from dualmode.proxy.sharing.relay import Refusals
 from dualmode.proxy.sharing.resumable_call import ResumableCall
 from dualmode.proxy.sharing.shared_watches import SharedWatches
 from dualmode.proxy.sharing.token_users import probe_token
+from dualmode.proxy.sharing.watch_call import WatchCall, malformed
 from dualmode.proxy.sharing.watches import DownstreamWatches
+from dualmode.runtime.memory_budget import Account
 from dualmode.runtime.waking import Signal
 
 _PATH: Final = b"/etcdserverpb.Watch/Watch"
@@ -42,9 +43,10 @@ class SharedStream:
         renew: Renew | None,
         on_end: Callable[[], None],
         on_message: Callable[[etcdserverpb.WatchResponse], None] | None,
-        response_bytes: int = 0,
+        gathered: Account,
+        refusals: Refusals,
     ) -> None:
-        """A response of more than `response_bytes` (0: no limit) cancels its watches."""
+        """All streams of a process have `gathered` and `refusals` in common."""
         #: The identity with which the current upstream stream was opened.
         self.identity = identity
         self._upstreams = upstreams
@@ -52,6 +54,7 @@ class SharedStream:
         self._is_resuming = False
         #: The key under which new clients find this stream; None if it was private from the start.
         self.key: Identity | None = None
+        self.watches = SharedWatches(self._send, on_message, refusals)
         self.call = ResumableCall(
             upstreams,
             _PATH,
@@ -60,11 +63,13 @@ class SharedStream:
             self,
             renew=renew,
             before_move=self.until_movable,
-            new_call=partial(FilteredStream, response_bytes) if response_bytes else calls.ClientStream,
+            new_call=partial(WatchCall, self.watches.responses, self.watches.relays, gathered),
         )
         self._on_end = on_end
         self._caught_up = Signal()
-        self.watches = SharedWatches(self.call.send, on_message, response_bytes)
+
+    def _send(self, request: bytes) -> None:
+        self.call.send(request)
 
     def use_on_resume(self, identity: Identity, renew: Renew | None) -> None:
         """Use `identity`, a newer valid login of the same user, the next time the stream is reopened."""
@@ -88,11 +93,13 @@ class SharedStream:
         """Wait until the watches of `client`, or of all clients, can be recreated on another stream.
 
         The last revision known for a quiet watch may have been compacted, although the watch has missed nothing. It
-        then stays until progress responses have advanced it. Returns False if that takes too long.
+        then stays until progress responses have advanced it. A relayed response must be complete too. Returns False if
+        that takes too long.
         """
         with trio.move_on_after(_MOVE_SECONDS):
             while (oldest := self.watches.oldest(client)) is not None:
-                if not await self._is_compacted(identity or identity_from(self.call.metadata), *oldest):
+                is_compacted = await self._is_compacted(identity or identity_from(self.call.metadata), *oldest)
+                if not is_compacted and not self.watches.relays.is_active:
                     break
                 if trio.current_time() - self._progress_noted_at >= _PROGRESS_SECONDS:
                     self._progress_noted_at = trio.current_time()
@@ -123,7 +130,7 @@ class SharedStream:
         try:
             self.watches.on_response(message)
         except DecodeError as cause:
-            raise RpcError(Code.INTERNAL, f"the endpoint sent a malformed watch response: {cause}") from None
+            raise malformed(cause) from None
         self._wake_if_caught_up()
 
     def survives(self, error: RpcError) -> bool:
@@ -131,6 +138,7 @@ class SharedStream:
         return self._is_resuming and isinstance(error, LimitReached)
 
     def on_loss(self, error: RpcError) -> None:
+        self.watches.relays.interrupt(error)
         self.watches.interrupt(error)
 
     def on_reconnect(self) -> None:

@@ -19,7 +19,8 @@ Responses that the proxy generates itself, such as the cancellation of a shared 
 current revision in their header. The proxy obtains it by creating a watch and cancelling it immediately.
 
 A fragmented response is delivered only once it is complete, with nothing between its fragments. etcd's Go client
-reassembles one response per stream, and silently discards events if any other response interrupts it.
+reassembles one response per stream, and silently discards events if any other response interrupts it. A response
+that does not fit into memory is not shared (`relay.py`).
 
 A client that is not reading is *paused*: its watches leave their groups, and are recreated after the last delivered
 revision when it reads again. No client delays another, and no event is lost, duplicated or reordered.
@@ -37,9 +38,10 @@ from typing import Final
 
 from dualmode import limits
 from dualmode.api import etcdserverpb
-from dualmode.errors import RpcError
+from dualmode.errors import Code, RpcError
 from dualmode.proxy.limits import QUEUED_REQUESTS
 from dualmode.proxy.observability.containment import contained
+from dualmode.proxy.sharing.relay import Refusals, Relays
 from dualmode.proxy.sharing.responses import refused
 from dualmode.proxy.sharing.subscriptions import Subscriptions
 from dualmode.proxy.sharing.upstream_responses import UpstreamResponses
@@ -54,17 +56,18 @@ class SharedWatches:
     """The watches of one user.
 
     `send` writes a serialized WatchRequest to the upstream stream. `on_message` may modify each WatchResponse before it
-    is delivered. A response of more than `response_bytes` (0: no limit) cancels its watches.
+    is delivered.
     """
 
     def __init__(
         self,
         send: Callable[[bytes], None],
         on_message: Callable[[etcdserverpb.WatchResponse], None] | None = None,
-        response_bytes: int = 0,
+        refusals: Refusals | None = None,
     ) -> None:
         self._subscriptions = Subscriptions(send)
-        self.responses = UpstreamResponses(self._subscriptions, on_message, response_bytes)
+        self.responses = UpstreamResponses(self._subscriptions, on_message)
+        self.relays = Relays(self._subscriptions, self.responses, refusals or Refusals())
         #: These operations are delegated unchanged.
         self.open, self.close = self._subscriptions.open, self._subscriptions.close
         self.interrupt, self.resend = self._subscriptions.interrupt, self._subscriptions.resend
@@ -122,6 +125,9 @@ class SharedWatches:
 
     def take_over(self, other: SharedWatches, stream: DownstreamWatches) -> None:
         """Move a client from `other` to this stream, with its watches and pending responses."""
+        if other.relays.client is stream.client:
+            other.relays.interrupt(RpcError(Code.UNAVAILABLE, "dualmode: the stream had to move within a response"))
+            return
         other._subscriptions.release(stream)
         self._subscriptions.take_over_responses(other._subscriptions, stream)
         self._subscriptions.adopt(stream)

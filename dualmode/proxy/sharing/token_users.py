@@ -100,6 +100,12 @@ class TokenUsers:
             self._accepted_at.pop(oldest, None)
             self._renewals.pop(oldest, None)
 
+    def forget_all(self) -> None:
+        """Forget all tokens, because the cluster that issued them has been replaced."""
+        self._users.clear()
+        self._renewals.clear()
+        self._accepted_at.clear()
+
     def user_of(self, identity: Identity) -> str | None:
         """Return the user of the caller's token, if it was issued through this process."""
         return self._users.get(token_in(identity))

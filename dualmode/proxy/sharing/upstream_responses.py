@@ -6,7 +6,6 @@ reading is paused.
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from typing import Final
 
@@ -17,16 +16,12 @@ from dualmode.proxy.sharing.responses import CANCELED, NO_WATCH, ParsedResponse,
 from dualmode.proxy.sharing.subscriptions import Subscriptions
 from dualmode.proxy.sharing.watches import ClientWatch, DownstreamWatches, UpstreamWatch, WatchBatch
 from dualmode.rpc.grpc.framing import frame
-from dualmode.runtime import log
-from dualmode.runtime.log_limiter import LogLimiter
 from dualmode.runtime.memory_budget import (
     SHARED_BYTES,
 )
 
 #: The maximum size of a `watch_id` field plus the gRPC frame header.
 _ID_FIELD_BYTES: Final = 16
-
-_log = log.get("proxy")
 
 
 class UpstreamDelivery:
@@ -99,30 +94,41 @@ class UpstreamDelivery:
 
 
 class UpstreamResponses:
-    """Dispatches the responses of one upstream stream. `on_message` may modify each one before it is delivered.
-
-    A revision whose fragments total more than `response_bytes` (0: no limit) cancels its watches.
-    """
+    """Dispatches the responses of one upstream stream. `on_message` may modify each one before it is delivered."""
 
     def __init__(
         self,
         subscriptions: Subscriptions,
         on_message: Callable[[etcdserverpb.WatchResponse], None] | None,
-        response_bytes: int = 0,
     ) -> None:
-        self._response_bytes = response_bytes
-        self._oversized_warnings = LogLimiter()
         self._subscriptions = subscriptions
         self._on_message = on_message
         self._delivery = UpstreamDelivery(subscriptions.pause)
         #: Called for a client that watches from a future revision; None on a private stream.
         self.on_future: Callable[[DownstreamWatches], None] | None = None
 
-    def on_response(self, data: bytes) -> None:
-        """Handle a serialized WatchResponse. Raises `DecodeError` if it is malformed, and any error of `on_message`."""
+    @property
+    def fragment_bytes(self) -> int:
+        """The size of the fragments that are held for the response that is arriving."""
+        upstream = self._subscriptions.upstream.fragmented
+        return 0 if upstream is None else upstream.fragment_bytes
+
+    def take_fragments(self, upstream: UpstreamWatch) -> list[ParsedResponse]:
+        """Remove and return the fragments that are held for a watch."""
+        fragments = upstream.fragments
+        upstream.fragments, upstream.fragment_bytes = [], 0
+        return fragments
+
+    def parse(self, data: bytes) -> etcdserverpb.WatchResponse:
+        """Return a serialized WatchResponse as clients see it. Raises `DecodeError`, and any error of `on_message`."""
         message = etcdserverpb.WatchResponse.FromString(data)
         if self._on_message is not None:
             self._on_message(message)
+        return message
+
+    def on_response(self, data: bytes) -> None:
+        """Handle a serialized WatchResponse. Raises the errors of `parse`."""
+        message = self.parse(data)
         response = ParsedResponse(message)
         if message.created:
             self._on_created(message, response)
@@ -130,20 +136,16 @@ class UpstreamResponses:
             self._subscriptions.progress.on_progress_response(response, list(self._subscriptions.streams))
         elif (
             message.canceled
-            and not message.fragment
             and (upstream := self._subscriptions.upstream.ending.pop(message.watch_id, None)) is not None
         ):
             self._on_requested_cancel(upstream, response)
         elif (upstream := self._subscriptions.upstream.by_id.get(message.watch_id)) is not None:
-            if message.canceled and message.fragment:  # a stand-in from `oversized.py`
-                self._on_oversized(upstream, response)
-            elif message.canceled:
-                self._on_canceled(upstream, response)
+            if message.canceled:
+                self.on_canceled(upstream, response)
             elif message.fragment:
                 upstream.fragments.append(response)
                 upstream.fragment_bytes += len(data)
-                if 0 < self._response_bytes < upstream.fragment_bytes:
-                    self._on_excess_fragments(upstream)
+                self._subscriptions.upstream.fragmented = upstream
             else:
                 self._on_events(upstream, response)
         self._delivery.send_all()
@@ -233,8 +235,7 @@ class UpstreamResponses:
                     watch.reported = max(watch.reported, response.revision)
             return
         if upstream.fragments:
-            response.complete(upstream.fragments)
-            upstream.fragments, upstream.fragment_bytes = [], 0
+            response.complete(self.take_fragments(upstream))
         kind = upstream.kind
         is_group = self._subscriptions.upstream.groups.get(kind) is upstream
         if is_group and self._subscriptions.upstream.is_awaited(kind):
@@ -246,7 +247,8 @@ class UpstreamResponses:
         upstream.position = response.newest
         self._subscriptions.upstream.meet(upstream)
 
-    def _on_canceled(self, upstream: UpstreamWatch, response: ParsedResponse) -> None:
+    def on_canceled(self, upstream: UpstreamWatch, response: ParsedResponse) -> None:
+        """End the subscribers of a cancelled watch, and recreate those that a compaction has taken nothing from."""
         self._subscriptions.upstream.forget(upstream)
         if response.compacted:  # until cancelled, it stays at the member and blocks progress responses
             self._subscriptions.upstream.send_cancel(upstream)
@@ -258,39 +260,6 @@ class UpstreamResponses:
                 self._subscriptions.begin(watch, watch.floor + 1)
             else:
                 self._end(watch, response.addressed(watch.watch_id), is_id_free=not response.compacted)
-
-    def _on_excess_fragments(self, upstream: UpstreamWatch) -> None:
-        """Deliver the whole revisions among the held fragments, or cancel the watches if there is none."""
-        fragments = upstream.fragments
-        revision = fragments[-1].newest
-        count = sum(one.oldest < revision for one in fragments)
-        if not count:
-            self._on_oversized(upstream, fragments[-1])
-            return
-        before, after = fragments[count - 1].split(revision)
-        upstream.fragments = fragments[: count - 1]
-        self._on_events(upstream, before)
-        upstream.fragments = [one for one in (after, *fragments[count:]) if one.newest]
-        upstream.fragment_bytes = sum(len(one.shared.tail) for one in upstream.fragments)
-
-    def _on_oversized(self, upstream: UpstreamWatch, response: ParsedResponse) -> None:
-        """Cancel the watches that need a response that the proxy cannot hold. No event is after its revision."""
-        upstream.fragments = []
-        self._subscriptions.upstream.cancel(upstream)
-        reason = (
-            f"dualmode: the watch was cancelled because one revision up to {response.revision} exceeds "
-            f"{self._response_bytes} bytes, which is all that this proxy can hold; read the keys again and watch "
-            "from that read, watch at a member, or raise the proxy's memory limit"
-        )
-        if self._oversized_warnings.take(time.monotonic()) is not None:  # etcd's client does not show the reason
-            _log.warning("cancelled watches whose response is too large", reason=reason)
-        tail = etcdserverpb.WatchResponse(canceled=True, cancel_reason=reason).SerializeToString()
-        for watch in list(upstream.members):
-            if watch.floor >= response.revision:  # a recreated watch starts one revision early
-                watch.is_silent = True
-                self._subscriptions.begin(watch, watch.floor + 1)
-            else:
-                self._end(watch, response.head + id_field(watch.watch_id) + tail)
 
     def _on_requested_cancel(self, upstream: UpstreamWatch, response: ParsedResponse) -> None:
         assert upstream.canceled_for is not None, "a client requested the cancellation"

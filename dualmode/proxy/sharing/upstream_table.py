@@ -49,6 +49,8 @@ class UpstreamTable:
         self.confirmed_revision = 0
         #: The cancellations in flight that a client waits for, by upstream watch ID.
         self.ending: dict[int, UpstreamWatch] = {}
+        #: The watch in `by_id` that last received a fragment. A member sends a response's fragments consecutively.
+        self.fragmented: UpstreamWatch | None = None
 
     def create(self, kind: Kind, request: etcdserverpb.WatchCreateRequest, start_revision: int) -> UpstreamWatch:
         """Create an upstream watch like the client's `request`, starting at `start_revision`."""
@@ -103,6 +105,9 @@ class UpstreamTable:
     def forget(self, upstream: UpstreamWatch) -> None:
         """Remove a watch from the table."""
         self.by_id.pop(upstream.id, None)
+        upstream.fragments = []
+        if self.fragmented is upstream:
+            self.fragmented = None
         if self.groups.get(upstream.kind) is upstream:
             del self.groups[upstream.kind]
         ungrouped = self.ungrouped.get(upstream.kind)
@@ -114,6 +119,13 @@ class UpstreamTable:
     def mark_ungrouped(self, upstream: UpstreamWatch) -> None:
         """Record that a watch is at a different revision than its kind's group."""
         self.ungrouped.setdefault(upstream.kind, {})[upstream] = None
+
+    def ungroup(self, upstream: UpstreamWatch) -> None:
+        """Let no new watch join `upstream`. It can still merge with one that reaches the same revision."""
+        if self.groups.get(upstream.kind) is upstream:
+            del self.groups[upstream.kind]
+            upstream.recent.clear()
+            self.mark_ungrouped(upstream)
 
     def meet(self, arrived: UpstreamWatch) -> None:
         """Merge the separate watches that are at the same revision as `arrived`, into the group if it is there too."""

@@ -6,7 +6,6 @@ stream. A client that could run into any of these first moves to a private strea
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, Protocol
 
@@ -30,12 +29,13 @@ from dualmode.proxy.sharing.identities import (
     of_user,
     with_token,
 )
-from dualmode.proxy.sharing.oversized import MEMORY_DIVISOR
+from dualmode.proxy.sharing.relay import Refusals
 from dualmode.proxy.sharing.shared_stream import SharedStream
 from dualmode.proxy.sharing.token_users import TokenUsers
 from dualmode.proxy.sharing.watches import DownstreamWatches
 from dualmode.rpc.calls import Kind, Method, ServerStream
 from dualmode.rpc.decode import decode
+from dualmode.runtime.memory_budget import Account, MemoryBudget
 from dualmode.runtime.waking import Signal
 
 #: The interval between the progress requests that let idle watches resume at another member after a compaction.
@@ -68,13 +68,11 @@ class SharedWatchService:
         inside: WatchRewriting | None = None,
         *,
         shares: bool = True,
-        memory_limit_bytes: Callable[[], int] = int,
+        budget: MemoryBudget | None = None,
     ) -> None:
-        """With `shares=False`, every client stream gets its own upstream stream.
-
-        `memory_limit_bytes()` returns the limit of this process, or 0 if it has none.
-        """
-        self._memory_limit_bytes = memory_limit_bytes
+        """With `shares=False`, every client stream gets its own upstream stream."""
+        self._gathered = Account(budget or MemoryBudget(), "upstream:gathered")
+        self._refusals = Refusals()
         self._shares = shares
         self._upstreams = upstreams
         self._users = users
@@ -163,8 +161,20 @@ class SharedWatchService:
             attachment.shared.watches.pause_future(client)
             self._nursery.start_soon(self._isolate_and_resume, attachment, client)
 
+    def _on_large_response(self, client: DownstreamWatches) -> None:
+        """Isolate a client that needs a response which cannot be shared, and resume its paused watches."""
+        assert self._nursery is not None, "run() has started"
+        attachment = self._attachments[client]
+        if attachment.shared.watches.has_one_client:
+            self._isolate(client)
+            attachment.shared.watches.drained(client)
+        else:
+            self._nursery.start_soon(self._isolate_and_resume, attachment, client)
+
     async def _isolate_and_resume(self, attachment: _Attachment, client: DownstreamWatches) -> None:
         with contained():
+            with suppress(RpcError):  # The member then refuses the old token, which ends the client's stream.
+                await attachment.renew_token()
             await attachment.until_movable(client)
             self._isolate(client)
             if not client.is_gone:
@@ -304,8 +314,10 @@ class SharedWatchService:
             self._users.renewal_of(identity),
             lambda: self._forget(stream),
             rewrite,
-            self._memory_limit_bytes() // MEMORY_DIVISOR,
+            self._gathered,
+            self._refusals,
         )
+        stream.watches.relays.isolate = self._on_large_response
         return stream
 
     def _make_private(self, stream: SharedStream) -> None:

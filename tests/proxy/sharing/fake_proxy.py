@@ -71,11 +71,11 @@ class SharingProxy:
 
 
 @asynccontextmanager
-async def sharing_proxy() -> AsyncIterator[SharingProxy]:
+async def sharing_proxy(**watch_options: Any) -> AsyncIterator[SharingProxy]:
     upstreams: Any = FakeUpstreams()
     async with trio.open_nursery() as nursery:
         users = TokenUsers(upstreams)
-        watches, keep_alives = SharedWatchService(upstreams, users), KeepAliveService(upstreams, users)
+        watches, keep_alives = SharedWatchService(upstreams, users, **watch_options), KeepAliveService(upstreams, users)
         await nursery.start(watches.run)
         await nursery.start(keep_alives.run)
         methods = [

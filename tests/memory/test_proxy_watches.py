@@ -1,0 +1,98 @@
+"""Watches through a proxy that has TLS on both sides, in a cgroup with the smallest supported memory limit."""
+
+import os
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+
+import pytest
+
+import dualmode
+from tests.campaigns.comparison.memory import limited, own_cgroup
+from tests.harness.grpc_client import Client
+from tests.harness.servers import make_certificates, start_dualmode, start_proxy
+
+pytestmark = [pytest.mark.slow, pytest.mark.full, pytest.mark.timeout(900)]
+
+LIMIT_MIB = 128
+USERS = 300
+PATIENCE_SECONDS = 400
+
+
+@pytest.fixture(params=["", "team/"], ids=["plain", "namespace"])
+def site(request, tmp_path):
+    """Provide a proxy, a client of its member, and the namespace."""
+    if not os.access(own_cgroup() or "", os.W_OK):
+        pytest.skip("needs a writable memory cgroup of version 1")
+    tls = make_certificates(tmp_path / "certs").without_user()
+    member_flags = ("--unsafe-no-fsync", "--bcrypt-cost=4", f"--memory-limit-bytes={256 << 20}")
+    flags = (*tls.client_flags(), f"--namespace={request.param}", "--proxy-dial-timeout=30000")
+    with (
+        limited(own_cgroup(), LIMIT_MIB) as program,
+        start_dualmode(tmp_path, tls, member_flags) as member,
+        start_proxy(tmp_path, member.url, tls, flags=flags, program=program.command) as proxy,
+        Client(member.target, tls, PATIENCE_SECONDS) as direct,
+    ):
+        yield proxy, direct, request.param.encode()
+        assert proxy.process.is_alive
+        assert "this is a bug" not in proxy.process.log_path.read_text()
+        for processes in own_cgroup().glob("dualmode-*/*/cgroup.procs"):
+            if str(proxy.process.pid) in processes.read_text().split():
+                print(
+                    f"the cgroup peaks at {int(processes.with_name('memory.max_usage_in_bytes').read_text()) >> 20} MiB"
+                )
+
+
+def fill(client, prefix, count, value=b""):
+    for start in range(0, count, 125):
+        keys = (b"%b%095d" % (prefix, number) for number in range(start, start + 125))
+        client.Txn(success=[{"request_put": {"key": key, "value": value}} for key in keys])
+
+
+def test_many_users_get_large_events(site):
+    """The second event finds the connection narrowed. The member produces the deletion only as its memory allows."""
+    proxy, direct, namespace = site
+    fill(direct, namespace + b"config/", 1125, bytes(100))
+    names = ["root", *(f"node{number}" for number in range(1, USERS))]
+    for name in names:
+        direct.UserAdd(name=name, password="secret")
+        direct.UserGrantRole(user=name, role="root")
+    direct.AuthEnable()
+    direct.log_in("root", "secret")
+    with ThreadPoolExecutor(USERS) as pool, ExitStack() as stack:
+        watches = []
+        for name in names:
+            client = stack.enter_context(Client(proxy.target, proxy.tls, PATIENCE_SECONDS)).log_in(name, "secret")
+            create = {"key": b"config", "range_end": b"confih", "prev_kv": True}
+            watches.append(client.stream("Watch", {"create_request": create}))
+            assert next(watches[-1]).created
+
+        def value_sizes(watch):
+            sizes = []
+            while len(sizes) < 2 + 1125:
+                sizes += [len(event.kv.value) for event in next(watch).events]
+            return sizes
+
+        results = pool.map(value_sizes, watches)
+        for key in (b"config-a", b"config-b"):
+            direct.Put(key=namespace + key, value=bytes(1_000_000))
+        direct.DeleteRange(key=namespace + b"config/", range_end=namespace + b"config0")
+        assert sum(sizes == [1_000_000] * 2 + [0] * 1125 for sizes in results) == USERS
+
+
+def test_a_mirror_and_another_watch_receive_a_large_deletion(site, caplog):
+    proxy, direct, namespace = site
+    fill(direct, namespace + b"jobs/", 100_000)
+    files = {"ca_file": proxy.tls.authority, "cert_file": proxy.tls.nameless, "key_file": proxy.tls.nameless_key}
+    with (
+        caplog.at_level("INFO", "dualmode"),
+        dualmode.Client(proxy.url, **files, timeout=PATIENCE_SECONDS) as client,
+        client.mirror("jobs/") as jobs,
+        Client(proxy.target, proxy.tls, PATIENCE_SECONDS) as other,
+    ):
+        watch = other.stream("Watch", {"create_request": {"key": b"jobs/", "range_end": b"jobs0"}})
+        assert next(watch).created
+        direct.DeleteRange(key=namespace + b"jobs/", range_end=namespace + b"jobs0")
+        jobs.wait_for(direct.Put(key=namespace + b"jobs/new").header.revision, timeout=PATIENCE_SECONDS)
+        assert len(jobs) == 1
+        assert [event.kv.key for event in next(watch).events] == [b"jobs/%095d" % one for one in range(100_000)]
+    assert "reloading" not in caplog.text

@@ -1,0 +1,194 @@
+"""Watch responses of any size pass through a proxy within its memory budget. The test plays the member."""
+
+import random
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+from trio.testing import wait_all_tasks_blocked
+
+from dualmode.api import etcdserverpb as pb
+from dualmode.errors import Code
+from dualmode.proxy.namespace.key_space import KeySpace
+from dualmode.proxy.namespace.service import NamespacedWatches
+from dualmode.proxy.sharing.metered_input import READ_AHEAD_BYTES
+from dualmode.proxy.sharing.watch_call import GATHER_WAIT_SECONDS
+from dualmode.rpc.grpc.framing import frame
+from dualmode.rpc.large_response import READER_TIMEOUT_SECONDS
+from dualmode.runtime.memory_budget import Account, MemoryBudget
+from tests.proxy.sharing.fake_proxy import WATCH, sharing_proxy
+
+#: At this limit, responses of 64 KiB are gathered, and an event may take 128 KiB.
+LIMIT_BYTES = 2 << 20
+CREATED_AT = 5
+
+
+@asynccontextmanager
+async def limited_proxy(namespace=b""):
+    """Provide a proxy, and check that it has refunded everything when its streams have ended."""
+    budget = MemoryBudget(LIMIT_BYTES)
+    inside = NamespacedWatches(KeySpace(namespace)) if namespace else None
+    async with sharing_proxy(budget=budget, inside=inside) as proxy:
+        proxy.budget = budget
+        yield proxy
+    assert (held_bytes(proxy), budget.responses.waiting_claims, proxy.upstreams.withheld_responses) == (0, 0, 0)
+
+
+def held_bytes(proxy):
+    return sum(pool.used_bytes for pool in proxy.budget.pools().values())
+
+
+def events(revisions, value_bytes=5000, key=b"k"):
+    return [{"kv": {"key": key, "mod_revision": revision, "value": bytes(value_bytes)}} for revision in revisions]
+
+
+def response(events=(), watch_id=1, revision=50, **fields):
+    return pb.WatchResponse(header={"revision": revision}, watch_id=watch_id, events=events, **fields)
+
+
+def framed(*messages):
+    return b"".join(frame(message.SerializeToString()) for message in messages)
+
+
+async def feed(member, data, chunk_bytes=16_384):
+    for start in range(0, len(data), chunk_bytes):
+        chunk = data[start : start + chunk_bytes]
+        member.sink.on_data(chunk, len(chunk))
+        await wait_all_tasks_blocked()
+
+
+async def confirm(member, revision=CREATED_AT):
+    """Confirm the newest creation on a stream, and return its request."""
+    await wait_all_tasks_blocked()
+    requests = [pb.WatchRequest.FromString(message) for message in member.messages]
+    create = [request.create_request for request in requests if request.HasField("create_request")][-1]
+    member.send(response(watch_id=create.watch_id, revision=revision, created=True).SerializeToString())
+    await wait_all_tasks_blocked()
+    return create
+
+
+async def watch(proxy, key=b"k"):
+    """Open a stream with one confirmed watch, and return its sink and its output."""
+    sink, output = proxy.open(WATCH, pb.WatchRequest(create_request={"key": key}))
+    await wait_all_tasks_blocked()
+    await confirm(proxy.member)
+    output.body = b""
+    return sink, output
+
+
+def received(output):
+    return [pb.WatchResponse.FromString(message) for message in output.messages]
+
+
+@pytest.mark.parametrize("seed", range(18))
+async def test_a_large_response_arrives_unchanged_but_for_the_events_that_the_client_has(seed, autojump_clock):
+    generator, namespace = random.Random(seed), (b"", b"n", b"team/")[seed % 3]
+    revisions = [CREATED_AT] * generator.choice((0, 1, 20)) + [6] * 30 + [7, 8]
+    count = generator.choice((2, 7, 16, 100, 100))
+    parts = [revisions[start : start + count] for start in range(0, len(revisions), count)]
+    sent = [response(events(part, key=namespace + b"k"), fragment=part is not parts[-1]) for part in parts]
+    async with limited_proxy(namespace) as proxy:
+        _, output = await watch(proxy)
+        await feed(proxy.member, framed(*sent), generator.choice((4001, 16_384, 10**6)))
+        assert received(output) == [
+            response(events(one for one in part if one > CREATED_AT), watch_id=0, fragment=part is not parts[-1])
+            for part in parts
+            if part[-1] > CREATED_AT
+        ]
+        assert held_bytes(proxy) == 0
+        await proxy.lose_member()
+        assert (await confirm(proxy.member)).start_revision == 8
+
+
+async def test_a_long_lived_watch_returns_the_memory_of_each_fragmented_response_and_stays_shared():
+    async with limited_proxy() as proxy:
+        outputs = [(await watch(proxy))[1] for _ in range(2)]
+        for revision in range(6, 12):
+            await feed(proxy.member, framed(response(events([revision] * 4), fragment=True)))
+            assert held_bytes(proxy) >= 20_000
+            await feed(proxy.member, framed(response(events([revision]))))
+            assert held_bytes(proxy) == 0
+        assert [len(output.messages) for output in outputs] == [12, 12]
+        assert len(proxy.upstreams.received) == 1
+
+
+async def test_a_large_event_stays_at_the_member_until_there_is_memory_and_is_then_shared(autojump_clock):
+    data = framed(response(events([6], 60_000)))
+    async with limited_proxy() as proxy:
+        outputs = [(await watch(proxy))[1] for _ in range(2)]
+        others = Account(proxy.budget, "other:1").responses.take(LIMIT_BYTES)
+        await feed(proxy.member, data[:1000])
+        await trio.sleep(2 * GATHER_WAIT_SECONDS)
+        assert proxy.member.granted_bytes < 2 * READ_AHEAD_BYTES
+        assert proxy.upstreams.withheld_responses
+        others.release()
+        await wait_all_tasks_blocked()
+        assert proxy.member.granted_bytes > len(data)
+        await feed(proxy.member, data[1000:])
+        assert [received(output) for output in outputs] == [[response(events([6], 60_000), watch_id=0)]] * 2
+
+
+async def test_the_clients_of_a_large_response_get_private_streams_and_the_others_continue():
+    async with limited_proxy() as proxy:
+        *outputs, bystander = [(await watch(proxy, key))[1] for key in (b"k", b"k", b"other")]
+        await feed(proxy.member, framed(response(events([9] * 30)), response(events([10]), watch_id=3)))
+        assert received(bystander) == [response(events([10]), watch_id=0)]
+        for private in proxy.upstreams.received[1:]:
+            assert (await confirm(private, revision=50)).start_revision == 8
+            await feed(private, framed(response(events([9] * 30))))
+        assert [received(output) for output in outputs] == [[response(events([9] * 30), watch_id=0)]] * 2
+
+
+async def test_equal_watches_of_one_client_receive_a_large_response_in_turn():
+    async with limited_proxy() as proxy:
+        sink, output = await watch(proxy)
+        sink.on_data(framed(pb.WatchRequest(create_request={"key": b"k"})), 0)
+        await confirm(proxy.member)
+        await feed(proxy.member, framed(response(events([9] * 30))))
+        again = await confirm(proxy.member, revision=50)
+        await feed(proxy.member, framed(response(events([9] * 30), watch_id=again.watch_id)))
+        assert received(output)[1:] == [response(events([9] * 30), watch_id=number) for number in (0, 1)]
+
+
+async def test_a_relay_waits_for_its_client_and_gives_up_on_one_that_reads_nothing(autojump_clock):
+    async with limited_proxy() as proxy:
+        _, output = await watch(proxy)
+        proxy.link.unsent = 1 << 20
+        await feed(proxy.member, framed(response(events([6] * 30)))[:100_000])
+        assert proxy.member.granted_bytes < 2 * READ_AHEAD_BYTES
+        assert held_bytes(proxy) > 80_000
+        assert 0 < len(output.body) < 20_000
+        await trio.sleep(READER_TIMEOUT_SECONDS + 1)
+        assert output.grpc_status[0] == Code.UNAVAILABLE
+
+
+async def test_a_member_that_is_lost_within_a_relayed_response_ends_the_stream():
+    async with limited_proxy() as proxy:
+        _, output = await watch(proxy)
+        await feed(proxy.member, framed(response(events([6] * 30)))[:50_000])
+        proxy.member.lose(may_have_left=True)
+        await wait_all_tasks_blocked()
+        assert output.grpc_status[0] == Code.UNAVAILABLE
+
+
+@pytest.mark.parametrize("before", [[], [6]], ids=["first", "within a response"])
+async def test_an_event_that_can_never_fit_is_reported_as_compacted(before):
+    data = framed(response([*events(before), *events([7], 200_000)]))
+    async with limited_proxy() as proxy:
+        _, output = await watch(proxy)
+        if before:
+            await feed(proxy.member, data[:10_000])
+            assert output.grpc_status[0] == Code.UNAVAILABLE
+            _, output = await watch(proxy)
+        await feed(proxy.member, data)
+        [canceled] = received(output)
+        assert (canceled.canceled, canceled.compact_revision, len(canceled.events)) == (True, 51, 0)
+
+
+async def test_a_watch_that_is_past_an_event_that_can_never_fit_continues_after_it():
+    async with limited_proxy() as proxy:
+        _, output = await watch(proxy)
+        await feed(proxy.member, framed(response(events([CREATED_AT], 200_000), revision=CREATED_AT)))
+        again = await confirm(proxy.member)
+        await feed(proxy.member, framed(response(events([6]), watch_id=again.watch_id)))
+        assert (again.start_revision, received(output)) == (6, [response(events([6]), watch_id=0)])
