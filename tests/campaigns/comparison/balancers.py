@@ -11,6 +11,7 @@ from tests.harness.servers import Certificates
 def haproxy(directory: Path, ports: Sequence[int], targets: Sequence[str], tls: Certificates | None) -> list[str]:
     """Write HAProxy's configuration, and return its command line."""
     lines = ["global", "maxconn 4000", "nbthread 1", "tune.h2.max-concurrent-streams 2000", "defaults", "mode http"]
+    lines += ["option forwardfor"]
     lines += ["option redispatch 1", "timeout connect 30s", "timeout client 1h", "timeout server 1h"]
     for port, protocol in zip(ports, ("h2", "http/1.1"), strict=True):
         front = back = "proto h2" if protocol == "h2" else ""
@@ -33,6 +34,7 @@ def nginx(directory: Path, ports: Sequence[int], targets: Sequence[str], tls: Ce
     lines += ["events { worker_connections 8000; }", "http {", "access_log off; client_max_body_size 0;"]
     lines += ["http2_max_concurrent_streams 2000; keepalive_requests 100000000; client_body_timeout 1h;"]
     lines += ["proxy_http_version 1.1; proxy_buffering off; proxy_set_header Connection '';"]
+    lines += ["proxy_set_header X-Forwarded-For $proxy_add_x_forwarded_for;"]
     lines += [f"{use}_temp_path {directory}/nginx;" for use in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")]
     if tls:
         lines += [f"ssl_certificate {tls.server_certificate}; ssl_certificate_key {tls.server_key};"]

@@ -46,6 +46,8 @@ class Settings:
     request_limit_mib: int = 0
     #: dualmode's rate limit. etcd has none.
     requests_per_second: int = 0
+    #: Whether members keep their history and log only briefly, so that these reach a steady state early.
+    short_history: bool = False
     election_ms: int = 2000
     #: The time allowed for a recovery, or for calls that make no progress.
     timeout_seconds: int = 30

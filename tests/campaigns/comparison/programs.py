@@ -38,6 +38,8 @@ class Program:
     wrapper: tuple[str, ...] = ()
     #: The same for the applications that use it.
     application_wrapper: tuple[str, ...] = ()
+    #: Whether those applications reach it through `dualmode proxy`.
+    has_proxies: bool = False
 
     @property
     def command(self) -> tuple[str, ...]:
@@ -46,6 +48,7 @@ class Program:
 
 
 CHECKOUT: Final = Program("checkout", ROOT)
+PROXIED: Final = Program("proxied", ROOT, has_proxies=True)
 
 
 def oracle(name: str, directory: Path) -> Program:

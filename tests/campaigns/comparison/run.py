@@ -24,12 +24,13 @@ from tests.campaigns.comparison.meter import IdleClock
 from tests.campaigns.comparison.outcomes import Outcome
 from tests.campaigns.comparison.programs import ROOT, Program
 from tests.campaigns.comparison.site import Site
+from tests.campaigns.comparison.soaking import soak
 from tests.harness.cluster import Cluster
 from tests.harness.namespaces import UNSHARE, require_own_namespaces
 from tests.harness.processes import environment
 from tests.harness.servers import make_certificates
 
-STEPS: Final = ACTIVITIES | EVENTS | FINAL_EVENTS | LOADS
+STEPS: Final = ACTIVITIES | EVENTS | FINAL_EVENTS | LOADS | {"soak": soak}
 _BUG_MARKERS: Final = ("this is a bug in dualmode", "Traceback (most recent call last)")
 
 

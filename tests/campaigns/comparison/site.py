@@ -25,6 +25,7 @@ from tests.campaigns.comparison.programs import Program
 from tests.campaigns.comparison.timeouts import Watchdog, within
 from tests.harness.cluster import Cluster, ClusterMember
 from tests.harness.processes import ServerProcess, free_port, is_listening
+from tests.harness.servers import Server, make_proxy
 
 #: Longer than a write takes on a busy machine, and shorter than a member's own timeout.
 _ATTEMPT_SECONDS: Final = 3
@@ -49,6 +50,8 @@ class Site:
         self.has_http_proxy = settings.has_http_proxy and program.source is not None
         #: The proxy or the load balancer, if there is one.
         self.front: ServerProcess | None = None
+        #: The proxies of real applications, by how their clients log in: "password" or "certificate".
+        self.application_proxies: dict[str, Server] = {}
         self._targets: dict[str, list[str]] = {}
         self._user = ""
         self._watchdog = Watchdog(settings.timeout_seconds)
@@ -103,7 +106,11 @@ class Site:
     def _member_flags(self, is_etcd: bool) -> tuple[str, ...]:
         settings = self.settings
         flags = ["--bcrypt-cost=4", "--quota-backend-bytes=8000000000", f"--election-timeout={settings.election_ms}"]
-        flags += ["--auto-compaction-mode=revision", "--auto-compaction-retention=10000", *self._size_flags()]
+        flags += self._size_flags()
+        if settings.short_history:
+            flags += ["--auto-compaction-retention=2m", "--snapshot-count=2000"]
+        else:
+            flags += ["--auto-compaction-mode=revision", "--auto-compaction-retention=10000"]
         if settings.tokens == "simple":
             flags += [f"--auth-token-ttl={settings.token_seconds}"]
         elif settings.tokens == "jwt":
@@ -148,6 +155,20 @@ class Site:
             *(self._size_flags() if self.settings.path == "namespace" else ()),
             *((*tls.server_flags(), *tls.client_flags()) if tls else ()),
         ]
+
+    def make_proxy(self, name: str, *flags: str, credentials: str = "") -> Server:
+        """Return a further proxy with mutual TLS, not yet started. `credentials` is its `--user-credentials`."""
+        directory, tls = self.cluster.directory, self.cluster.tls
+        if credentials:
+            (directory / f"{name}.credentials").write_text(credentials)
+            flags += (f"--user-credentials={directory / name}.credentials",)
+        endpoints = ",".join(member.url for member in self.members)
+        return make_proxy(directory, endpoints, tls, name, (*tls.client_flags(), *flags), program=self.program.command)
+
+    def application_targets(self, login: str) -> list[str]:
+        """Return the addresses for an application that logs in with a "password" or a "certificate"."""
+        servers = [self.application_proxies[login]] if self.application_proxies else self.members
+        return [server.target for server in servers]
 
     async def _delayed(self, targets: list[str]) -> list[str]:
         async def relay(target: str) -> str:
@@ -227,12 +248,12 @@ class Site:
         found = re.search(rf"^{name} (\S+)$", await self._page(member, "/metrics"), re.MULTILINE)
         return float(found[1]) if found else None
 
-    async def member_in_use(self) -> ClusterMember:
+    async def member_in_use(self, proxy_url: str = "") -> ClusterMember:
         """Return the member whose failure affects clients most: the proxy's endpoint, or else the leader."""
 
         async def find() -> ClusterMember:
-            if self.has_http_proxy:
-                page = await asyncio.to_thread(self.cluster.http.get, f"{self._proxy_url}/proxy/endpoints")
+            if proxy_url or self.has_http_proxy:
+                page = await asyncio.to_thread(self.cluster.http.get, f"{proxy_url or self._proxy_url}/proxy/endpoints")
                 urls = [entry["endpoint"] for entry in page.json()["endpoints"] if entry["up"]]
             else:
                 urls = [member.url for member in self.members if await self.metric(member, "etcd_server_is_leader")]

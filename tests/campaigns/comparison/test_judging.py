@@ -37,7 +37,7 @@ def compare(here: Outcome, etcd: Outcome, release: Outcome, day: str = "; locks"
 def test_seeds_draw_every_step_and_their_text_replays_them() -> None:
     days = [draw(seed) for seed in range(100)]
     assert [Day.parse(str(draw(seed))) for seed in range(100)] == days
-    assert {step.name for day in days for step in day.steps} == STEPS.keys() - LOADS.keys()
+    assert {step.name for day in days for step in day.steps} == STEPS.keys() - LOADS.keys() - {"soak"}
     for day in days:
         for step in day.steps:
             inspect.signature(STEPS[step.name]).bind(None, **step.arguments)
@@ -121,6 +121,20 @@ def test_growth_is_reported_but_wal_fluctuation_is_not(disk_growth: float, put_g
     samples = {
         "disk use": [size + disk_growth * minute for minute, size in enumerate(disk_mib)],
         "Put latency": [1 + put_growth * minute for minute in range(60)],
+    }
+    check_growth(outcome, samples)
+    assert list(outcome.failures) == found
+
+
+@pytest.mark.parametrize(
+    ("leaked_mib", "leaked_descriptors", "found"),
+    [(0, 0, []), (0.1, 0, ["peak memory of m1 grows"]), (0, 0.2, ["descriptor count of m1 grows"])],
+)
+def test_a_leak_is_reported_but_a_warm_up_and_memtable_flushes_are_not(leaked_mib, leaked_descriptors, found):
+    outcome = Outcome()
+    samples = {
+        "peak memory of m1": [min(40 + 2 * at, 80) + at % 5 * 4 + leaked_mib * at for at in range(120)],
+        "descriptor count of m1": [int(30 + leaked_descriptors * at) for at in range(120)],
     }
     check_growth(outcome, samples)
     assert list(outcome.failures) == found

@@ -38,6 +38,7 @@ DAYS = {
     "failovers": "path=proxy members=3; failovers client=grpcio faults=kill,freeze,partition count=3 applications=100",
     "nginx": """path=nginx tokens=jwt round_trip_ms=10 receive_buffer_mib=6; locks client=json count=10;
         sessions client=go leases=2; expiry client=go ttl_seconds=10; steady client=go seconds=1 per_second=20""",
+    "soak": "members=3 tls=1 tokens=simple short_history=1; soak seconds=6",
     "power-cut": "members=3 unattended=1; power_cut returning=2",
     "forced-survivor": "members=3 unattended=1; forced_survivor",
     "large-revisions": """path=direct; queue client=go keys=20000 batch=300; clean_up client=go keys=10000;

@@ -1,8 +1,8 @@
 """Take real applications through failures and recoveries on etcd, on the last release and on this checkout.
 
 This prints the seconds until each application works again; R marks one that needed the restart which the manual asks
-for. The exit status is 1 if an application does worse here than on another program, or fails when only this checkout
-is run.
+for. The exit status is 1 if an application does worse here than on another program, or worse behind the proxies than
+without them, or fails when there is nothing to compare it with.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from tests.campaigns.comparison.applications.catalog import APPLICATIONS, EVENTS
 from tests.campaigns.comparison.applications.run import run_events
 from tests.campaigns.comparison.applications.store import Store
 from tests.campaigns.comparison.applications.table import findings, table
-from tests.campaigns.comparison.programs import CHECKOUT, LAST_RELEASE, missing_programs, oracle
+from tests.campaigns.comparison.programs import CHECKOUT, LAST_RELEASE, PROXIED, missing_programs, oracle
 
 
 def _matching(patterns: list[str]) -> list[str]:
@@ -38,8 +38,8 @@ def _matching(patterns: list[str]) -> list[str]:
     "--program",
     "programs",
     multiple=True,
-    default=("etcd", LAST_RELEASE, CHECKOUT.name),
-    help="etcd, a commit or checkout; repeatable.",
+    default=("etcd", LAST_RELEASE, CHECKOUT.name, PROXIED.name),
+    help="etcd, a commit, checkout, or proxied for the checkout behind its proxies; repeatable.",
 )
 @click.option(
     "--results",
@@ -76,7 +76,7 @@ def main(
         store = stores[name]
         store.directory.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory() as sources:
-            program = CHECKOUT if name == CHECKOUT.name else oracle(name, Path(sources))
+            program = {CHECKOUT.name: CHECKOUT, PROXIED.name: PROXIED}.get(name) or oracle(name, Path(sources))
             # Real applications have machines of their own. Here, a dozen that start together would starve the members.
             program = replace(program, application_wrapper=("nice",))
             run_events(pending, applications, program, store.directory, timeout_seconds, store.save)

@@ -31,7 +31,7 @@ class ApiServer(Application):
     def __init__(self, site: Site, name: str, is_late: bool) -> None:
         super().__init__(site, name, is_late)
         port, token, tls = free_port(), secrets.token_hex(), root_certificates(site)
-        urls = [member.url for member in site.members]
+        urls = [f"https://{target}" for target in site.application_targets("certificate")]
         command = api_server_command("kube-apiserver", urls, tls, self.directory, port, token)
         self._process = Supervised(site, name, command)
         #: An administrator's client.

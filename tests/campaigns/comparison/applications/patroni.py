@@ -93,7 +93,8 @@ class _Node:
             "name": self.name,
             "restapi": {"listen": self.api, "connect_address": self.api},
             "etcd3": {
-                "hosts": [member.target for member in patroni.site.members],
+                "hosts": patroni.site.application_targets("password"),
+                "use_proxies": patroni.site.program.has_proxies,
                 "protocol": "https",
                 "cacert": str(tls.authority),
                 "cert": str(tls.client_certificate),

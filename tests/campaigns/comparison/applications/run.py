@@ -21,6 +21,7 @@ from tests.campaigns.comparison.outcomes import CallError
 from tests.campaigns.comparison.programs import ETCD, Program
 from tests.campaigns.comparison.run import logged_bugs, open_site, run_isolated
 from tests.campaigns.comparison.site import Site
+from tests.harness.cluster import ROOT_PASSWORD
 
 #: The results of one event, by application. That of a late one has its name with the suffix `-late`.
 Row = dict[str, Result]
@@ -70,6 +71,11 @@ async def _run_site(
     reserve_ports_of_manual()
     async with open_site(settings, program, ETCD, directory, IdleClock(), deployment.has_relays) as site:
         arrange_as_in_manual(site)
+        if program.has_proxies:  # No event restarts them.
+            site.application_proxies = {
+                "password": site.make_proxy("proxy-password"),
+                "certificate": site.make_proxy("proxy-certificate", credentials=f"root:{ROOT_PASSWORD}"),
+            }
         applications = [
             APPLICATIONS[name](site, name + suffix, is_late=bool(suffix)) for name in names for suffix in ("", "-late")
         ]
@@ -95,12 +101,13 @@ async def _run_event(
         with site.outcome.recording():
             if is_first:
                 await site.start()
+                await asyncio.gather(*(asyncio.to_thread(one.start) for one in site.application_proxies.values()))
             await scene.use()
             if is_first:
                 await check_diagnosis(site)
             await event.function(scene)
         watching.cancel()
-    for log in logged_bugs(site.cluster.directory, "m?.log"):
+    for log in (*logged_bugs(site.cluster.directory, "m?.log"), *logged_bugs(site.cluster.directory, "proxy-*.log")):
         site.outcome.check(False, "a server has logged a bug", log)
     failures = (f"{kind}: {next(iter(details))}" for kind, details in site.outcome.failures.items())
     await scene.finish("; ".join(f"in the event, {failure}" for failure in failures))

@@ -59,7 +59,7 @@ class _Instance:
         logging = service.directory / "logging.json"
         logging.write_text(json.dumps(_LOGGING))
         variables = {
-            "ETCDCTL_ENDPOINTS": ",".join(member.target for member in site.members),
+            "ETCDCTL_ENDPOINTS": ",".join(site.application_targets("password")),
             "ETCDCTL_CACERT": tls.authority,
             "ETCDCTL_CERT": tls.client_certificate,
             "ETCDCTL_KEY": tls.client_key,

@@ -5,22 +5,28 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from tests.campaigns.comparison.applications.scene import Result
-from tests.campaigns.comparison.programs import CHECKOUT
+from tests.campaigns.comparison.programs import CHECKOUT, PROXIED
 
 #: Results by event, program and application.
 Results = Mapping[str, Mapping[str, Mapping[str, Result]]]
 
 
 def findings(results: Results) -> Iterator[str]:
-    """Yield each case in which an application does worse on this checkout than on another program that was run."""
+    """Yield each case in which an application does worse here than on another program, or worse behind the proxies."""
     for event, programs in results.items():
-        for application, here in programs.get(CHECKOUT.name, {}).items():
-            others = {name: row[application] for name, row in programs.items() if name != CHECKOUT.name}
-            better = [name for name, there in others.items() if _rank(there) < _rank(here)]
-            if better:
-                yield f"{event}, {application}: {here.failure or 'needs a restart'}, unlike on {' and '.join(better)}"
-            elif here.failure and not others:
-                yield f"{event}, {application}: {here.failure}"
+        oracles = [name for name in programs if name not in (CHECKOUT.name, PROXIED.name)]
+        yield from _worse(event, programs, CHECKOUT.name, oracles)
+        direct = [CHECKOUT.name] if CHECKOUT.name in programs else oracles
+        yield from _worse(f"{event} behind the proxies", programs, PROXIED.name, direct)
+
+
+def _worse(event: str, programs: Mapping[str, Mapping[str, Result]], judged: str, others: list[str]) -> Iterator[str]:
+    for application, here in programs.get(judged, {}).items():
+        better = [name for name in others if _rank(programs[name][application]) < _rank(here)]
+        if better:
+            yield f"{event}, {application}: {here.failure or 'needs a restart'}, unlike on {' and '.join(better)}"
+        elif here.failure and not others:
+            yield f"{event}, {application}: {here.failure}"
 
 
 def _rank(result: Result) -> int:

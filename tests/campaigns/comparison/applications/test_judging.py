@@ -77,6 +77,14 @@ def test_doing_worse_than_any_other_program_is_a_finding(here, others, is_findin
 
 
 @pytest.mark.parametrize(
+    ("proxied", "direct", "is_finding"), [(FAILS, WORKS, True), (RESTARTED, WORKS, True), (WORKS, RESTARTED, False)]
+)
+def test_doing_worse_behind_the_proxies_is_a_finding(proxied, direct, is_finding):
+    programs = {"checkout": {"app": direct}, "proxied": {"app": proxied}}
+    assert bool(list(findings({"event": programs}))) == is_finding
+
+
+@pytest.mark.parametrize(
     ("seconds", "is_overdue"),
     [("x" * 11, False), ("x" * 12, True), ("x" * 11 + "." + "x" * 11, False), ("." * 30 + "x" * 12, True)],
 )

@@ -1,4 +1,4 @@
-"""The clients of the proxy soak test: some stay for the whole run, and a steady flow of others come and go."""
+"""The clients of the step `soak`: some stay for the whole run, and a steady flow of others come and go."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ import grpc
 
 from dualmode.api import etcdserverpb as pb
 from tests.harness.deployment import KEYS, PREFIX, key
-from tests.harness.grpc_client import DEFAULT_TIMEOUT_SECONDS, Client, RequestFeed, connect
-from tests.harness.servers import Server
+from tests.harness.grpc_client import DEFAULT_TIMEOUT_SECONDS, Client, RequestFeed
+from tests.harness.servers import Certificates
 
 #: The common name of the client certificate, and the password with which it also logs in.
-USER: Final = "interop-client"
-PASSWORD: Final = "on loopback only"
+USER: Final = "app"
+PASSWORD: Final = "app-password"
 #: Large enough that 15 writes per second fill a memtable in about two minutes, and too small for a blob file.
 VALUE: Final = b"v" * 8192
 _ALL_KEYS: Final = {"key": PREFIX + b"keys/", "range_end": PREFIX + b"keys0"}
@@ -37,10 +37,10 @@ _WEBSOCKET: Final = {
 class Churn:
     """A paced load on a proxy and its members. Calls may fail while a member is frozen; streams must continue."""
 
-    def __init__(self, proxy: Server, members: Sequence[Server]) -> None:
-        self._proxy = proxy
+    def __init__(self, proxy: str, members: Sequence[str], tls: Certificates) -> None:
+        self._proxy, self._tls = proxy, tls
         self._visited = itertools.cycle([server for member in members for server in (proxy, proxy, member)])
-        self._client = connect(proxy)
+        self._client = Client(proxy, tls)
         self._numbers = itertools.count()
         self._stopping = threading.Event()
         #: Each repeated activity, and the interval between its starts.
@@ -134,7 +134,7 @@ class Churn:
         """Log in, hold a lease, watch and upload on a new connection, then disconnect without cleaning up."""
         server, own_key = next(self._visited), PREFIX + b"visitors/%d" % next(self._numbers)
         watches, renewals = RequestFeed(), RequestFeed()
-        with Client(server.target, server.tls) as client, contextlib.ExitStack() as stack:
+        with Client(server, self._tls) as client, contextlib.ExitStack() as stack:
             stack.callback(watches.close)
             stack.callback(renewals.close)
             options = {
@@ -164,10 +164,9 @@ class Churn:
                 self._stopping.wait(self.succeeded["watch_without_reading"] % 4 * 5)
 
     def _https(self) -> contextlib.closing[http.client.HTTPSConnection]:
-        assert self._proxy.tls is not None
-        context = self._proxy.tls.client_context()
+        context = self._tls.client_context()
         return contextlib.closing(
-            http.client.HTTPSConnection(self._proxy.target, timeout=DEFAULT_TIMEOUT_SECONDS, context=context)
+            http.client.HTTPSConnection(self._proxy, timeout=DEFAULT_TIMEOUT_SECONDS, context=context)
         )
 
 
