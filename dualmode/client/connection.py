@@ -233,6 +233,11 @@ class UpstreamConnection(FlusherMember):
             self._http.set_narrow(True)
             self._flusher.mark(self)
 
+    @property
+    def has_backlog(self) -> bool:
+        """Whether the server has more to send than this process is taking."""
+        return self._is_narrow or self.withheld_responses > 0
+
     def _widen_if_calm(self) -> None:
         if self._is_narrow and not self._was_memory_short and not self.withheld_responses:
             self._is_narrow = False

@@ -80,7 +80,7 @@ def test_grpc_and_json_watches_receive_a_write(balancer, member):
         httpx.Client(verify=member.tls.client_context(), trust_env=False, timeout=30) as http,
     ):
         eventually(lambda: error_of(client.log_in, name="root", password="secret") is None, "a login")
-        watch = client.stream("Watch", {"create_request": {"key": b"a"}})
+        watch = client.stream("etcdserverpb.Watch/Watch", {"create_request": {"key": b"a"}})
         assert next(watch).created
         request = {"json": {"create_request": {"key": "YQ=="}}, "headers": {"Authorization": client.token}}
         with http.stream("POST", f"https://{balancer.target}/v3/watch", **request) as response:

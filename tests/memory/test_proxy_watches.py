@@ -1,14 +1,15 @@
 """Watches through a proxy that has TLS on both sides, in a cgroup with the smallest supported memory limit."""
 
+import asyncio
 import os
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
 
+import grpc
 import pytest
 
 import dualmode
+from dualmode.api import etcdserverpb as pb
 from tests.campaigns.comparison.memory import limited, own_cgroup
-from tests.harness.grpc_client import Client
+from tests.harness.grpc_client import Client, stream_call
 from tests.harness.servers import make_certificates, start_dualmode, start_proxy
 
 pytestmark = [pytest.mark.slow, pytest.mark.full, pytest.mark.timeout(900)]
@@ -58,25 +59,36 @@ def test_many_users_get_large_events(site):
         direct.UserGrantRole(user=name, role="root")
     direct.AuthEnable()
     direct.log_in("root", "secret")
-    with ThreadPoolExecutor(USERS) as pool, ExitStack() as stack:
-        watches = []
-        for name in names:
-            client = stack.enter_context(Client(proxy.target, proxy.tls, PATIENCE_SECONDS)).log_in(name, "secret")
-            create = {"key": b"config", "range_end": b"confih", "prev_kv": True}
-            watches.append(client.stream("Watch", {"create_request": create}))
-            assert next(watches[-1]).created
+    tokens, tls = [direct.Authenticate(name=name, password="secret").token for name in names], proxy.tls
+    files = (tls.authority, tls.client_key, tls.client_certificate)
+    credentials = grpc.ssl_channel_credentials(*(file.read_bytes() for file in files))
+    request = pb.WatchRequest(create_request={"key": b"config", "range_end": b"confih", "prev_kv": True})
 
-        def value_sizes(watch):
-            sizes = []
+    async def value_sizes(token, created):
+        async with grpc.aio.secure_channel(
+            proxy.target, credentials, [("grpc.use_local_subchannel_pool", 1)]
+        ) as channel:
+            method = stream_call(channel, "/etcdserverpb.Watch/Watch", "WatchRequest", "WatchResponse")
+            watch, sizes = method([request], metadata=[("token", token)], timeout=PATIENCE_SECONDS), []
+            assert (await watch.read()).created
+            created.set()
             while len(sizes) < 2 + 1125:
-                sizes += [len(event.kv.value) for event in next(watch).events]
+                sizes += [len(event.kv.value) for event in (await watch.read()).events]
             return sizes
 
-        results = pool.map(value_sizes, watches)
-        for key in (b"config-a", b"config-b"):
-            direct.Put(key=namespace + key, value=bytes(1_000_000))
-        direct.DeleteRange(key=namespace + b"config/", range_end=namespace + b"config0")
-        assert sum(sizes == [1_000_000] * 2 + [0] * 1125 for sizes in results) == USERS
+    async def watch_and_write():
+        readers = []
+        async with asyncio.TaskGroup() as tasks:
+            for token in tokens:
+                created = asyncio.Event()
+                readers.append(tasks.create_task(value_sizes(token, created)))
+                await created.wait()
+            for key in (b"config-a", b"config-b"):
+                await asyncio.to_thread(direct.Put, key=namespace + key, value=bytes(1_000_000))
+            await asyncio.to_thread(direct.DeleteRange, key=namespace + b"config/", range_end=namespace + b"config0")
+        return [reader.result() for reader in readers]
+
+    assert sum(sizes == [1_000_000] * 2 + [0] * 1125 for sizes in asyncio.run(watch_and_write())) == USERS
 
 
 def test_a_mirror_and_another_watch_receive_a_large_deletion(site, caplog):
@@ -89,7 +101,7 @@ def test_a_mirror_and_another_watch_receive_a_large_deletion(site, caplog):
         client.mirror("jobs/") as jobs,
         Client(proxy.target, proxy.tls, PATIENCE_SECONDS) as other,
     ):
-        watch = other.stream("Watch", {"create_request": {"key": b"jobs/", "range_end": b"jobs0"}})
+        watch = other.stream("etcdserverpb.Watch/Watch", {"create_request": {"key": b"jobs/", "range_end": b"jobs0"}})
         assert next(watch).created
         direct.DeleteRange(key=namespace + b"jobs/", range_end=namespace + b"jobs0")
         jobs.wait_for(direct.Put(key=namespace + b"jobs/new").header.revision, timeout=PATIENCE_SECONDS)

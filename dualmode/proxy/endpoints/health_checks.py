@@ -70,6 +70,11 @@ class HealthChecker:
             return
         is_recent = trio.current_time() - connection.received_at < _RECENT_SECONDS
         is_silent = info.is_silent and not (connection.received_at > began and is_recent)
+        if info.is_silent and not is_silent and connection.has_backlog:
+            # The probe's response is queued behind others. Failing over would make the member send those again.
+            info = await upstreams.probe(connection.target)
+            if info.is_silent or not connection.is_open:
+                return
         upstreams.pool.record_health(connection, info.problem)
         is_selected = connection in upstreams.connections()
         if is_selected and upstreams.balancer is not None:

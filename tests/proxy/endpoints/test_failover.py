@@ -28,6 +28,7 @@ class FakeConnection:
     reason = "lost"
     reserved_for = None
     open_streams = 0
+    has_backlog = False
 
     def __init__(self, target: Url) -> None:
         self.target = target
@@ -117,6 +118,22 @@ async def test_a_silent_endpoint_is_disconnected_if_another_is_available() -> No
         previous = cluster.active
         await cluster.check_health(EndpointInfo(problem="no answer", is_silent=True))
         assert (previous.is_aborted, cluster.active.target) == (True, B)
+
+
+@pytest.mark.parametrize(("problem", "expected"), [("", A), ("it has no leader", B)])
+async def test_a_probe_that_waits_behind_the_proxys_own_backlog_is_repeated_on_another_connection(
+    problem: str, expected: Url, autojump_clock: MockClock
+) -> None:
+    async def time_out_while_data_arrives(connection: Any) -> EndpointInfo:
+        await trio.sleep(3)
+        connection.received_at, connection.has_backlog = trio.current_time(), True
+        return EndpointInfo(problem="no response", is_silent=True)
+
+    async with running() as cluster:
+        cluster.problems["a"] = problem
+        await HealthChecker(cluster.upstreams, time_out_while_data_arrives)._check(cluster.active)
+        await wait_all_tasks_blocked()
+        assert cluster.active.target == expected
 
 
 @pytest.mark.parametrize(("elapsed_seconds", "expected"), [(4.0, C), (6.0, B)])
