@@ -34,17 +34,21 @@ def member(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Server]:
     """A member with two users: root, and the certificate's user, who may access the keys from a to b."""
     start: Callable[..., Server] = request.param
     with start(tmp_path, flags=("--bcrypt-cost=4",)) as server:
-        admin = Client(server.target)
-        admin.UserAdd(name="root", password="r")
-        admin.UserGrantRole(user="root", role="root")
-        admin.UserAdd(name=CN, password="p w")
-        admin.RoleAdd(name="own")
-        own = authpb.Permission(permType=authpb.Permission.READWRITE, key=b"a", range_end=b"b")
-        admin.RoleGrantPermission(name="own", perm=own)
-        admin.UserGrantRole(user=CN, role="own")
-        admin.AuthEnable()
-        admin.close()
+        enable_users(server)
         yield server
+
+
+def enable_users(server: Server) -> None:
+    admin = Client(server.target)
+    admin.UserAdd(name="root", password="r")
+    admin.UserGrantRole(user="root", role="root")
+    admin.UserAdd(name=CN, password="p w")
+    admin.RoleAdd(name="own")
+    own = authpb.Permission(permType=authpb.Permission.READWRITE, key=b"a", range_end=b"b")
+    admin.RoleGrantPermission(name="own", perm=own)
+    admin.UserGrantRole(user=CN, role="own")
+    admin.AuthEnable()
+    admin.close()
 
 
 def start_proxy_with_credentials(
@@ -187,3 +191,27 @@ def test_a_proxy_certificate_that_names_a_user_is_refused(tmp_path: Path, tls: C
     with pytest.raises(ServerFailedError) as raised:
         start_proxy(tmp_path, "https://127.0.0.1:1", flags=flags)
     assert f"has the CN '{CN}'" in str(raised.value)
+
+
+@pytest.mark.slow
+def test_no_login_cached_response_or_watch_carries_over_to_a_new_cluster(
+    tmp_path: Path, member: Server, tls: Certificates
+) -> None:
+    """etcd does not refuse a token whose index it has yet to reach, but waits for that index."""
+    with Client(member.target).log_in("root", "r") as admin:
+        for _ in range(50):
+            admin.Put(key=b"a")
+    with (
+        start_proxy_with_credentials(tmp_path, member, tls, f"{CN}:p w", "--cache-bytes=100000") as proxy,
+        Client(proxy.target, tls) as client,
+    ):
+        watch = client.stream("etcdserverpb.Watch/Watch", {"create_request": {"key": b"a"}}, timeout_seconds=120)
+        assert next(watch).created
+        assert client.Range(key=b"a", serializable=True).count == 1
+        member.kill()
+        member.process.command += [f"--data-dir={tmp_path / 'new'}", "--initial-cluster-token=second"]
+        member.start()
+        enable_users(member)
+        assert watch.code() is grpc.StatusCode.UNAVAILABLE
+        assert grpc.StatusCode.DEADLINE_EXCEEDED not in errors_until_success(lambda: client.Put(key=b"a2"))
+        assert client.Range(key=b"a", serializable=True).count == 0

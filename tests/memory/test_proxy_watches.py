@@ -1,9 +1,12 @@
 """Watches through a proxy that has TLS on both sides, in a cgroup with the smallest supported memory limit."""
 
 import asyncio
+import base64
+import json
 import os
 
 import grpc
+import httpx
 import pytest
 
 import dualmode
@@ -91,11 +94,14 @@ def test_many_users_get_large_events(site):
     assert sum(sizes == [1_000_000] * 2 + [0] * 1125 for sizes in asyncio.run(watch_and_write())) == USERS
 
 
-def test_a_mirror_and_another_watch_receive_a_large_deletion(site, caplog):
+def test_a_mirror_and_other_watches_receive_a_large_deletion(site, caplog):
     proxy, direct, namespace = site
     fill(direct, namespace + b"jobs/", 100_000)
     files = {"ca_file": proxy.tls.authority, "cert_file": proxy.tls.nameless, "key_file": proxy.tls.nameless_key}
+    over_json = {"create_request": {"key": "am9icy8=", "range_end": "am9iczA="}}
     with (
+        httpx.Client(verify=proxy.tls.client_context(), trust_env=False, timeout=PATIENCE_SECONDS) as http,
+        http.stream("POST", f"{proxy.url}/v3/watch", json=over_json) as response,
         caplog.at_level("INFO", "dualmode"),
         dualmode.Client(proxy.url, **files, timeout=PATIENCE_SECONDS) as client,
         client.mirror("jobs/") as jobs,
@@ -103,8 +109,11 @@ def test_a_mirror_and_another_watch_receive_a_large_deletion(site, caplog):
     ):
         watch = other.stream("etcdserverpb.Watch/Watch", {"create_request": {"key": b"jobs/", "range_end": b"jobs0"}})
         assert next(watch).created
+        lines, keys = response.iter_lines(), [b"jobs/%095d" % one for one in range(100_000)]
+        assert json.loads(next(lines))["result"]["created"]
         direct.DeleteRange(key=namespace + b"jobs/", range_end=namespace + b"jobs0")
+        assert [event.kv.key for event in next(watch).events] == keys
+        assert [base64.b64decode(one["kv"]["key"]) for one in json.loads(next(lines))["result"]["events"]] == keys
         jobs.wait_for(direct.Put(key=namespace + b"jobs/new").header.revision, timeout=PATIENCE_SECONDS)
         assert len(jobs) == 1
-        assert [event.kv.key for event in next(watch).events] == [b"jobs/%095d" % one for one in range(100_000)]
     assert "reloading" not in caplog.text
