@@ -48,6 +48,9 @@ settings.load_profile("compiled" if IS_COMPILED else "same-examples")
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
+# By default structlog lets rich draw each logged traceback, which blocks a server in this process for seconds.
+_PLAIN_RENDERER = structlog.dev.ConsoleRenderer(colors=False, exception_formatter=structlog.dev.plain_traceback)
+structlog.configure(processors=[*structlog.get_config()["processors"][:-1], _PLAIN_RENDERER])
 
 # The suite starts hundreds of members and proxies, and imports are 90% of their start-up time.
 ServerProcess.start_child = staticmethod(forked.start_child)

@@ -11,7 +11,7 @@ import pytest
 from tests.harness.processes import free_port, is_listening
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_the_commands_that_local_cluster_prints_work_on_a_first_run_and_after_a_restart(tmp_path):
     ports = [free_port() for _ in range(6)]
     command = [sys.executable, "-m", "tools.local_cluster", "--dir", tmp_path / "a cluster"]

@@ -18,7 +18,7 @@ pb.RequestOp().HasField("request_putt")
 """
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.plain
 def test_mypy_rejects_misspelled_and_mistyped_fields(tmp_path):
     command = [sys.executable, "-m", "mypy", "--config-file=", "--follow-imports=silent", f"--cache-dir={tmp_path}"]

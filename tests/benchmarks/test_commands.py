@@ -54,7 +54,7 @@ def test_wrong_options_are_refused(arguments: list[str], message: str, tmp_path:
     assert message in result.output
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_every_reference_load_runs_and_leases_survive_a_leader_kill(tmp_path: Path) -> None:
     """The benchmark workloads run on three uncompiled ("plain") members.
 
@@ -71,7 +71,7 @@ def test_every_reference_load_runs_and_leases_survive_a_leader_kill(tmp_path: Pa
         )
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("arguments", "rows"),
     [(["proxy", "--program=etcd"], proxy.LOADS), (["workloads", "--shape=2x2"], workloads.WORKLOADS)],
@@ -82,7 +82,7 @@ def test_a_cpu_benchmark_measures_every_row(arguments: list[str], rows: dict[str
     assert row_names(output) == list(rows)
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_the_interference_benchmark_prints_a_row_for_every_phase() -> None:
     output = run("interference", "--program=plain", "--members=1", "--keys=100", "--seconds=0")
     assert row_names(output) == list(interference.PHASES)
@@ -94,7 +94,7 @@ def test_the_revisions_benchmark_measures_sizes_on_both_sides_of_the_apply_budge
     assert row_names(output) == [f"{size} changes" for size in (10, 30, 100, 200, 300)]
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_the_fixture_benchmark_saves_its_table_in_the_chosen_section(tmp_path, monkeypatch) -> None:
     monkeypatch.setattr(publishing, "PAGE", page := tmp_path / "page.md")
     page.write_text("<!-- other: begin --><!-- other: end -->")
@@ -103,7 +103,7 @@ def test_the_fixture_benchmark_saves_its_table_in_the_chosen_section(tmp_path, m
     assert page.read_text() == f"<!-- other: begin -->\n\n{output}\n<!-- other: end -->"
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_the_pauses_benchmark_measures_a_deleting_transaction() -> None:
     assert row_names(run("pauses", "--program=plain", "--scale=0.01", "--only=Txn")) == list(pauses.EVENTS)[1:2]
 

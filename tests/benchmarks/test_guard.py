@@ -27,7 +27,7 @@ def test_the_performance_guard_fails_on_a_twofold_slowdown_but_not_a_smaller_one
     assert ("SLOWER" in result.output) is bool(code)
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize("name", guard.GUARDED)
 def test_every_measurement_runs_and_has_a_baseline(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each workload of the performance guard runs at a reduced size, and guard.json records its expected cost."""

@@ -174,6 +174,7 @@ async def test_a_timeout_fails_the_call_and_notifies_the_server() -> None:
         await until(lambda: all(sink.events == [("reset", ErrorCode.CANCEL)] for sink in sinks))
 
 
+@pytest.mark.slow
 async def test_streams_carry_messages_both_ways() -> None:
     async with channel_to() as (channel, _):
         with await channel.stream("/s/stream") as stream:

@@ -47,6 +47,7 @@ async def test_a_watch_sees_what_other_tasks_put(etcd: Server) -> None:
             await stream.close_send()
 
 
+@pytest.mark.slow
 async def test_a_response_of_several_megabytes_is_received(etcd: Server) -> None:
     async with open_channel(etcd.url) as channel:
         value = b"v" * 1_000_000

@@ -83,6 +83,7 @@ def test_durations_round_trip_through_their_text(nanoseconds: int) -> None:
     assert parse_duration(format_duration(nanoseconds)) == nanoseconds
 
 
+@pytest.mark.slow
 @given(st.text(alphabet="0123456789.hmsnu\u00b5+-e ", max_size=12))
 def test_any_text_is_a_duration_or_a_value_error(text: str) -> None:
     try:

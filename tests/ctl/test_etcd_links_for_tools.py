@@ -26,7 +26,7 @@ def etcd_commands(directory: Path, size: int) -> dict[str, list[str]]:
     return commands
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize("size", [1, 3])
 def test_the_linked_etcd_commands_can_be_started_checked_and_stopped_as_pifpaf_does(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, size: int

@@ -78,7 +78,7 @@ def test_a_member_is_replaced_only_if_its_name_and_url_agree(tmp_path, name, rem
     assert printed.split() == ["remove", *removed]
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_the_manuals_runbooks_run_in_order_and_recover_from_each_injected_failure(tmp_path: Path) -> None:
     """The manual's shell blocks run as one script. Each heading in FAILURES first breaks the cluster.
 

@@ -57,6 +57,7 @@ def test_the_dashboard_uses_existing_metrics() -> None:
     assert shown - known == set()
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd is not installed")
 @pytest.mark.parametrize("unit", sorted(CONF.glob("*.service")), ids=lambda path: path.name)
 def test_systemd_units_are_valid_and_hardened(unit: Path, tmp_path: Path) -> None:

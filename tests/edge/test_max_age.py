@@ -82,6 +82,7 @@ async def test_a_call_in_transit_is_served_after_the_first_goaway_of_a_quiet_con
         assert (await peer.request(b"/"))[0] == 404
 
 
+@pytest.mark.slow
 async def test_every_connection_is_checked_within_one_round_of_ticks_even_while_others_close() -> None:
     """Revocation is checked at the same ticks as the age, and has a promised deadline."""
     open_at_tick: list[int] = []

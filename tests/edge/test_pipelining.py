@@ -61,6 +61,7 @@ async def test_pipelined_requests_are_not_served_recursively() -> None:
     assert depths[0] == depths[1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size_bytes", [LARGE_RESPONSE_BYTES, LARGE_RESPONSE_BYTES - 1])
 async def test_responses_pause_while_the_client_does_not_read(size_bytes: int) -> None:
     responder, count = LargeResponder(size_bytes), 1000

@@ -14,6 +14,7 @@ from tests.client.authentication import enable_authentication
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("options", [{}, {"auto_tls": True}], ids=["plain", "tls"])
 def test_leader_lookup_and_restart_work_with_authentication_enabled(options: Any) -> None:
     with dualmode.Cluster(**options) as cluster:
@@ -28,6 +29,7 @@ def test_leader_lookup_and_restart_work_with_authentication_enabled(options: Any
         assert len(cluster.followers) == 2
 
 
+@pytest.mark.full
 def test_leader_lookup_works_with_a_certificate_for_an_unknown_user(tmp_path: Path) -> None:
     ca = trustme.CA()
     issued = ca.issue_cert("etcd.example.org", common_name="stranger")
@@ -74,6 +76,7 @@ def test_leader_lookup_times_out_without_quorum() -> None:
             _ = cluster.leader
 
 
+@pytest.mark.full
 def test_a_start_without_quorum_names_the_missing_members() -> None:
     with dualmode.Cluster() as cluster:
         for member in cluster.members:

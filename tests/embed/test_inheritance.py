@@ -24,6 +24,7 @@ with dualmode.Member() as member:
 """
 
 
+@pytest.mark.slow
 def test_relative_paths_are_those_of_the_directory_in_which_the_member_was_created(tmp_path, monkeypatch):
     members = {}
     for name in ("first", "second"):
@@ -50,6 +51,7 @@ def test_clients_find_relative_certificates_from_another_directory(tmp_path, mon
         assert etcd.count("") == 0
 
 
+@pytest.mark.slow
 def test_only_relative_paths_need_the_directory_to_exist(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     temporary, relative = dualmode.Member(), dualmode.Member(data_dir="data")

@@ -30,6 +30,7 @@ BODY = bytes(1024 * 1024)
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("projects")]
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("loop", ["asyncio", "uvloop"])
 def test_concurrent_requests_lose_no_update_and_leave_no_lock_held(python: str, loop: str) -> None:  # noqa: F811
     port, paths = free_port(), ROUTES * 2

@@ -12,7 +12,7 @@ from tests.embed.programs import run_program
 from tests.harness.python_clients import CannotInstallError
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize("kind", [kind for kind in KINDS if kind.is_quick], ids=lambda kind: kind.name)
 def test_each_kind_of_host_program_can_start_and_use_a_member(kind: Kind, tmp_path: Path) -> None:
     """Each kind is a program with its packages and interpreter flags. It prints "used" once it has used a member."""

@@ -74,7 +74,7 @@ def http_request(url: str, method: str = "GET", data: bytes | None = None) -> tu
         return error.code, error.headers.get("Location") or error.read().decode()
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_the_fastapi_example_serves_requests_on_uvicorn_and_uvloop(python: str) -> None:
     port = free_port()
     command = [
@@ -109,7 +109,7 @@ def test_the_fastapi_example_serves_requests_on_uvicorn_and_uvloop(python: str) 
             etcd.delete("census")
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_the_fastapi_example_starts_and_stops_without_etcd(python: str) -> None:
     port = free_port()
     command = [python, "-m", "uvicorn", "service:app", "--port", str(port)]
@@ -117,7 +117,7 @@ def test_the_fastapi_example_starts_and_stops_without_etcd(python: str) -> None:
         assert [http_request(f"{url}/{path}")[0] for path in ("health", "flags")] == [503, 503]
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_the_flask_example_keeps_its_data_across_gunicorn_worker_restarts(python: str) -> None:
     port = free_port()
     command = [
@@ -140,7 +140,7 @@ def test_the_flask_example_keeps_its_data_across_gunicorn_worker_restarts(python
         assert len(json.loads(http_request(f"{url}/home/workers")[1])) >= 3
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_the_pytest_example_passes_under_xdist(python: str, tmp_path: Path) -> None:
     command = [python, "-m", "pytest", "-q", "-n", "2", "-p", "no:cacheprovider", "-c", str(tmp_path / "none.ini"), "."]
     (tmp_path / "none.ini").write_text("[pytest]\n")
@@ -148,7 +148,7 @@ def test_the_pytest_example_passes_under_xdist(python: str, tmp_path: Path) -> N
     assert "5 passed" in result.stdout, result.stdout + result.stderr
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_the_projects_pass_mypy(python: str, tmp_path: Path) -> None:
     """The manual's examples are checked too."""
     files = sorted(map(str, [*EXAMPLES.rglob("*.py"), *write_examples(tmp_path)[0]]))

@@ -787,6 +787,7 @@ def test_a_flood_of_frames_that_make_no_progress_closes_the_connection(idle: byt
     assert_closed_as_flood(wire)
 
 
+@pytest.mark.slow
 def test_data_and_elapsed_time_refill_the_allowance_for_frames_that_make_no_progress() -> None:
     """Only so many useless frames, such as 1-byte window updates, are allowed in a row. `half` is half that number."""
     half = window_update(0, 1) * (HTTP2_IDLE_FRAMES_BUDGET // 2)
@@ -804,6 +805,7 @@ def test_data_and_elapsed_time_refill_the_allowance_for_frames_that_make_no_prog
     assert wire.ended is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("engine", ["native", "h2"])
 def test_window_updates_for_a_large_response_are_no_flood(engine: str) -> None:
     """Go's client buffers megabytes, and returns the credit in small parts long after the server has sent the data."""

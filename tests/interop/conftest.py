@@ -41,7 +41,7 @@ def dualmode_ctl(server_pool: ServerPool, tmp_path_factory: pytest.TempPathFacto
         yield InProcessRunner(program, server, client, "ctl")
 
 
-@pytest.fixture(scope="session", params=["etcdctl-3.5", "etcdctl-3.4"])
+@pytest.fixture(scope="session", params=["etcdctl-3.5", pytest.param("etcdctl-3.4", marks=pytest.mark.full)])
 def shared_server_group(request: pytest.FixtureRequest, server_pool: ServerPool) -> Iterator[ServerGroup]:
     if request.param == "etcdctl-3.4":
         with open_pair(server_pool, request.param) as pair:

@@ -371,6 +371,7 @@ def test_token_invalidation_matches_etcd(clients: ClientPair) -> None:
     assert clients.compare_call("both", "Range", key=b"c").startswith("header")
 
 
+@pytest.mark.full
 def test_etcdctl_output_matches_etcd_with_authentication(clients: ClientPair) -> None:
     """Compare etcdctl's output for common commands."""
     etcd, tested = (client.server for client in clients.both())

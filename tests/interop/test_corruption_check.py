@@ -13,6 +13,7 @@ from tests.harness.secure_cluster import secure_cluster
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
 
 
+@pytest.mark.full
 def test_a_follower_that_cannot_read_its_store_exits_and_is_reported(tmp_path: Path) -> None:
     with secure_cluster(tmp_path, lambda name: [] if name == "proxy" else ["--corrupt-check-time=1s"]) as cluster:
         leader, follower = cluster.server("leader"), cluster.server("follower")

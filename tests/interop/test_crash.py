@@ -49,6 +49,7 @@ def test_the_check_detects_a_server_that_restarts_with_older_data(tmp_path: Path
             check_server(writers.ledger, client)
 
 
+@pytest.mark.full
 def test_a_growing_cluster_survives_the_crash_of_all_members(tmp_path: Path) -> None:
     """All members are killed after each addition. The first one must remember that it is no longer a quorum."""
     writers = ConcurrentWriters(PAIRS_AND_NEW_KEYS)

@@ -132,6 +132,7 @@ def manual(tmp_path, capsys):
         yield operator
 
 
+@pytest.mark.full
 def test_failed_members_of_a_manual_cluster(manual):
     cluster = manual.cluster
     status, output = manual.ctl("diagnose", via=["m1"])
@@ -170,6 +171,7 @@ def test_failed_members_of_a_manual_cluster(manual):
     manual.is_healthy_again()
 
 
+@pytest.mark.full
 def test_all_addresses_of_a_manual_cluster_change_as_the_manual_says(manual):
     cluster, members = manual.cluster, manual.cluster.members.values()
     for member in members:
@@ -200,6 +202,7 @@ def accepts_writes(operator, name):
     return True
 
 
+@pytest.mark.full
 def test_space_and_disks(manual):
     with manual.client("m1") as etcd:
         with ThreadPoolExecutor(20) as threads:
@@ -238,6 +241,7 @@ def test_space_and_disks(manual):
     manual.is_healthy_again()
 
 
+@pytest.mark.full
 def test_certificates_and_a_member_that_waits(manual, tmp_path):
     cluster, tls = manual.cluster, manual.cluster.tls
     ca = shutil.copy(make_certificates(tmp_path / "other").authority, tmp_path / "peer-ca.pem")
@@ -273,6 +277,7 @@ def test_certificates_and_a_member_that_waits(manual, tmp_path):
     manual.is_healthy_again()
 
 
+@pytest.mark.full
 def test_failed_members_of_an_unattended_cluster(tmp_path, capsys):
     with secure_cluster(tmp_path) as cluster:
         members = [cluster.prepare(name, "dualmode") for name in NAMES]

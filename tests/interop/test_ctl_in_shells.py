@@ -69,6 +69,7 @@ def test_certificates_can_be_read_from_pipes(server_pool: ServerPool, shell: She
     assert shell.run(f"etcdctl {flags} put piped 1; etcdctl {flags} get piped") == "OK\npiped\n1\n"
 
 
+@pytest.mark.full
 def test_a_password_is_read_from_standard_input(member: dualmode.Member, shell: Shell) -> None:
     """The newline is stripped, and empty input from a failed command does not create an unprotected account."""
     with dualmode.Member() as other:
@@ -150,6 +151,7 @@ def test_missing_tls_files_and_the_v2_api_are_refused(member: dualmode.Member, s
     assert shell.run("ETCDCTL_API=2 etcdctl get a 2>&1 || echo $?").startswith("Error: unsupported API version: 2")
 
 
+@pytest.mark.full
 def test_a_user_name_may_contain_a_colon(shell: Shell) -> None:
     """This requires the password to be passed separately."""
     with dualmode.Member() as other:

@@ -111,6 +111,7 @@ def accepts_writes(etcd: dualmode.Client) -> bool:
     return True
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("others", [(), ("b", "c")], ids=["restart", "failover"])
 def test_long_running_commands_survive_a_killed_member(others: tuple[str, ...], tmp_path: Path) -> None:
     """`watch`, `lease keep-alive`, `lock`, `elect` and `make-mirror` continue on another member or after a restart."""

@@ -97,6 +97,7 @@ def test_downgrade_and_the_revision_filters_of_etcdctl_3_6_work(
     assert ctl("get", "revisions/", "--prefix", f"--max-create-rev={later - 1}") == (0, "revisions/a\n1\n")
 
 
+@pytest.mark.full
 def test_hashkv_and_migrate_of_etcdutl_3_6_work(member: dualmode.Member, run: Callable[[str], str]) -> None:
     """A backup has the same hash as its member, and `migrate` accepts the target 3.5 but not 3.4."""
     output = run(

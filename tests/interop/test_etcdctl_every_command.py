@@ -219,6 +219,7 @@ def test_a_snapshot_can_be_saved_inspected_and_restored(pair: ServerGroup, tmp_p
         assert (tmp_path / str(number) / "member" / "snap" / "db").exists()
 
 
+@pytest.mark.full
 def test_check_datascale_succeeds(pair: ServerGroup) -> None:
     """The check writes 10,000 keys; the reported memory use is server-specific."""
     results = [_check(runner, "check datascale --load=s --auto-compact=true") for runner in pair.runners]

@@ -94,6 +94,7 @@ def normalize(code: int, out: str, error: str) -> tuple[int, str, list[str]]:
     return code, out, sorted({line for line in error.splitlines() if line.startswith("Error: ")})
 
 
+@pytest.mark.full
 def test_every_command_matches_etcdutl(
     directories: tuple[Path, Path], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

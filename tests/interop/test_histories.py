@@ -93,6 +93,7 @@ def test_a_member_of_the_old_cluster_is_refused_after_a_restore(cluster: Cluster
     eventually(lambda: keys(cluster, "m3") == ["kept", "since"], "m3 catches up")
 
 
+@pytest.mark.full
 def test_a_removal_in_the_old_cluster_does_not_stop_a_restored_member(cluster: Cluster) -> None:
     """The old cluster had replaced m2, so the restored m2 has an ID that was removed there."""
     cluster.kill("m2")
@@ -113,6 +114,7 @@ def test_a_removal_in_the_old_cluster_does_not_stop_a_restored_member(cluster: C
     cluster.ctl("put", "since", "1", via="m2")
 
 
+@pytest.mark.full
 def test_a_member_restored_alone_does_not_affect_the_running_cluster(cluster: Cluster) -> None:
     """Only m3 is restored from a backup. Whether it starts before or after its peers, they keep their newer data."""
     backup = save_snapshot(cluster)
@@ -134,6 +136,7 @@ def test_a_member_restored_alone_does_not_affect_the_running_cluster(cluster: Cl
     assert keys(cluster, "m1") == keys(cluster, "m2") == ["since"]
 
 
+@pytest.mark.full
 def test_members_restored_from_different_backups_do_not_mix(cluster: Cluster) -> None:
     older = save_snapshot(cluster, "older")
     cluster.ctl("put", "newer", "1")
@@ -151,6 +154,7 @@ def test_members_restored_from_different_backups_do_not_mix(cluster: Cluster) ->
     assert keys(cluster, "m1") == ["newer"]
 
 
+@pytest.mark.full
 def test_a_cloned_data_dir_is_detected_while_the_original_runs(cluster: Cluster) -> None:
     """This happens when a machine is cloned, or a directory is copied to add a member."""
     original = cluster.members["m3"]
@@ -197,6 +201,7 @@ def test_a_removed_member_cannot_rejoin(cluster: Cluster) -> None:
         removed.running.kill()
 
 
+@pytest.mark.full
 def test_an_old_member_exits_when_it_returns_to_a_cluster_restored_by_etcd(cluster: Cluster) -> None:
     """The restored etcd members do not report a data directory identity, unlike the peers that the member knew."""
     backup = save_snapshot(cluster)
@@ -223,6 +228,7 @@ def test_an_old_member_exits_when_it_returns_to_a_cluster_restored_by_etcd(clust
     assert keys(cluster, "m1") == ["since"]
 
 
+@pytest.mark.full
 def test_a_lost_member_can_be_replaced_with_the_logged_commands(cluster: Cluster) -> None:
     """With authentication enabled, the member cannot replace itself automatically."""
     for command in ("user add root:pw", "user grant-role root root", "auth enable"):

@@ -40,6 +40,7 @@ def names(operator, cause, meanwhile=lambda: time.sleep(0.5)):
     return text
 
 
+@pytest.mark.full
 def test_a_wiped_member_bootstraps_again(operator):
     """https://github.com/bitnami/containers/issues/50951"""
     operator.lose("m3")
@@ -47,6 +48,7 @@ def test_a_wiped_member_bootstraps_again(operator):
     assert "m3 is stopped" not in names(operator, "cluster ID mismatch|different clusters")
 
 
+@pytest.mark.full
 def test_a_member_is_added_again_with_its_old_data(operator):
     """https://github.com/etcd-io/etcd/issues/2676"""
     cluster, member = operator.cluster, operator.cluster.members["m3"]
@@ -57,6 +59,7 @@ def test_a_member_is_added_again_with_its_old_data(operator):
     names(operator, "old data")
 
 
+@pytest.mark.full
 def test_a_member_restarts_without_its_data(operator):
     """https://github.com/etcd-io/etcd/issues/3453"""
     operator.lose("m3")
@@ -64,6 +67,7 @@ def test_a_member_restarts_without_its_data(operator):
     names(operator, "m3 (has lost|was started without) its data")
 
 
+@pytest.mark.full
 def test_a_member_exits_at_each_start(operator, tmp_path):
     """https://github.com/etcd-io/etcd/issues/11949 and 13697, and other causes, which share a cluster to save time."""
     cluster, member = operator.cluster, operator.cluster.members["m3"]
@@ -87,6 +91,7 @@ def test_a_member_exits_at_each_start(operator, tmp_path):
     fails("m3 has exited: it was removed .* not in the member list")
 
 
+@pytest.mark.full
 def test_syncs_take_seconds(operator):
     """https://github.com/cybertec-postgresql/vip-manager/issues/69"""
     leader = operator.cluster.wait_for_leader()
@@ -100,6 +105,7 @@ def test_syncs_take_seconds(operator):
     names(operator, "a disk (is slow|has stopped)", write)
 
 
+@pytest.mark.full
 def test_certificates_are_copied_from_another_machine(operator, tmp_path):
     """https://github.com/etcd-io/etcd/issues/15949"""
     other = operator.cluster.tls.for_user("other-machine")  # It lacks this machine's address.
@@ -107,6 +113,7 @@ def test_certificates_are_copied_from_another_machine(operator, tmp_path):
     assert "force" not in names(operator, "mismatch|not valid for|key usage")
 
 
+@pytest.mark.full
 def test_the_server_certificates_cannot_be_verified(operator, tmp_path):
     """https://github.com/etcd-io/etcd/issues/15740, where they had expired."""
     status, output = operator.ctl("diagnose", tls=make_certificates(tmp_path / "other"))
@@ -115,6 +122,7 @@ def test_the_server_certificates_cannot_be_verified(operator, tmp_path):
     assert "member-down.md" not in output.out
 
 
+@pytest.mark.full
 def test_members_advertise_a_wrong_client_url(operator):
     """https://github.com/etcd-io/etcd/issues/2312"""
     url = f"http://127.0.0.1:{free_port()}"
@@ -124,6 +132,7 @@ def test_members_advertise_a_wrong_client_url(operator):
     operator.until(lambda report: "--advertise-client-urls" in str(report["findings"]), via=["m1"])
 
 
+@pytest.mark.full
 def test_nothing_compacts_until_the_quota_is_reached(operator):
     """https://github.com/shakenfist/shakenfist/issues/127"""
     with operator.client("m1") as etcd, contextlib.suppress(EtcdError):
@@ -132,6 +141,7 @@ def test_nothing_compacts_until_the_quota_is_reached(operator):
     assert "quota was exceeded" in names(operator, "not being compacted")
 
 
+@pytest.mark.full
 def test_a_member_restarts_with_other_urls(operator):
     """https://github.com/etcd-io/etcd/issues/1430"""
     member = operator.cluster.members["m3"]
@@ -144,6 +154,7 @@ def test_a_member_restarts_with_other_urls(operator):
     operator.is_healthy_again()
 
 
+@pytest.mark.full
 def test_stalling_leaders_cause_rapid_elections(operator):
     """https://github.com/etcd-io/etcd/issues/3779"""
     cluster = operator.cluster

@@ -39,6 +39,7 @@ def watchers(cluster: Cluster, name: str) -> int:
     return int(re.findall(r"^etcd_debugging_mvcc_watcher_total (\d+)", metrics, re.M)[0])
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("has_proxy", [False, True], ids=["direct", "proxy"])
 def test_no_watch_ends_when_the_leader_is_killed(tmp_path: Path, has_proxy: bool) -> None:
     """Slow disks make each election last until the watches reconnect. The long timeout rules out other elections."""

@@ -328,6 +328,7 @@ def test_the_test_matrix_covers_every_compatible_pair_of_option_user_transport_a
     assert [pair for pair in pairs if not any(pair <= row for row in rows)] == list(INCOMPATIBLE)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("event", EVENTS)
 def test_a_proxy_behaves_like_a_direct_connection(deployment: Deployment, event: str) -> None:
     """After `event`, such as a leader change or a token expiry, open watches on each proxy still deliver events.
@@ -362,6 +363,7 @@ def test_a_proxy_behaves_like_a_direct_connection(deployment: Deployment, event:
                 assert write(session) == [{"error": "dualmode: this proxy is read-only"}] * 2
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("deployment", ["simple", "jwt"], indirect=True, scope="module")
 @pytest.mark.parametrize("transport", TRANSPORTS)
 def test_every_kind_of_call_replaces_the_expired_token_of_a_certificate_user(

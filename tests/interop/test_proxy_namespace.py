@@ -138,6 +138,7 @@ COMMANDS = [
 ]
 
 
+@pytest.mark.full
 def test_command_output_matches_etcds_proxy(namespace: Namespace, etcd_namespace: Namespace) -> None:
     """`dualmode proxy --namespace` and `etcd grpc-proxy --namespace` give etcdctl the same output.
 

@@ -17,6 +17,7 @@ from tests.harness.python_clients import (
 pytestmark = pytest.mark.interop
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("client", CLIENTS, ids=lambda client: client.name)
 def test_every_client_feature_works(client: PythonClient, tmp_path: Path) -> None:
     try:

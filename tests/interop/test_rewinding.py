@@ -27,6 +27,7 @@ __all__ = ["member", "s3"]
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("start", [start_etcd, start_dualmode])
 def test_etcd_starts_from_a_prepared_file_with_the_sources_keys_and_leases(start, tmp_path):
     for name in ("source", "restored"):

@@ -45,6 +45,7 @@ def ctl_output(target: str, *arguments: str) -> str:
     return result.stdout.strip()
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("program", PROGRAMS)
 def test_the_gateway_fails_over_and_reuses_a_recovered_member(tmp_path: Path, program: str) -> None:
     with Cluster(tmp_path) as cluster:

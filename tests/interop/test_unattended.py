@@ -47,6 +47,7 @@ def test_a_newly_bootstrapped_cluster_renews_and_expires_leases(site: Site) -> N
         until(lambda: etcd.get("brief") is None)
 
 
+@pytest.mark.full
 def test_a_former_sole_voter_keeps_its_identity_while_it_replays_its_log(site: Site) -> None:
     """Member 0 starts alone, the cluster grows to three, and member 0 is killed.
 
@@ -69,6 +70,7 @@ def test_a_former_sole_voter_keeps_its_identity_while_it_replays_its_log(site: S
     assert site.wait_for_voters(0, 1, 2) == initial_ids
 
 
+@pytest.mark.full
 def test_lost_damaged_diverged_and_rolled_back_data_is_replaced(site: Site) -> None:
     """A member with bad data discards it and rejoins under a new ID, without an operator. `replaced` lists those.
 
@@ -123,6 +125,7 @@ def test_lost_damaged_diverged_and_rolled_back_data_is_replaced(site: Site) -> N
         etcd.put("last", "value")
 
 
+@pytest.mark.full
 def test_a_member_asks_for_a_new_identity_only_once_its_disk_has_space(site: Site) -> None:
     unshare_command()
     ids, member, disk = site.bootstrap(), site.members[2], site.data_dir(2)
@@ -137,6 +140,7 @@ def test_a_member_asks_for_a_new_identity_only_once_its_disk_has_space(site: Sit
     assert replaced(ids, site.wait_for_voters(0, 1, 2)) == ["m2"]
 
 
+@pytest.mark.full
 def test_the_cluster_grows_shrinks_and_follows_new_addresses(site: Site) -> None:
     """Members join, leave and update their peer URLs by themselves when --cluster-size or their ports change.
 
@@ -162,6 +166,7 @@ def test_the_cluster_grows_shrinks_and_follows_new_addresses(site: Site) -> None
         until(lambda: {member.name: list(member.peer_urls) for member in etcd.members()} == expected)
 
 
+@pytest.mark.full
 def test_after_quorum_loss_members_wait_for_force_new_cluster_or_an_intact_backup(site: Site) -> None:
     """With two of three directories lost, members wait for --force-new-cluster instead of restoring an older backup.
 
@@ -205,6 +210,7 @@ def test_after_quorum_loss_members_wait_for_force_new_cluster_or_an_intact_backu
         etcd.get("leased", revision=revision)
 
 
+@pytest.mark.full
 def test_a_static_cluster_replaces_a_lost_member_and_switches_to_cluster_hosts(site: Site) -> None:
     """`listed=True` starts a member with --initial-cluster; otherwise it finds its peers with --cluster-hosts.
 
@@ -236,6 +242,7 @@ def test_a_static_cluster_replaces_a_lost_member_and_switches_to_cluster_hosts(s
     assert replaced(repaired, site.wait_for_voters(0, 1, 2)) == ["m1"]
 
 
+@pytest.mark.full
 def test_a_cluster_started_from_copies_runs_apart_from_the_original(site: Site, tmp_path: Path) -> None:
     """The copies have the same names, token and CA, and differ only in their addresses. The original then restarts."""
     ids = site.bootstrap()
@@ -271,6 +278,7 @@ def roll_m1_back_while_m2_has_the_last_write(site: Site) -> dict[str, int]:
     return ids
 
 
+@pytest.mark.full
 def test_writes_that_a_rollback_has_lost_raise_an_alert_and_can_be_exported(site: Site) -> None:
     ids = roll_m1_back_while_m2_has_the_last_write(site)
     site.launch(0, 1, flags=FREQUENT_SNAPSHOTS)
@@ -288,6 +296,7 @@ def test_writes_that_a_rollback_has_lost_raise_an_alert_and_can_be_exported(site
     assert "\ndualmode_member_has_lost_writes 0" in site.get(2, "/metrics").text
 
 
+@pytest.mark.full
 def test_a_rollback_loses_nothing_if_the_members_wait_for_witnesses(site: Site) -> None:
     roll_m1_back_while_m2_has_the_last_write(site)
     site.launch(0, 1, flags=NEEDS_WITNESSES)
@@ -296,6 +305,7 @@ def test_a_rollback_loses_nothing_if_the_members_wait_for_witnesses(site: Site) 
     assert site.has(0, "last")
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("flags", [(), FREQUENT_SNAPSHOTS], ids=["append", "snapshot"])
 def test_a_manual_member_with_lost_writes_exits_instead_of_following_the_leader(site: Site, flags) -> None:
     """It asks for no reports, so only the leader's messages can show the loss."""
@@ -311,6 +321,7 @@ def test_a_manual_member_with_lost_writes_exits_instead_of_following_the_leader(
     site.put(0, "unharmed")
 
 
+@pytest.mark.full
 def test_a_start_anyway_file_without_effect_is_logged_when_it_is_deleted(site: Site) -> None:
     path = site.data_dir(0) / "start-anyway"
     path.parent.mkdir(mode=0o700, parents=True)
@@ -332,6 +343,7 @@ def lose_m2_while_m1_is_behind(site: Site) -> None:
     site.kill(0, 2)
 
 
+@pytest.mark.full
 def test_waiting_members_show_their_logs_refuse_the_wrong_survivor_and_start_on_request(site: Site) -> None:
     lose_m2_while_m1_is_behind(site)
     (site.data_dir(0) / "start-anyway").touch()  # It was not created during the wait.
@@ -351,6 +363,7 @@ def test_waiting_members_show_their_logs_refuse_the_wrong_survivor_and_start_on_
     assert not (site.data_dir(0) / "start-anyway").exists()
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("was_visible", [True, False])
 def test_a_longer_log_is_given_up_for_a_forced_cluster_only_on_request(site: Site, was_visible: bool) -> None:
     lose_m2_while_m1_is_behind(site)
@@ -377,6 +390,7 @@ def assert_waits_to_give_up_its_log(site: Site, number: int) -> None:
     assert not (site.data_dir(number) / "member.old").exists()
 
 
+@pytest.mark.full
 def test_a_member_that_is_newer_than_the_forced_copy_neither_leads_nor_gives_up_its_log(site: Site) -> None:
     site.bootstrap()
     site.stop(0)
@@ -436,6 +450,7 @@ def silent_host(site: Site) -> Iterator[tuple[str, ...]]:
         yield ("--cluster-hosts=" + ",".join(f"localhost:{port}" for port in ports),)
 
 
+@pytest.mark.full
 def test_the_original_of_a_forced_copy_keeps_its_log_after_a_start_without_witnesses(site: Site) -> None:
     force_a_copy_and_reattach_the_original(site, 0, FREQUENT_SNAPSHOTS)
     for _ in range(30):
@@ -448,6 +463,7 @@ def test_the_original_of_a_forced_copy_keeps_its_log_after_a_start_without_witne
     assert "loading a snapshot" not in (site.directory / "m0.log").read_text()
 
 
+@pytest.mark.full
 def test_the_leader_of_a_revived_old_cluster_stops_when_the_forced_one_returns(site: Site) -> None:
     force_a_copy_and_reattach_the_original(site, 0)
     (site.directory / "old m1").rename(site.data_dir(3))
@@ -458,6 +474,7 @@ def test_the_leader_of_a_revived_old_cluster_stops_when_the_forced_one_returns(s
         assert_waits_to_give_up_its_log(site, number)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("forced", [0, 1], ids=["in its place", "on another machine"])
 def test_the_original_of_a_forced_copy_keeps_its_log_and_leaves_the_cluster_alone(site: Site, forced: int) -> None:
     force_a_copy_and_reattach_the_original(site, forced)
@@ -469,6 +486,7 @@ def test_the_original_of_a_forced_copy_keeps_its_log_and_leaves_the_cluster_alon
     assert [site.has(0, key) for key in ("newer", "forced", "later")] == [False, True, True]
 
 
+@pytest.mark.full
 def test_a_forced_cluster_grows_beside_a_member_that_was_forced_separately(site: Site) -> None:
     lose_m2_while_m1_is_behind(site)
     shutil.rmtree(site.data_dir(2))
@@ -490,6 +508,7 @@ def test_a_forced_cluster_grows_beside_a_member_that_was_forced_separately(site:
     assert not (site.data_dir(2) / "member.old").exists()
 
 
+@pytest.mark.full
 def test_forcing_without_the_unattended_options_protects_a_longer_log_too(site: Site) -> None:
     lose_m2_while_m1_is_behind(site)
     site.launch(1, flags=FORCE, listed=True)
@@ -498,6 +517,7 @@ def test_forcing_without_the_unattended_options_protects_a_longer_log_too(site: 
     assert_waits_to_give_up_its_log(site, 0)
 
 
+@pytest.mark.full
 def test_a_cluster_is_not_forced_until_its_record_is_saved(site: Site) -> None:
     lose_m2_while_m1_is_behind(site)
     member_dir = site.data_dir(1) / "member"
@@ -509,6 +529,7 @@ def test_a_cluster_is_not_forced_until_its_record_is_saved(site: Site) -> None:
     assert {path: path.read_bytes() for path in member_dir.glob("wal/*.wal")} == log
 
 
+@pytest.mark.full
 def test_forcing_that_is_repeated_after_a_crash_still_protects_a_longer_log(site: Site) -> None:
     """The second attempt finds a log that has grown by the first one's entries, beyond the end of m0's."""
     lose_m2_while_m1_is_behind(site)
@@ -524,6 +545,7 @@ def test_forcing_that_is_repeated_after_a_crash_still_protects_a_longer_log(site
     assert_waits_to_give_up_its_log(site, 0)
 
 
+@pytest.mark.full
 def test_members_that_all_lost_the_end_of_their_logs_advise_forcing(site: Site) -> None:
     site.bootstrap(flags=("--unsafe-no-fsync=false",))  # Only synced writes are missed.
     segments = [path for number in range(3) for path in site.data_dir(number).glob("member/wal/*.wal")]
@@ -541,6 +563,7 @@ def test_members_that_all_lost_the_end_of_their_logs_advise_forcing(site: Site) 
     site.wait_for_voters(0, 1, 2)
 
 
+@pytest.mark.full
 def test_an_old_majority_waits_beside_a_new_cluster(site: Site) -> None:
     site.bootstrap()
     site.kill(0, 1, 2)

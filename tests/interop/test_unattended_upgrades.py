@@ -9,9 +9,10 @@ from tests.campaigns.comparison.programs import CHECKOUT, oracle
 from tests.harness.processes import environment
 from tests.harness.servers import make_certificates
 from tests.harness.site import open_site, until
+from tests.tiers import full_except
 from tools.released_tests import missing_commits
 
-RELEASES = ["08eb9d1", "6fdc78d4", "d5191ac3"]
+RELEASES = ["08eb9d1", "6fdc78d4", "d5191ac3", "7db2a359"]
 pytestmark = [
     pytest.mark.interop,
     pytest.mark.slow,
@@ -54,8 +55,8 @@ def back_up(site, program):
         subprocess.run([*program.command, "backup", *words], check=True, env=environment(), timeout=90)
 
 
-@pytest.mark.parametrize("is_forced", [False, True], ids=["founded", "forced"])
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("is_forced", full_except([False, True], True), ids=["founded", "forced"])
+@pytest.mark.parametrize("release", full_except(RELEASES, "7db2a359"))
 def test_a_cluster_and_its_backups_are_upgraded_and_downgraded(site, previous, is_forced):
     ids = site.bootstrap()
     if is_forced:
@@ -74,6 +75,7 @@ def test_a_cluster_and_its_backups_are_upgraded_and_downgraded(site, previous, i
     assert not list(site.directory.glob("m?/member.old"))
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("release", ["6fdc78d4"])
 def test_two_members_that_have_paired_up_without_the_third_are_upgraded(site):
     ids = site.bootstrap()
@@ -85,6 +87,7 @@ def test_two_members_that_have_paired_up_without_the_third_are_upgraded(site):
         assert site.wait_for_voters(0, 1, 2) == ids
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("release", ["6fdc78d4"])
 def test_a_forcing_from_before_the_upgrade_protects_a_longer_log_under_either_release(site, previous):
     site.bootstrap()

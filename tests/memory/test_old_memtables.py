@@ -30,6 +30,7 @@ async def start_read(member, method, request):
     return reader, await reader.start(method, request)
 
 
+@pytest.mark.full
 async def test_the_longest_waiting_readers_fail_instead_of_keeping_more_memtables(tmp_path):
     """Each reader would keep about 24 MiB."""
     flags = (f"--memory-limit-bytes={256 << 20}", "--unsafe-no-fsync")

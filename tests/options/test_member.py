@@ -163,6 +163,7 @@ async def test_an_idle_watch_gets_progress_notifications_at_the_given_interval(
                 assert not (await watch.receive()).events
 
 
+@pytest.mark.slow
 async def test_auth_token_ttl_and_bcrypt_cost_are_applied(tmp_path: Path, clock: trio.testing.MockClock) -> None:
     """A token survives 900 idle seconds but not 1,100. The password hash in the WAL starts with its cost, 05."""
     async with member_client(tmp_path, "--auth-token-ttl=1000", "--bcrypt-cost=5") as etcd:

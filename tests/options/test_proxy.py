@@ -98,6 +98,7 @@ async def test_proxy_read_timeout_fails_a_request_without_a_response(autojump_cl
         assert trio.current_time() - started_at == pytest.approx(7, abs=0.7)
 
 
+@pytest.mark.slow
 async def test_proxy_failure_wait_delays_the_reuse_of_a_failed_endpoint(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:

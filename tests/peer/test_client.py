@@ -260,6 +260,7 @@ async def tls_and_plaintext_server(peer: Peer, authority: trustme.CA) -> AsyncIt
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_connections_made_with_old_certificates_are_closed() -> None:
     peer, certificates = Peer(), ReloadableCredentials(trustme.CA())
     async with tls_and_plaintext_server(peer, certificates.authority) as (url, _):
@@ -275,6 +276,7 @@ async def test_connections_made_with_old_certificates_are_closed() -> None:
         await client.close()
 
 
+@pytest.mark.slow
 async def test_an_in_flight_call_survives_a_certificate_reload() -> None:
     """The peer delays its version response until `may_respond` is set. The old connection closes only afterwards."""
     peer, certificates = Peer(), ReloadableCredentials(trustme.CA())

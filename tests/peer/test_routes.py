@@ -107,6 +107,7 @@ async def test_invalid_requests_get_the_same_errors_as_from_etcd(
     assert not node.receiver.messages
 
 
+@pytest.mark.slow
 async def test_a_removed_member_is_notified_of_its_removal(node: PeerNode) -> None:
     node.receiver.removed.add(B)
     response = await http_request(node, "POST", "/raft", HEARTBEAT, **peer_headers())
@@ -271,6 +272,7 @@ async def test_the_promote_endpoint_maps_errors_to_the_same_statuses_as_etcd(nod
     assert (await http_request(node, "GET", "/members/promote/7")).status_code == 405
 
 
+@pytest.mark.slow
 async def test_the_lease_endpoints_renew_and_describe_a_lease(node: PeerNode) -> None:
     """The fake service behind the endpoints has lease 5, granted for 60 s, with 9 s left and the key "k"."""
     body = pb.LeaseKeepAliveRequest(ID=5).SerializeToString()

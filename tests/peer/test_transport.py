@@ -70,6 +70,7 @@ async def test_two_members_exchange_messages(tmp_path: Path) -> None:
         assert b.transport.peers[A].counters.received_bytes > 500
 
 
+@pytest.mark.slow
 async def test_a_peer_that_cannot_be_dialled_is_present_while_it_posts_messages(tmp_path: Path) -> None:
     async with running_peer(A, tmp_path) as a, running_peer(B, tmp_path) as b:
         a.transport.add_peer(B, [f"unix://{tmp_path}/former-address"])

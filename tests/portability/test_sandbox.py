@@ -16,6 +16,7 @@ pytestmark = [
 ]
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("error", ["ENOSYS", "EPERM"])
 def test_members_replicate_flush_restart_and_report_without_optional_system_calls(tmp_path, error):
     program = (sys.executable, "-P", str(Path(__file__).with_name("sandbox.py")), error, "member")

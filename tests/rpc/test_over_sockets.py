@@ -195,6 +195,7 @@ async def test_a_stream_reports_an_error_after_its_messages(engine: str) -> None
     await with_client(engine, use)
 
 
+@pytest.mark.slow
 @engines
 async def test_a_server_stream_delivers_all_responses_in_order(engine: str) -> None:
     def use(channel: grpc.Channel) -> list[int]:

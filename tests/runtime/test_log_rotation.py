@@ -37,6 +37,7 @@ def records(directory):
     return [json.loads(line) for text in texts for line in text.splitlines()]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("compress", "suffix"), [("false", ".log"), ("true", ".log.gz")])
 def test_full_files_are_renamed_and_keep_every_line(tmp_path, compress, suffix):
     directory = tmp_path / "new"
@@ -46,6 +47,7 @@ def test_full_files_are_renamed_and_keep_every_line(tmp_path, compress, suffix):
     assert [record["number"] for record in records(directory)] == list(range(1200))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("limit", "rotated"), [('"maxbackups": 1', 1), ('"maxage": 7', 2), ('"maxage": 0', 3)])
 def test_only_this_logs_rotated_files_are_deleted(tmp_path, limit, rotated):
     others = ["m-audit.log", "m2-2001-01-01T00-00-00.000.log"]
@@ -68,6 +70,7 @@ def test_a_log_that_cannot_be_renamed_continues_and_reports_that_once(tmp_path, 
     assert len(records(tmp_path)) == 601
 
 
+@pytest.mark.slow
 def test_forked_workers_share_a_log(tmp_path):
     program = """if True:
         import os, sys, threading

@@ -68,6 +68,7 @@ def test_a_limit_below_the_minimum_is_a_condition_until_it_is_raised():
         assert not conditions.current()
 
 
+@pytest.mark.slow
 def test_growth_of_resident_memory_frees_cycles():
     class Cycle:
         pass

@@ -16,6 +16,7 @@ def test_varint_matches_protobuf(number: int) -> None:
     assert varint(number) == expected
 
 
+@pytest.mark.slow
 @given(st.integers(0, (1 << 64) - 1), st.binary(max_size=3))
 @example((1 << 64) - 1, b"\xff")
 def test_read_varint_returns_the_value_and_end_offset(number: int, tail: bytes) -> None:

@@ -80,6 +80,7 @@ async def test_a_waiting_task_is_woken_once(nursery: trio.Nursery) -> None:
     nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 def test_no_module_resets_a_trio_event_by_replacing_it() -> None:
     """Replacing an event loses any wake-up in between, and strands its other waiters."""
     offenders = []

@@ -102,7 +102,7 @@ def test_a_member_with_its_own_wal_directory_is_emptied(tmp_path: Path) -> None:
     assert "2 passed" in output, output
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_a_member_starts_over_in_its_process_without_waiting_for_clients(tmp_path: Path) -> None:
     output = _run_pytest(SAME_PROCESS, tmp_path)
     assert "8 passed" in output, output

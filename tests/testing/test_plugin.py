@@ -179,7 +179,7 @@ def test_a_project_that_uses_the_plugin_passes(text: str, count: int, tmp_path: 
     assert f"{count} passed" in output, output
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_the_plugin_can_use_an_already_running_etcd(tmp_path: Path) -> None:
     with dualmode.Member() as member, member.client() as etcd:
         output = _run_pytest(BASIC_PROJECT, tmp_path, "--etcd-endpoints", member.url)

@@ -79,6 +79,7 @@ def test_fails_without_a_member():
 """
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("ending", ["", "assert False", "raise KeyboardInterrupt"])
 def test_an_existing_etcd_is_left_empty(ending, tmp_path):
     with dualmode.Member() as member, member.client() as etcd:
@@ -93,6 +94,7 @@ def test_fixtures_with_session_scope_can_build_on_the_member(tmp_path):
     assert "error" not in output, output
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("is_external", [False, True])
 def test_the_sessions_member_alone_is_not_emptied_between_tests(is_external, tmp_path):
     with dualmode.Member() as member, member.client() as etcd:

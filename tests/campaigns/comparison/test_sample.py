@@ -57,12 +57,14 @@ def report_of(text: str, program: Program, directory: Path) -> Report:
     return judge(day, run_day(day, program, ETCD, directory / "run"), {"etcd": []}, judges_costs=False)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("name", DAYS)
 def test_a_day_has_no_failure(name: str, tmp_path: Path) -> None:
     report = report_of(DAYS[name], CHECKOUT, tmp_path)
     assert report.unexpected == [], "\n".join(report.lines)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(("load", "path"), [("large-puts", "direct"), ("watchers", "direct"), ("readers", "proxy")])
 def test_a_heavy_load_succeeds_within_a_real_memory_limit(load: str, path: str) -> None:
     if not os.access(memory.own_cgroup() or "", os.W_OK):
@@ -72,6 +74,7 @@ def test_a_heavy_load_succeeds_within_a_real_memory_limit(load: str, path: str) 
     assert result.exit_code == 0, result.output
 
 
+@pytest.mark.full
 def test_a_server_that_refuses_large_values_is_reported(tmp_path: Path) -> None:
     package = tmp_path / "dualmode"
     package.mkdir()
@@ -85,6 +88,7 @@ def test_a_server_that_refuses_large_values_is_reported(tmp_path: Path) -> None:
     assert report.unexpected == [f"{step}: Put fails, unlike etcd" for step in steps]
 
 
+@pytest.mark.full
 def test_the_command_compares_three_programs() -> None:
     if missing_commits([LAST_RELEASE]):
         pytest.skip("needs the git history")

@@ -15,6 +15,7 @@ from tests.harness.secure_cluster import secure_cluster
 pytestmark = [pytest.mark.slow, pytest.mark.interop]
 
 
+@pytest.mark.full
 def test_a_follower_with_a_flipped_bit_exits_and_the_cluster_continues(tmp_path: Path) -> None:
     value = Random(1).randbytes(20_000)
     with secure_cluster(tmp_path) as cluster:

@@ -13,6 +13,7 @@ from tests.campaigns.damage.trials import COMPLETE, Trial, ViolationError, plan,
 pytestmark = [pytest.mark.slow, pytest.mark.interop]
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("origin", ORIGINS)
 def test_a_member_with_a_damaged_file_serves_complete_data_or_fails_with_a_reason(origin: str, tmp_path: Path) -> None:
     """`run` damages a file and starts the member twice. It raises on any other outcome."""
@@ -22,6 +23,7 @@ def test_a_member_with_a_damaged_file_serves_complete_data_or_fails_with_a_reaso
     assert any(outcome != (COMPLETE, COMPLETE) for outcome in outcomes), "no trial damaged any data"
 
 
+@pytest.mark.full
 def test_the_damage_check_detects_missing_keys(tmp_path: Path) -> None:
     """The trial expects the keys of a later state than its directory holds. The damage itself is harmless."""
     killed, stopped = build("fresh", tmp_path)

@@ -28,6 +28,7 @@ def keys_outside_namespace(client: Client) -> list[tuple[bytes, bytes, int]]:
     return [(kv.key, kv.value, kv.version) for kv in kvs if not kv.key.startswith(PREFIX)]
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("upstream_fixture", "transport", "share_watches", "seed"),
     [

@@ -15,6 +15,7 @@ from tests.harness.servers import start_etcd, start_member
 pytestmark = pytest.mark.interop
 
 
+@pytest.mark.full
 def test_a_member_whose_entries_pause_responds_as_etcd_does(tmp_path: Path) -> None:
     with (
         start_etcd(tmp_path, flags=FAST) as etcd,
@@ -23,6 +24,7 @@ def test_a_member_whose_entries_pause_responds_as_etcd_does(tmp_path: Path) -> N
         assert_no_difference(etcd, dualmode, seed=15)
 
 
+@pytest.mark.full
 def test_members_whose_entries_pause_keep_the_same_state_as_etcd(tmp_path: Path) -> None:
     with Cluster(tmp_path) as cluster:
         cluster.start_new({"e1": "etcd", "d1": pausing_member.COMMAND, "d2": pausing_member.COMMAND}, FLAGS)

@@ -10,7 +10,7 @@ import pytest
 from tests.campaigns.isolation.run import Plan, run
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_a_misbehaving_client_does_not_disturb_other_clients(tmp_path: Path) -> None:
     """One client misbehaves in every known way at the leader and at a proxy. `run` returns the problems others saw.
 

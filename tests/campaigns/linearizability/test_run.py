@@ -12,7 +12,7 @@ from tests.campaigns.sim.trace import Violation
 pytestmark = pytest.mark.interop
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize("members", [1, 3])
 def test_a_short_run_with_failing_members_is_linearizable(members: int, tmp_path: Path) -> None:
     """`run` loads real members while it injects faults, and raises if the history is not linearizable."""
@@ -20,7 +20,7 @@ def test_a_short_run_with_failing_members_is_linearizable(members: int, tmp_path
     assert statistics["calls done"]
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.plain
 @pytest.mark.parametrize(
     ("bug", "faults", "message"),

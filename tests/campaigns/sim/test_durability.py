@@ -40,6 +40,7 @@ def releases_early(kind: MessageType, is_to_itself: bool = False) -> Callable[[M
     return inject_bug
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("inject_bug", "violation"),
     [

@@ -14,6 +14,7 @@ from tests.campaigns.sim.node import MemberProcess
 from tests.campaigns.sim.plan import Plan
 from tests.campaigns.sim.run import run_plan
 from tests.campaigns.sim.scenarios import SEEDS, in_every_member, single_fault_plan
+from tests.tiers import full_except
 
 #: The simulation replaces methods of the members' classes, which compiled code does not allow.
 pytestmark = [pytest.mark.plain, pytest.mark.slow]
@@ -39,6 +40,7 @@ def lease_plan(seed: int, etcd_members: int) -> Plan:
     )
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("inject_bug", "plan", "violation"),
     [
@@ -67,7 +69,7 @@ def test_a_broken_member_is_detected(
     pytest.fail(f"{len(SEEDS)} runs did not report {violation!r}")
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", full_except(range(3), 0))
 def test_no_write_times_out_during_a_rolling_restart_with_slow_links(seed: int) -> None:
     """The simulated network keeps its usual delays, but not its rare 50-fold ones. Every member stops at least once."""
     plan = replace(single_fault_plan(seed, "rolling restart"), seconds=10.0, writers=6, lease_holders=0, watchers=1)

@@ -76,7 +76,7 @@ print(run_seed(int(sys.argv[1])).digest)
 """
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize("seed", [5, 8])
 def test_a_seed_gives_the_same_run_in_every_process(seed: int) -> None:
     """The digest is a hash of all events of a simulation. It depends on the seed, not on PYTHONHASHSEED or speed."""
@@ -192,7 +192,7 @@ def proposals_are_sent_twice(process: MemberProcess) -> None:
 NO_ELECTIONS: dict[str, Any] = {"faults": {"slow disk": 1}, "delay_seconds": 0.002}
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("prepare", "violation", "changes"),
     [
@@ -233,7 +233,7 @@ def stores_do_not_wait_for_the_log(process: MemberProcess) -> None:
     wal.sync = lambda: None
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_a_store_that_persists_entries_before_the_wal_is_detected() -> None:
     """The simulation passes as is, but must report a violation if the key-value store can get ahead of the Raft log."""
     plan = frequent_faults_plan(0, members=1, writers=1, slow_syncs=0.0, faults={"crash during a file operation": 1})
@@ -243,7 +243,7 @@ def test_a_store_that_persists_entries_before_the_wal_is_detected() -> None:
     assert is_detected(plans, prepare=in_every_member(stores_do_not_wait_for_the_log))
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_runs_without_injected_bugs_pass() -> None:
     """This is the control for the bug-injection tests: the simulation with frequent faults reports no violation."""
     outcome = run_plan(frequent_faults_plan(0))

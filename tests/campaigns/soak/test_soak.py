@@ -16,6 +16,7 @@ MINUTES = 10
 ALLOWED_GROWTH = {"objects": 900, "blocks": 3000}
 
 
+@pytest.mark.full
 def test_leases_and_watches_do_not_leak(tmp_path: Path) -> None:
     """Load alternates with idle periods. When idle, no lease or watch remains, and memory use does not keep growing."""
     result = run_with_idle_periods(tmp_path, ROUNDS, MINUTES, seed=7)

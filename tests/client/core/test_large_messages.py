@@ -13,6 +13,7 @@ from tests.client.programs import Program, on_every_loop
 from tests.harness.servers import Server
 
 
+@pytest.mark.slow
 def test_large_messages_complete_without_waiting_for_a_liveness_probe(monkeypatch: pytest.MonkeyPatch) -> None:
     """Window updates are sent and used immediately."""
     monkeypatch.setattr(session, "_SHORTEST_SILENCE_SECONDS", 3600.0)
@@ -23,6 +24,7 @@ def test_large_messages_complete_without_waiting_for_a_liveness_probe(monkeypatc
         assert sum(len(kv.value) for kv in etcd.get_prefix("long/")) == 4_000_000
 
 
+@pytest.mark.slow
 @on_every_loop
 def test_unread_watches_block_no_call(run: Callable[[Program], None], etcd: Server) -> None:
     async def program() -> None:

@@ -38,6 +38,7 @@ def member() -> Iterator[dualmode.Member]:
         yield member
 
 
+@pytest.mark.slow
 @on_every_loop
 def test_calls_beyond_the_servers_stream_limit_all_get_a_response(
     run: Callable[[Program], None], member: dualmode.Member

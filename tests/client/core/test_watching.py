@@ -261,7 +261,7 @@ def test_a_thread_may_close_a_watch_that_a_task_reads(run: Callable[[Program], N
     run(program)
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_5000_blocking_watches_use_at_most_10_descriptors(shared_member: dualmode.Member) -> None:
     before = len(os.listdir("/dev/fd"))
     with shared_member.client(timeout=60) as client:
@@ -272,7 +272,7 @@ def test_5000_blocking_watches_use_at_most_10_descriptors(shared_member: dualmod
         assert len(os.listdir("/dev/fd")) - before <= 10
 
 
-@pytest.mark.slow
+@pytest.mark.full
 async def test_after_a_snapshot_restore_a_watch_fails_and_a_mirror_reloads(tmp_path: Path) -> None:
     data, backup = tmp_path / "data", tmp_path / "backup.db"
     with dualmode.Member(data_dir=data, unsafe_no_fsync=True) as member, member.client(timeout=60) as client:

@@ -9,6 +9,7 @@ from dualmode.client.core import session
 from tests.client.programs import on_every_driver
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_unread_event", [False, True])
 @on_every_driver
 def test_a_write_succeeds_once_after_a_restart_that_blocked_the_loop(run, has_unread_event, monkeypatch):

@@ -47,7 +47,7 @@ def test_a_mocked_method_keeps_its_signature() -> None:
     assert typing.get_type_hints(dualmode.Client.put)["return"] is dualmode.PutResult
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_mirror_lookups_with_str_keys_pass_strict_type_checking(tmp_path: Path) -> None:
     pytest.importorskip("mypy")
     (program := tmp_path / "lookups.py").write_text(LOOKUPS)

@@ -168,6 +168,7 @@ def test_a_lock_works_without_a_with_block(run, etcd: Server) -> None:
     run(program)
 
 
+@pytest.mark.slow
 @on_every_driver
 def test_snapshot_alarm_defragment_and_member_update_calls_succeed(run, etcd: Server, tmp_path: Path) -> None:
     async def program(open_client: OpenClient) -> None:
@@ -342,6 +343,7 @@ def test_an_error_can_be_passed_between_processes(error: dualmode.EtcdError) -> 
     assert result.retry_after_seconds == error.retry_after_seconds
 
 
+@pytest.mark.slow
 def test_an_interrupted_watch_is_logged_and_resumes(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO, "dualmode")
     with dualmode.Member() as member, member.client() as client, client.watch("a") as events:

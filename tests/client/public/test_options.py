@@ -132,7 +132,7 @@ def test_a_user_logs_in_once_and_again_when_authentication_is_enabled() -> None:
         assert methods.count("Authenticate") == 2
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_endpoints_follow_the_membership_and_the_leader_can_be_moved() -> None:
     with dualmode.Cluster() as cluster:
         first, target = cluster.followers

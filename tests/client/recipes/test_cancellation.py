@@ -163,6 +163,7 @@ def _open_calls(client: dualmode.AsyncClient) -> int:
     return sum(connection.session.call_count for pool in client.cluster.link._shared.values() for connection in pool)
 
 
+@pytest.mark.slow
 def test_a_released_lock_leaves_no_background_thread(etcd: dualmode.Client) -> None:
     for _ in range(20):
         with etcd.lock("a"):

@@ -49,7 +49,7 @@ async def count_under_lock(endpoints: list[str], done: list[int], stop: threadin
         await run_concurrently(work, work)
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_workers_on_every_driver_exclude_each_other_while_members_fail() -> None:
     """Holders increment a counter, so an overlap would leave its value behind its version."""
     stop, done = threading.Event(), {driver: [] for driver in (blocking, on_asyncio, on_trio)}

@@ -227,6 +227,7 @@ def test_closing_the_client_stops_the_function(shared_member):
             assert loop.wait(60)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("library", ["asyncio", "trio"])
 def test_a_cancellation_at_any_point_leaves_nothing(shared_member, library, patient_cleanup):
     """The blocks are cancelled later and later, until the function has run."""

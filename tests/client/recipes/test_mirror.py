@@ -85,6 +85,7 @@ def test_a_mirror_reports_the_differences_after_a_compaction(run, url: str, pref
     assert seen[3:6] == [("a", True), ("b", False), ("d", False)]
 
 
+@pytest.mark.slow
 def test_a_mirror_survives_a_failing_callback_and_a_fork(
     etcd: Server, prefix: str, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -192,6 +192,7 @@ def test_a_program_without_logging_is_told_why_it_waits():
     assert "the registration of 'a'" in line
 
 
+@pytest.mark.slow
 def test_misuse_is_refused_and_a_forked_child_leaves_the_key_alone(shared_member):
     key = unique("web")
     with shared_member.client() as client:

@@ -74,6 +74,7 @@ def test_h2_is_chosen_and_a_client_without_alpn_gets_none(certs: Certificates) -
         assert server.alpn == chosen
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not Path("/proc/self/statm").exists(), reason="needs /proc")
 def test_a_session_does_not_keep_the_memory_of_its_largest_input(certs):
     def resident_bytes():

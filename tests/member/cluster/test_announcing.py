@@ -32,6 +32,7 @@ def put(key: bytes) -> pb.PutRequest:
 # --- Announcing -------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", [None, "3.4.0", "3.6.0"])
 async def test_members_announce_themselves_in_a_format_that_all_support(tmp_path: Path, version: str | None) -> None:
     """To announce is to publish a name and client URLs through the Raft log. `version` is the cluster version."""

@@ -18,7 +18,7 @@ def change_record(member, revision):
         backend.flush()
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_a_member_that_missed_a_compaction_serves_only_if_its_data_is_right():
     with dualmode.Cluster() as cluster, cluster.leader.client() as etcd:
         leader, revision = cluster.leader, etcd.put("a", "right").revision

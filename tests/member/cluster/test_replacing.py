@@ -140,8 +140,8 @@ async def test_a_member_that_the_operator_removed_does_not_add_itself_because_of
     assert ReplacementRecord(tmp_path).read(9) is None
 
 
+@pytest.mark.full
 @pytest.mark.plain
-@pytest.mark.slow
 def test_a_replacement_through_the_client_api_is_resumed_after_a_power_cut() -> None:
     changes = {"is_unattended": False, "proxy_command": (), "applications": (), "fault_seconds": 3.0}
     outcome = run_seed(2, **SHORT | changes | {"procedures": ("interrupt_replacement",)})

@@ -2,12 +2,15 @@
 
 import math
 
+import pytest
+
 from dualmode.api import etcdserverpb as pb
 from dualmode.member.kv import slow_reads
 from dualmode.runtime import conditions
 from tests.memory.site import running_site
 
 
+@pytest.mark.slow
 async def test_only_a_slow_one_is_reported_with_its_client_and_size(tmp_path, monkeypatch):
     reports = []
     monkeypatch.setattr(conditions, "recur", lambda problem, evidence, *_, **__: reports.append((problem, evidence)))

@@ -61,6 +61,7 @@ def random_steps(staged, rng):
         yield from staged.delete_range(*sorted(rng.sample(KEYS, 2)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_reads_are_exact_while_revisions_are_staged_published_and_abandoned(store, seed):
     rng, caches = Random(seed), ReadCaches(store)
@@ -98,6 +99,7 @@ def test_a_staged_deletion_discards_no_count_and_no_other_range(store):
     assert caches.past.start == 1
 
 
+@pytest.mark.slow
 def test_the_counts_do_not_keep_the_keys_of_a_very_large_revision(store):
     counts = Counts(store)
     tracemalloc.start()

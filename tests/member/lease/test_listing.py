@@ -118,6 +118,7 @@ async def test_listing_leases_skips_the_keys_that_one_permission_covers(member: 
     assert member.rows_by_iteration.total() <= 2
 
 
+@pytest.mark.slow
 @counts_rows
 async def test_many_leases_are_listed_in_steps_as_of_one_moment(member: Member) -> None:
     for lease_id in range(1, MANY + 1):

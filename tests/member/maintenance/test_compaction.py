@@ -63,6 +63,7 @@ async def test_compaction_hashes_match_etcd(tmp_path: Path, monkeypatch: pytest.
     assert hashes == [(755366161, -1, 10), (3823519991, 6, 10), (1373776107, 9, 10)]
 
 
+@pytest.mark.slow
 @pytest.mark.plain
 @pytest.mark.parametrize(("steps", "busy_share"), [(100, 0.25), pytest.param(3000, 0.44, marks=pytest.mark.slow)])
 async def test_a_long_compaction_pauses_less_than_a_short_one(

@@ -2,6 +2,8 @@
 
 from pathlib import Path
 
+import pytest
+
 from dualmode.api import etcdserverpb as pb
 from dualmode.member.replica.open_member import open_member
 from dualmode.member.state import requests
@@ -33,6 +35,7 @@ async def interrupt_deletion(directory: Path, is_logged: bool) -> None:
     opened.close()
 
 
+@pytest.mark.slow
 async def test_a_deletion_that_the_log_has_lost_leaves_no_trace(tmp_path: Path) -> None:
     await interrupt_deletion(tmp_path, is_logged=False)
     async with running_member(tmp_path, forced_peer_urls=("http://localhost:2380",)) as member:

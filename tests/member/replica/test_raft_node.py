@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+import pytest
 import trio.testing
 
 from dualmode.api import etcdserverpb as pb
@@ -16,6 +17,7 @@ from tests.member.harness import QUICK_DISK, RecordingPeers, running_member
 LEARNER_ID = 77
 
 
+@pytest.mark.slow
 async def test_a_backlog_is_sent_in_windows_that_a_peer_stream_can_hold(tmp_path: Path) -> None:
     """A learner lacks three windows of entries. Each acknowledgement releases one window, until it has them all."""
     peers = RecordingPeers()

@@ -21,6 +21,7 @@ from tests.member.state.kv.transactions import TRANSACTIONS, fields_of
 PUT = etcdserverpb.PutRequest(key=b"key", value=b"value", lease=7).SerializeToString()
 
 
+@pytest.mark.slow
 @given(
     key=st.binary(min_size=1, max_size=40),
     value=st.integers(0, 20_000),
@@ -92,6 +93,7 @@ def test_an_authenticated_put_is_decoded_by_the_fast_path() -> None:
     assert type(requests.decode(requests.encode(requests.PUT, message, 2**62, Caller("alice", 5))).request) is SimplePut
 
 
+@pytest.mark.slow
 @given(st.integers(0, 40), st.binary(max_size=3))
 def test_malformed_entries_are_decoded_as_by_protobuf(length: int, tail: bytes) -> None:
     """A truncated entry with any suffix gives the same request or error, unless only etcd could decode it."""

@@ -78,6 +78,7 @@ async def test_a_trailers_only_error_is_forwarded_as_trailers_only() -> None:
         assert stream.trailers == ()  # a trailers-only response
 
 
+@pytest.mark.slow
 async def test_streams_pass_both_ways_with_large_messages() -> None:
     async with proxied() as (channel, _, _, _):
         with await channel.stream("/any/Stream") as stream:
@@ -365,6 +366,7 @@ async def test_clients_share_reserved_connections_beyond_the_limit(monkeypatch: 
         assert (len(member.server.connections), upstreams.ready.open_streams) == (3, 0)
 
 
+@pytest.mark.slow
 async def test_unread_responses_do_not_use_up_the_members_limit_for_other_clients() -> None:
     """A member limits the queued response bytes of each connection, so a client that does not read gets its own.
 

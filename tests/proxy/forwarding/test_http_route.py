@@ -384,6 +384,7 @@ async def test_a_truncated_response_is_not_presented_as_complete() -> None:
         assert not response.endswith(b"0\r\n\r\n")
 
 
+@pytest.mark.slow
 async def test_upstream_connections_are_reopened_when_certificates_change() -> None:
     tls: Any = SimpleNamespace(settings=SimpleNamespace(server_name=""), context=lambda now: context)
     target = parse_address("https://127.0.0.1:1")

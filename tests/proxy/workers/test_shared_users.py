@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
+
 from dualmode.proxy.workers.shared_users import SharedUsers
 
 
+@pytest.mark.slow
 def test_a_busy_worker_evicts_only_its_own_older_tokens():
     users = SharedUsers(2)
     users.write(1, "other", "zoë")

@@ -43,6 +43,7 @@ def port_of(proxy: Server) -> int:
     return int(proxy.target.rpartition(":")[2])
 
 
+@pytest.mark.full
 def test_workers_share_the_port_and_a_crashed_one_is_replaced(tmp_path: Path, etcd: Server) -> None:
     """The replacement starts with fresh counters. A second proxy cannot join the port, and shutdown releases it."""
     with start_proxy(tmp_path, etcd.url, flags=TWO_WORKERS) as proxy:

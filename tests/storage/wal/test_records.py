@@ -39,6 +39,7 @@ def test_the_first_record_matches_etcd() -> None:
     assert records.frame(records.CRC, 0, None) == bytes.fromhex("04000000000000840804100000000000")
 
 
+@pytest.mark.slow
 @given(ENTRIES)
 def test_entry_encoding_matches_gogoproto(entry: LogEntry) -> None:
     message = raftpb.Entry(Type=entry.type, Term=entry.term, Index=entry.index)
@@ -71,6 +72,7 @@ def test_hard_state_encoding_matches_gogoproto(term: int, vote: int, commit: int
     assert encode_hard_state((term, vote, commit)) == message.SerializeToString()
 
 
+@pytest.mark.slow
 @given(NUMBERS, NUMBERS)
 def test_snapshot_record_encoding_matches_gogoproto(index: int, term: int) -> None:
     message = walpb.Snapshot(index=index, term=term)

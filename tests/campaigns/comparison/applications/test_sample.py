@@ -21,6 +21,7 @@ SAMPLE = {
 BEHIND_PROXIES = {"recover/everything-lost"}
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("event", SAMPLE)
 def test_applications_work_without_a_restart(event: str, tmp_path: Path) -> None:
     unshare_command()

@@ -20,7 +20,7 @@ def test_every_bug_can_be_planted() -> None:
     assert len({bug.name for bug in BUGS}) == len(BUGS)
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_a_search_runs_the_copy_with_the_bug(tmp_path: Path) -> None:
     """With this bug most interval reads raise KeyError. The failure must come from the copy."""
     bug = Bug(
@@ -33,7 +33,7 @@ def test_a_search_runs_the_copy_with_the_bug(tmp_path: Path) -> None:
     assert str(tmp_path) in finding.violation
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize("bug", INVENTED_BUGS, ids=lambda bug: bug.name)
 def test_needless_errors_and_delays_are_found(tmp_path: Path, bug: Bug) -> None:
     """Most seeds expose each of these."""

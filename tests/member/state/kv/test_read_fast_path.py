@@ -45,6 +45,7 @@ def test_the_fast_path_declines_all_but_short_lists_of_plain_single_key_reads(me
     assert fast_path.parse_gets(message, 3) is None
 
 
+@pytest.mark.slow
 @given(st.lists(st.binary(min_size=1, max_size=123), min_size=1, max_size=5), st.data())
 def test_corrupted_bytes_are_declined_or_parsed_as_by_protobuf(keys: list[bytes], data: st.DataObject) -> None:
     """With a changed byte or a truncated end, a message is never misread as a valid or different request."""
