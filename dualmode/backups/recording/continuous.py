@@ -50,8 +50,9 @@ class ContinuousBackup:
         self._recorders: list[Recorder] = []
         #: The start of the next chain, if the last snapshot is from a sound member.
         self._announced: tuple[Segment, int, list[Row]] | None = None
-        #: Neither is later than the last snapshot, so that no change can fall in between.
-        self._auth_state: tuple[bool, int] | None = None
+        #: The users of each running chain's backup, and the epoch of the last one. Neither is read after its snapshot,
+        #: so that no change can fall in between.
+        self._auth_states: dict[Recorder, tuple[bool, int] | None] = {}
         self._epoch_id = ""
         #: Whether the last backup that was stored is from an isolated or corrupt member.
         self._is_doubtful = False
@@ -74,9 +75,9 @@ class ContinuousBackup:
         def on_stored() -> None:
             self._is_doubtful = self._announced is None
             if self._announced is not None:
-                self._auth_state = auth_state
                 self._stored_until = max(self._stored_until, self._started_at)
-                self._begin(*self._announced)
+                recorder = self._begin(*self._announced)
+                self._auth_states[recorder] = auth_state
 
         return take(self._plan, self._save, progress, self._announce, on_stored, self._has_no_chain)
 
@@ -94,7 +95,7 @@ class ContinuousBackup:
             with suppress(LocationError):  # The snapshot matters more.
                 self._location.write(first.path, data)
 
-    def _begin(self, first: Segment, cluster_id: int, rows: list[Row]) -> None:
+    def _begin(self, first: Segment, cluster_id: int, rows: list[Row]) -> Recorder:
         upstream = self._source.upstream()
         follower = Follower(upstream, first, cluster_id, rows, time.time, self._epoch_id)
         for superfluous in self._recorders[1:]:  # It has not caught up in a whole period.
@@ -103,6 +104,7 @@ class ContinuousBackup:
         recorder = Recorder(upstream, follower, output, self._recorders)
         self._recorders = [*self._recorders, recorder]
         recorder.thread.start()
+        return recorder
 
     def wait(self, deadline: float) -> None:
         """Return at the `time.monotonic` value `deadline`, or earlier if a snapshot is needed."""
@@ -116,8 +118,14 @@ class ContinuousBackup:
                 return
             if now >= auth_at:
                 auth_at = now + self._upload_seconds
-                if self._upstream.auth_state() not in (None, self._auth_state):
+                if self._has_outdated_users():
                     return
+
+    def _has_outdated_users(self) -> bool:
+        # A restore has the users of the running chain's backup, even if there is a later one whose own chain broke.
+        if not self._recorders:
+            return False
+        return self._upstream.auth_state() not in (None, self._auth_states[self._recorders[-1]])
 
     def _needs_snapshot(self) -> bool:
         # On a full disk, a snapshot prunes, and allows the current chain to expire in its turn.
@@ -132,6 +140,7 @@ class ContinuousBackup:
         ended = [recorder for recorder in self._recorders if not recorder.thread.is_alive()]
         self._recorders = [recorder for recorder in self._recorders if recorder not in ended]
         for recorder in ended:
+            del self._auth_states[recorder]
             # The chain has no other file and gets none. This empty one would only exempt its backup from --keep.
             if recorder.last_segment.number == 0:
                 with suppress(LocationError):

@@ -166,8 +166,12 @@ class Scenario:
 
     def force(self):
         def forced(lost, epoch_id):
-            revision = lost.revision - self.random.choice([0, 0, 3])
-            return lost.forced(max(revision, lost.compacted, lost.first_revision), epoch_id)
+            revision = max(lost.revision - self.random.choice([0, 0, 3]), lost.compacted, lost.first_revision)
+            # The first epoch has no ID, so a survivor that lacks some writes of every backup resembles a wiped one.
+            backed_up = [backup.revision for backup in read_histories(self.world.location).listing.backups]
+            resembles_wipe = not any(0 < one <= revision for one in backed_up) and max(backed_up, default=0) > revision
+            self.world.may_be_ambiguous |= resembles_wipe and not lost.epochs.ids
+            return lost.forced(revision, epoch_id)
 
         self._recover(forced)
 
@@ -233,6 +237,9 @@ class Scenario:
         self.sleep(max(self._settled_at - world.now, AUTH_SNAPSHOT_SECONDS + world.upload_seconds + MARGIN_SECONDS))
         if checks.has_recent_damage or world.may_be_ambiguous:
             checks.check_location()
+            if world.may_be_ambiguous and not self.server.reports_epoch:  # It may still extend the old history.
+                self.kill_job()
+                self.sleep(3)
             self.back_up_by_hand()
             if world.may_be_ambiguous and checks.check_failure(read_all=True):
                 accept(world.location, read_histories(world.location).entries[-1].backup.name, time.time())

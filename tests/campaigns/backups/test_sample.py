@@ -124,6 +124,21 @@ def test_a_full_disk_is_pruned_only_if_an_intact_backup_remains_and_the_job_can_
     play(DIRECTORY_SEED, script)
 
 
+def test_changed_users_are_backed_up_again_if_their_chain_breaks_and_the_previous_one_continues():
+    def script(scenario, world):
+        scenario.sleep(2)
+        scenario.change_users()
+        first = scenario.job.downloaded
+        assert world.stepped.wait_for(lambda: scenario.job.downloaded is not first, 20)
+        scenario.commit()
+        world.server.life.compact(world.server.life.revision)
+        scenario.sleep(20)
+        assert world.counts["broken chains"] == 1
+        assert scenario.checks.check_location().auth_revision == world.server.life.auth_revision
+
+    play(BUCKET_SEED, script)
+
+
 def test_an_idle_cluster_is_no_lag():
     def script(scenario, world):
         scenario.commit = lambda **_: None

@@ -54,6 +54,8 @@ class Process:
     status: str = ""
     #: The life and the revision of its last snapshot.
     downloaded: tuple | None = None
+    #: How many backups had been stored when it last listed them.
+    listed_backups: int = 0
 
 
 class World:
@@ -78,6 +80,8 @@ class World:
         self._chain_times, self.late_chains = {}, set()
         #: Whether the location may hold writes that no recovery has given up, so that an operator must choose.
         self.may_be_ambiguous = False
+        #: The life of each backup that has been stored.
+        self._backed_up = []
         self._store = Store(replica=Store(), on_put=lambda name: None)
         self._replace_system(patch, directory)
         (directory / "backups").mkdir()
@@ -154,6 +158,8 @@ class World:
     def _download(self, options, path, endpoint, check_space):
         saved = finish(save_snapshot(Connection(self.server, BlockingLink()), path, None, check_space))
         self.scheduler.process.downloaded = self.server.life, self.server.life.revision
+        unseen = self._backed_up[self.scheduler.process.listed_backups :]
+        self.may_be_ambiguous |= any(life is not self.server.life for life in unseen)  # It cannot supersede these.
         self._step("file", 0.2)
         return saved
 
@@ -192,14 +198,18 @@ class World:
         return call
 
     def _note(self, operation, arguments):
-        if operation == "write":
+        if operation == "sizes":
+            self.scheduler.process.listed_backups = len(self._backed_up)
+        elif operation == "write":
             self._note_segment(parse_segment(arguments[0].rpartition("/")[2]))
         elif (operation == "store" and self.location.path) or (operation == "mark" and "uploaded-" in arguments[0]):
             life, revision = self.scheduler.process.downloaded
+            self._backed_up.append(life)
             self.stored_revisions[life] = max(self.stored_revisions[life], revision)
             self.may_be_ambiguous |= life is not self.server.life  # The backup was in flight during a recovery.
-        elif operation == "mark" and "_isolated_0_" in arguments[0]:  # Its member never named its cluster.
-            self.may_be_ambiguous = True
+        elif operation == "mark" and "_isolated_" in arguments[0]:
+            # Such a backup supersedes nothing after a recovery, and its member may never have named its cluster.
+            self.may_be_ambiguous |= len(self.lives) > 1 or "_isolated_0_" in arguments[0]
         elif operation == "delete" and parse_name(arguments[0]):
             self.counts["backups pruned"] += 1
 
