@@ -52,7 +52,7 @@ class Process:
     #: When it last logged its lag, and what it shows in `systemctl status`.
     logged_lag_at: float = 0.0
     status: str = ""
-    #: The life and the revision of its last snapshot.
+    #: The life and the revision of its last snapshot, and `listed_backups` at that time.
     downloaded: tuple | None = None
     #: How many backups had been stored when it last listed them.
     listed_backups: int = 0
@@ -157,9 +157,8 @@ class World:
 
     def _download(self, options, path, endpoint, check_space):
         saved = finish(save_snapshot(Connection(self.server, BlockingLink()), path, None, check_space))
-        self.scheduler.process.downloaded = self.server.life, self.server.life.revision
-        unseen = self._backed_up[self.scheduler.process.listed_backups :]
-        self.may_be_ambiguous |= any(life is not self.server.life for life in unseen)  # It cannot supersede these.
+        process = self.scheduler.process
+        process.downloaded = self.server.life, self.server.life.revision, process.listed_backups
         self._step("file", 0.2)
         return saved
 
@@ -203,15 +202,20 @@ class World:
         elif operation == "write":
             self._note_segment(parse_segment(arguments[0].rpartition("/")[2]))
         elif (operation == "store" and self.location.path) or (operation == "mark" and "uploaded-" in arguments[0]):
-            life, revision = self.scheduler.process.downloaded
-            self._backed_up.append(life)
-            self.stored_revisions[life] = max(self.stored_revisions[life], revision)
-            self.may_be_ambiguous |= life is not self.server.life  # The backup was in flight during a recovery.
+            self._note_backup(*self.scheduler.process.downloaded)
         elif operation == "mark" and "_isolated_" in arguments[0]:
             # Such a backup supersedes nothing after a recovery, and its member may never have named its cluster.
             self.may_be_ambiguous |= len(self.lives) > 1 or "_isolated_0_" in arguments[0]
         elif operation == "delete" and parse_name(arguments[0]):
             self.counts["backups pruned"] += 1
+
+    def _note_backup(self, life, revision, listed_backups):
+        seen, unseen = self._backed_up[:listed_backups], self._backed_up[listed_backups:]
+        # A backup that begins a history cannot supersede one that it has not seen, and merges with it only afterwards.
+        self.may_be_ambiguous |= bool(unseen) and life not in seen
+        self.may_be_ambiguous |= life is not self.server.life  # It was in flight during a recovery.
+        self._backed_up.append(life)
+        self.stored_revisions[life] = max(self.stored_revisions[life], revision)
 
     def _note_segment(self, segment):
         taken_at = parse_stem(segment.stem).taken_at
