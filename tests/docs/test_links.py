@@ -39,6 +39,22 @@ def test_referenced_source_files_exist(page: Path) -> None:
     assert not [name for name in named if not any((ROOT / base / name).exists() for base in BASES)]
 
 
+#: The headings that the messages, alerts and chart of earlier releases name, as (page, anchor).
+RELEASED_HEADINGS = [
+    ("clusters.md", "changing-all-addresses"),
+    ("containers.md", "replacing-bitnamis-image"),
+    ("containers.md", "the-user"),
+    ("kubernetes.md", "installing"),
+    ("kubernetes.md", "resizing"),
+    ("limits.md", "prefix-quotas"),
+]
+
+
+@pytest.mark.parametrize(("page", "anchor"), RELEASED_HEADINGS)
+def test_a_heading_that_a_released_message_names_still_exists(page: str, anchor: str) -> None:
+    assert anchor in anchors(ROOT / "docs" / page)
+
+
 def test_the_sites_navigation_lists_every_page() -> None:
     listed = set(re.findall(r"[\w/-]+\.md", (ROOT / "mkdocs.yml").read_text()))
     assert {str(page.relative_to(ROOT / "docs")) for page in (ROOT / "docs").rglob("*.md")} <= listed
