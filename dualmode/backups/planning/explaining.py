@@ -36,6 +36,8 @@ def warnings_for(plan: Plan, state: PastState, is_newest: bool) -> list[str]:
         f"{one}. Other files have the same keys, but users and roles are those of {backup.name}" for one in problems
     ]
     if is_newest:
+        if state.entry != history.tip and not problems:
+            warnings.append(f"users and roles are those of {backup.name}, not of the later {history.tip.backup.name}")
         stranded = stranded_warnings(plan.histories)
         warnings += [f"if the cluster was wiped or set back, the newest state lacks data. {one}" for one in stranded]
         warnings += [f"a recovery left behind the changes up to {_end_of(one)}" for one in plan.left_behind(state)]

@@ -165,3 +165,10 @@ def test_a_backup_that_names_only_its_epoch_is_continued(site):
     site.cluster.compact()
     site.take()
     assert "history 2" not in site.run("list")
+
+
+def test_a_restore_says_that_it_lacks_the_users_of_a_later_backup(site):
+    chain = site.begin_chain()
+    manual = site.take()
+    site.write("a", chain)
+    assert f"not of the later {manual.name}" in site.run("prepare", "--dry-run")
