@@ -235,6 +235,7 @@ def test_a_lost_member_can_be_replaced_with_the_logged_commands(cluster: Cluster
         cluster.ctl(*command.split())
     cluster.user = "root:pw"
     cluster.kill("m3")
+    cluster.wait_for_leader_without("m3")
     lost = cluster.members["m3"]
     shutil.rmtree(lost.directory)
     initial = cluster.initial_cluster()

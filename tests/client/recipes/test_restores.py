@@ -1,6 +1,7 @@
 """Registrations and leader loops after a restore that brings back their former keys and leases."""
 
 import shutil
+from contextlib import suppress
 
 import pytest
 
@@ -34,7 +35,9 @@ def test_a_service_returns_after_a_restore(tmp_path, backup):
                 save()
             if backup == "former leases":
                 for lease in etcd.leases():
-                    etcd.revoke_lease(lease)
+                    with suppress(dualmode.EtcdError):  # The short lease may have ended during the restart.
+                        etcd.revoke_lease(lease)
+                    assert etcd.lease_info(lease) is None
                 wait_until(lambda: len(handles) > 1, 60, "it leads again")
             assert registration.update("new")
             for number in range(20):  # A watch notices a restore by the lower revision.
