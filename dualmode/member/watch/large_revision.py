@@ -11,7 +11,7 @@ has two chunks: the sub-revisions [1, 3) and [3, 4).
 
 from __future__ import annotations
 
-from collections import OrderedDict, deque
+from collections import Counter, OrderedDict, deque
 from collections.abc import Iterable, Sequence
 from typing import Final, Protocol
 
@@ -62,12 +62,14 @@ class Chunk:
 class EventsBody:
     """The events for the watchers of [low, high) that have the option bits `wants`."""
 
-    __slots__ = ("chunks", "high", "low", "size_bytes", "wants")
+    __slots__ = ("chunks", "high", "is_shared", "low", "size_bytes", "wants")
 
-    def __init__(self, low: bytes, high: bytes | None, wants: int) -> None:
+    def __init__(self, low: bytes, high: bytes | None, wants: int, is_shared: bool) -> None:
         self.low = low
         self.high = high
         self.wants = wants
+        #: Whether several watchers receive these events.
+        self.is_shared = is_shared
         self.chunks: list[Chunk] = []
         self.size_bytes = 0
 
@@ -121,8 +123,8 @@ class LargeRevision:
         self._cache = cache
         self._bounds = bounds
         self._chunk_bytes = chunk_bytes
-        kinds = dict.fromkeys((watcher.low, watcher.high, watcher.wants) for watcher in watchers)
-        self._bodies = {kind: EventsBody(*kind) for kind in kinds}
+        kinds = Counter((watcher.low, watcher.high, watcher.wants) for watcher in watchers)
+        self._bodies = {kind: EventsBody(*kind, is_shared=count > 1) for kind, count in kinds.items()}
         #: The bodies that `measure` has yet to enter in the index of keys and ranges.
         self._unindexed = list(self._bodies.values())
         self._keys: dict[bytes, list[EventsBody]] = {}
@@ -224,7 +226,7 @@ class LargeRevision:
     # --- Reading -----------------------------------------------------------------------------------------------
 
     def read(self, body: EventsBody, chunk: Chunk) -> bytes:
-        """Read, cache and return the encoded events of a chunk that is not cached. That is one step of work."""
+        """Read and return the encoded events of a chunk that is not cached. That is at most one step of work."""
         events: list[bytes] = []
         for sub, change in self._view.changes(chunk.start, chunk.end - chunk.start, 0):
             event = OutgoingEvent(self.revision, change)
@@ -235,5 +237,6 @@ class LargeRevision:
                 events.append(event.encoded(body.wants))
         data = b"".join(events)
         assert len(data) == chunk.size_bytes, "a view does not change"
-        self._cache.add(chunk, data)
+        if body.is_shared:  # Otherwise it would only evict chunks that have yet to be sent.
+            self._cache.add(chunk, data)
         return data

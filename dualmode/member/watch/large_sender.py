@@ -28,6 +28,8 @@ _MIN_COMPACTIONS: Final = 2
 _VIEW_BYTES: Final = 24 * 1024 * 1024
 #: An upper bound for the fields of a response other than its events.
 _HEAD_BYTES: Final = 64
+#: Seeking to a chunk and sending it cost as much as reading this many changes.
+_OVERHEAD_CHANGES: Final = 3
 
 
 class LargeSender:
@@ -59,6 +61,8 @@ class LargeSender:
         #: The backlogs that may be able to continue, in the order of their turns.
         self._ready: OrderedDict[Backlog, None] = OrderedDict()
         self._line: _Line | None = None
+        #: The changes and bytes that the current step may still read, or convert to JSON.
+        self._left_changes = self._left_bytes = 0
 
     @property
     def has_work(self) -> bool:
@@ -128,7 +132,7 @@ class LargeSender:
     # --- Sending -----------------------------------------------------------------------------------------------
 
     def step(self) -> None:
-        """Measure one step of a revision, and let streams take turns until one has cost a step of work."""
+        """Measure one step of a revision, and let streams take turns until they have cost a step of work."""
         if self._unmeasured:
             large = self._unmeasured[0]
             large.measure()
@@ -137,6 +141,7 @@ class LargeSender:
                 self._unmeasured.pop()
                 self._ready.update(self._holders[large])
         limit_bytes = self._delivery.sent_bytes + self._bounds.turn_bytes
+        self._left_changes, self._left_bytes = self._bounds.large_slice_changes, self._bounds.large_chunk_bytes
         for _ in range(self._bounds.slice_watchers):
             if not self._ready or self._take_turn(next(iter(self._ready))) or self._delivery.sent_bytes > limit_bytes:
                 break
@@ -144,7 +149,7 @@ class LargeSender:
             self._line = None
 
     def _take_turn(self, backlog: Backlog) -> bool:
-        """Continue the first ready backlog, and return whether that was a step of work."""
+        """Continue the first ready backlog, and return whether that has used up the step."""
         stream, transfer = backlog.stream, backlog.first
         assert transfer is not None, "an empty backlog is removed"
         if not transfer.large.is_measured:
@@ -166,10 +171,20 @@ class LargeSender:
         backlog.has_advanced = True
         message.watcher.is_quiet = False
         if is_line:
-            self._continue_line(backlog, transfer, message)
-            return True
+            return self._continue_line(backlog, transfer, message)
         self._ready.move_to_end(backlog)
-        return self._send_chunk(stream, transfer.large, message) or is_gateway
+        chunk = message.body.chunks[message.position]
+        was_read = self._send_chunk(stream, transfer.large, message)
+        if was_read or is_gateway:
+            return self._charge(chunk.end - chunk.start, chunk.size_bytes)
+        return False
+
+    def _charge(self, changes: int, size_bytes: int) -> bool:
+        """Count work of the current step, and return whether the step has no room for as much again."""
+        changes += _OVERHEAD_CHANGES
+        self._left_changes -= changes
+        self._left_bytes -= size_bytes
+        return self._left_changes < changes or self._left_bytes < size_bytes
 
     def _is_unread(self, stream: WatchStream) -> bool:
         return stream.stream.unsent_bytes > self._bounds.unsent_bytes
@@ -182,14 +197,14 @@ class LargeSender:
         if not message.is_started:
             message.is_started = True
             self._delivery.sent_bytes += len(message.head)
-            stream.stream.send_part(message.head, message.left_bytes)
+            data = message.head + data
         self._note_sent(message, chunk)
         stream.stream.send_part(data, message.left_bytes)
         stream.release_memory()
         return cached is None
 
-    def _continue_line(self, backlog: Backlog, transfer: Transfer, message: PartialResponse) -> None:
-        """Gather a message for a JSON stream, with at most one read, and send it if it is complete.
+    def _continue_line(self, backlog: Backlog, transfer: Transfer, message: PartialResponse) -> bool:
+        """Gather a message for a JSON stream, and send it if it is complete. Return whether the step is used up.
 
         The backlog keeps its turn until then, so only one such message is in memory without being charged.
         """
@@ -201,8 +216,8 @@ class LargeSender:
             chunk = chunks[len(line.parts)]
             cached = self.cache.get(chunk)
             line.parts.append(transfer.large.read(message.body, chunk) if cached is None else cached)
-            if cached is None:
-                return
+            if cached is None and self._charge(chunk.end - chunk.start, chunk.size_bytes):
+                return True
         if line.shared is None:
             flag = message.head[len(transfer.header) + len(watcher.id_field) :]
             line.shared, line.parts = SharedMessage(transfer.header, b"".join([flag, *line.parts])), []
@@ -214,6 +229,7 @@ class LargeSender:
             line.shared.json_lines.clear()
         backlog.stream.stream.send_shared(line.shared, watcher.id_field)
         backlog.stream.release_memory()
+        return self._charge(sum(chunk.count for chunk in chunks), sum(chunk.size_bytes for chunk in chunks))
 
     def _note_sent(self, message: PartialResponse, chunk: Chunk) -> None:
         message.position += 1
