@@ -75,6 +75,13 @@ class Leases:
         prefix = rows.attachment_prefix(lease_id)
         return [row[len(prefix) :] for row, _ in first(self._pending.rows(prefix + start, prefix_end(prefix)), limit)]
 
+    def first_key(self, lease_id: int, low: bytes, high: bytes | None) -> bytes | None:
+        """Return the first key in [low, high) that is attached to the lease, if any. A `high` of None is unbounded."""
+        prefix = rows.attachment_prefix(lease_id)
+        for row, _ in self._pending.rows(prefix + low, prefix_end(prefix) if high is None else prefix + high):
+            return row[len(prefix) :]
+        return None
+
     def view(self) -> AttachmentView:
         """Return the attachments as they are now, for reading them in steps. Only valid between batches."""
         return AttachmentView(self._pending.backend.view())

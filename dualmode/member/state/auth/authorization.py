@@ -42,7 +42,7 @@ ROOT_KINDS: Final = frozenset(
 class AttachedKeys(Protocol):
     """The keys attached to each lease (`storage.leases.Leases`)."""
 
-    def keys_from(self, lease_id: int, start: bytes, limit: int) -> list[bytes]: ...
+    def first_key(self, lease_id: int, low: bytes, high: bytes | None) -> bytes | None: ...
 
 
 class DisabledChecks(Protocol):
@@ -89,8 +89,12 @@ class Authorizer:
     def check_put(self, request: etcdserverpb.PutRequest | SimplePut, caller: Caller) -> None:
         """Require write permission for a put's key and for its lease's keys, and read permission for `prev_kv`."""
         self._permissions.check_write(caller, request.key, b"")
-        if request.lease:
-            self.check_lease(request.lease, caller)
+        if request.lease and not self._permissions.is_root(caller):
+            # The interval around the key needs no check. It is also where a session's deleted keys would slow a scan.
+            low, high = self._permissions.writable_around(caller, request.key)
+            self._check_attached(request.lease, caller, b"", low)
+            if high is not None:
+                self._check_attached(request.lease, caller, high, None)
         if request.prev_kv:
             self._permissions.check_read(caller, request.key, b"")
 
@@ -127,15 +131,18 @@ class Authorizer:
     def check_lease(self, lease_id: int, caller: Caller) -> None:
         """Require write permission for every key attached to a lease.
 
-        This guards revoking and renewing. It also guards attaching a key, which could otherwise leave a lease that none
-        of its users may revoke. The keys that one permission covers are skipped, so their number does not matter.
+        This guards revoking and renewing. Attaching a key has the same rule, because it could otherwise leave a lease
+        that none of its users may revoke.
         """
-        if self._permissions.is_root(caller):
-            return
-        start: bytes | None = b""
+        if not self._permissions.is_root(caller):
+            self._check_attached(lease_id, caller, b"", None)
+
+    def _check_attached(self, lease_id: int, caller: Caller, low: bytes, high: bytes | None) -> None:
+        """Require write permission for a lease's keys in [low, high), reading one key for each permission."""
+        start: bytes | None = low
         while start is not None:
-            found = self._attached.keys_from(lease_id, start, 1)
-            if not found:
+            key = self._attached.first_key(lease_id, start, high)
+            if key is None:
                 return
-            self._permissions.check_write(caller, found[0], b"")
-            start = self._permissions.writable_until(caller, found[0])
+            self._permissions.check_write(caller, key, b"")
+            _, start = self._permissions.writable_around(caller, key)

@@ -8,7 +8,7 @@ from __future__ import annotations
 from dualmode import errors
 from dualmode.member.state.auth.accounts import Accounts
 from dualmode.member.state.auth.caller import Caller
-from dualmode.member.state.auth.user_permissions import KeySet, UserPermissions
+from dualmode.member.state.auth.user_permissions import Interval, KeySet, UserPermissions
 from dualmode.storage.mvcc.interval import interval
 
 
@@ -47,9 +47,9 @@ class Permissions:
         """Return the keys that a caller without the root role may read."""
         return self._permissions_of(caller).readable
 
-    def writable_until(self, caller: Caller, key: bytes) -> bytes | None:
-        """Return the first key after the writable `key` that a caller without the root role may not write, if any."""
-        return self._permissions_of(caller).writable.end_after(key)
+    def writable_around(self, caller: Caller, key: bytes) -> Interval:
+        """Return the widest interval around the writable `key` that a caller without the root role may write."""
+        return self._permissions_of(caller).writable.interval_around(key)
 
     def check_unchanged(self, caller: Caller) -> None:
         """Require the current auth revision for a read. A higher one is refused too, since a token can claim any."""

@@ -59,6 +59,11 @@ class KeySet:
         """Return the end of the merged interval that contains `key`, or None if that interval is unbounded."""
         return self._highs[bisect_right(self._lows, key) - 1]
 
+    def interval_around(self, key: bytes) -> Interval:
+        """Return the merged interval that contains `key`, which must be in the set."""
+        at = bisect_right(self._lows, key) - 1
+        return self._lows[at], self._highs[at]
+
     def covers(self, low: bytes, high: bytes | None) -> bool:
         """Return whether every key of [low, high) is in the set.
 
