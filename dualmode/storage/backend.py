@@ -143,6 +143,7 @@ class Backend:
         self._postponed: PostponedRows | None = None
         #: Decides when memtables are flushed and whether a batch may be written.
         self.flushing = FlushControl(database, directory, self._failures)
+        self._tombstones = self.flushing.tombstones
         #: The duration of `write`, in etcd's histogram buckets.
         self.write_seconds = Histogram(exponential_buckets(0.001, 2, 14))
         #: An object to which only the open store and its open views refer. Compiled classes have no weak references.
@@ -228,6 +229,7 @@ class Backend:
             return list(first(self.scan(low, high), limit))
         if not 0 < limit < _FEW_ROWS:
             # The iterator is three times as fast as a cursor, but its end has to be confirmed.
+            self._tombstones.note_scan(low, high)
             bounds = _for_scan(low, high)
             read: list[tuple[bytes, bytes]] = list(first(self._database.items(low, high, bounds), limit))
             if len(read) == limit > 0 or self._is_last(read[-1][0] if read else None, low, high):
@@ -265,6 +267,7 @@ class Backend:
                 # A client that pages through a range does not read the same page again soon.
                 bounds.fill_cache(False)  # type: ignore[call-arg] # the stub is wrong
                 bounds.set_readahead_size(STORE_READAHEAD_BYTES)
+            self._tombstones.note_scan(low, high)
             iterator = self._database.values(low, high, bounds)
             found, is_full = _take_values(first(iterator, limit), limit_bytes)
             if (
@@ -323,6 +326,7 @@ class Backend:
             return list(islice(self.keys(low, high), limit))
         bounds = ReadOptions()
         bounds.set_iterate_upper_bound(high)
+        self._tombstones.note_scan(low, high)
         found = list(islice(self._database.keys(low, high, bounds), limit))
         if len(found) < limit and not self._is_last(found[-1] if found else None, low, high):
             return list(islice(self.keys(low, high), limit))
@@ -338,6 +342,7 @@ class Backend:
             return len(keys), keys[-1] if len(keys) == limit > 0 else None
         bounds = _uncached()
         bounds.set_iterate_upper_bound(high)
+        self._tombstones.note_scan(low, high)
         iterator = first(self._database.keys(low, high, bounds), limit)
         number, last = 0, None
         while chunk := list(islice(iterator, _CHUNK_ROWS)):
@@ -359,9 +364,12 @@ class Backend:
             low, high = walked
             walk = Walk(low, high, self._database.items(low, high, _for_walk(high)))
         main, records = self._database.all_cursors(ReadOptions() if walk is None else _for_walk())
-        return View(main, records, self.directory, self._failures, self._postponed, twin, walk, self._usage)
+        return View(
+            main, records, self.directory, self._failures, self._postponed, twin, walk, self._usage, self._tombstones
+        )
 
     def _cursor(self, low: bytes, high: bytes) -> Any:
+        self._tombstones.note_scan(low, high)
         bounds = _for_scan(low, high)
         try:
             return self._database.cursor(low, high, bounds)
@@ -379,9 +387,10 @@ class Backend:
     def has_recovered(self) -> bool:
         """Whether the store accepts writes, which it does not for a few seconds after running out of disk space.
 
-        Reading this writes any postponed rows. It raises `StorageError` once the store has found corruption or a fatal
-        I/O error, in any thread; the member polls it and exits.
+        Reading this writes any postponed rows, and starts a flush that scans have made due. It raises `StorageError`
+        once the store has found corruption or a fatal I/O error, in any thread; the member polls it and exits.
         """
+        self.flushing.flush_if_scans_are_slow()
         return self.flushing.has_recovered and (self._postponed is None or self._write_postponed())
 
     def new_batch(self) -> Batch:
@@ -407,6 +416,8 @@ class Backend:
         except Exception as error:
             self.flushing.note_refusal()
             raise self._failures.record("write to", error) from error
+        if batch.sampled_deletions:
+            self._tombstones.note_deletions(batch.sampled_deletions)
         self.flushing.note_written(size_bytes)
         self.write_seconds.observe(perf_counter() - began)
 
@@ -433,6 +444,7 @@ class Backend:
         Raises `NoSpaceError`, with the store unchanged, if the disk is full.
         """
         self._check_for_flush()
+        self.flushing.note_flush()
         try:
             self._database.flush(True)
         except Exception as error:

@@ -7,6 +7,7 @@ from typing import Any
 from rocksdict import WriteBatch
 
 from dualmode.storage.rocksdb import RECORDS_FROM
+from dualmode.storage.tombstones import is_sampled
 
 
 class RecordFamily:
@@ -24,13 +25,15 @@ class RecordFamily:
 class Batch:
     """A set of changes that is written atomically."""
 
-    __slots__ = ("_records", "range_deletions", "rows")
+    __slots__ = ("_records", "range_deletions", "rows", "sampled_deletions")
 
     def __init__(self, records: RecordFamily) -> None:
         self._records = records
         #: The binding's batch. Hot paths may put rows of the main family into it directly.
         self.rows = WriteBatch(raw_mode=True)
         self.range_deletions = 0
+        #: The deleted rows of the main family that `tombstones.py` samples.
+        self.sampled_deletions: list[bytes] = []
 
     def put(self, key: bytes, value: bytes) -> None:
         """Add or overwrite a row."""
@@ -49,6 +52,8 @@ class Batch:
         """Delete a row if it exists."""
         if key < RECORDS_FROM:
             self.rows.delete(key)
+            if is_sampled(key):
+                self.sampled_deletions.append(key)
         else:
             self.rows.delete(key, self._records.handle)
 

@@ -18,6 +18,7 @@ from dualmode.runtime import platform
 from dualmode.storage import disk_space
 from dualmode.storage.failures import FailureLatch
 from dualmode.storage.rocksdb import STORE_HELD_MEMTABLE_BYTES, STORE_MEMTABLE_BYTES
+from dualmode.storage.tombstones import Tombstones
 
 #: The bytes written between two checks of the memtable's size.
 STORE_CHECK_BYTES: Final = 1024 * 1024
@@ -26,6 +27,12 @@ STORE_AMPLE_SPACE_BYTES: Final = 1024 * 1024 * 1024
 #: The deleted ranges of keys after which a memtable is flushed, whatever its size. Each takes almost no memory, but
 #: costs every read across it a seek until RocksDB compacts it, and only a flush leads to that.
 STORE_RANGE_DELETIONS: Final = 64
+#: A memtable is also flushed once scans have spent about as much on its tombstones as their removal costs: this many
+#: steps at least, and one for each few bytes of table files, which the compactions after a flush may have to rewrite.
+STORE_TOMBSTONE_STEPS: Final = 500_000
+_TABLE_BYTES_PER_STEP: Final = 16
+#: The properties that are not 0 while RocksDB is behind with flushes or compactions.
+_BACKGROUND_WORK: Final = ("num-immutable-mem-table", "compaction-pending", "num-running-compactions")
 
 
 class FlushControl:
@@ -44,6 +51,10 @@ class FlushControl:
         self._statvfs = statvfs
         self._unseen_bytes = 0
         self._range_deletions = 0
+        #: The store reports its deletions and scans to this.
+        self.tombstones = Tombstones()
+        #: The value of `tombstones.steps` when RocksDB was last asked whether a flush would pay off.
+        self._checked_steps = 0
         #: Whether space is so low that a write may fail or have to wait.
         self._is_low_on_space = False
         #: RocksDB's count of background errors when it was last seen to accept a write.
@@ -55,6 +66,25 @@ class FlushControl:
         if self._unseen_bytes >= STORE_CHECK_BYTES:
             self._unseen_bytes = 0
             self._flush_if_large()
+        self.flush_if_scans_are_slow()
+
+    def flush_if_scans_are_slow(self) -> None:
+        """Start a flush if the tombstones that scans step over have cost more than it would."""
+        steps = self.tombstones.steps
+        if steps < self._checked_steps + STORE_TOMBSTONE_STEPS:
+            return
+        self._checked_steps = steps
+        if steps * _TABLE_BYTES_PER_STEP < self._number("total-sst-files-size"):
+            return
+        if any([self._number(name) for name in _BACKGROUND_WORK]):
+            return  # RocksDB stalls writes if flushes outpace it
+        if self._start_flush():
+            self._accepts_write()  # a flush begins at the next write, and clients may only be reading
+
+    def note_flush(self) -> None:
+        """Note that the memtables have been handed to a flush. Any thread may call this."""
+        self._range_deletions = self._checked_steps = 0
+        self.tombstones.clear()
 
     def note_range_deletions(self, count: int) -> None:
         """Account for written deletions of ranges of keys, and start a flush if the memtable has too many."""
@@ -108,29 +138,40 @@ class FlushControl:
         self._failures.check()
         errors = self._number("background-errors")
         if errors != self._survived_errors:
-            try:
-                self._database.delete(b"")  # a write without effect: no row has the empty key
-            except Exception as error:
-                failure = self._failures.record("write to", error)
-                if not isinstance(failure, NoSpaceError):
-                    raise failure from error
-                self._is_low_on_space = True
+            if not self._accepts_write():
                 return False
             self._survived_errors = errors
         return True
 
+    def _accepts_write(self) -> bool:
+        """Make a write without effect, and return False if the disk is full. Raises any other `StorageError`."""
+        try:
+            self._database.delete(b"")  # no row has the empty key
+        except Exception as error:
+            failure = self._failures.record("write to", error)
+            if not isinstance(failure, NoSpaceError):
+                raise failure from error
+            self._is_low_on_space = True
+            return False
+        return True
+
     def _flush_if_large(self) -> None:
-        size_bytes, large_bytes = self._number("cur-size-active-mem-table"), STORE_MEMTABLE_BYTES
-        if size_bytes < large_bytes and self._range_deletions < STORE_RANGE_DELETIONS:
-            return
-        if size_bytes < 3 * large_bytes and self._free_bytes() < 4 * large_bytes:
-            return  # another process may be filling the disk, and the flush can wait
+        is_large = self._number("cur-size-active-mem-table") >= STORE_MEMTABLE_BYTES
+        if is_large or self._range_deletions >= STORE_RANGE_DELETIONS:
+            self._start_flush()
+
+    def _start_flush(self) -> bool:
+        """Request a flush in the background, and return False if it has to wait for disk space."""
+        can_wait = self._number("cur-size-active-mem-table") < 3 * STORE_MEMTABLE_BYTES
+        if can_wait and self._free_bytes() < 4 * STORE_MEMTABLE_BYTES:
+            return False  # another process may be filling the disk
         try:
             self.check_for_flush()
         except NoSpaceError:
-            return
-        self._range_deletions = 0
+            return False
+        self.note_flush()
         self._database.flush(False)
+        return True
 
     def _number(self, name: str) -> int:
         return self._database.property_int_value(f"rocksdb.{name}") or 0

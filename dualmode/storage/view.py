@@ -13,6 +13,7 @@ from dualmode.errors import CorruptionError
 from dualmode.storage.changed_rows import PostponedRows
 from dualmode.storage.failures import FailureLatch
 from dualmode.storage.rocksdb import RECORDS_FROM
+from dualmode.storage.tombstones import Tombstones
 
 #: The number of rows that a scan reads at a time.
 _CHUNK_ROWS: Final = 256
@@ -59,8 +60,9 @@ class Walk:
 class _Cursor:
     """A repositionable RocksDB cursor, which sees its column family as it was when the cursor was created."""
 
-    def __init__(self, cursor: Any, failures: FailureLatch) -> None:
+    def __init__(self, cursor: Any, failures: FailureLatch, tombstones: Tombstones | None = None) -> None:
         self._cursor = cursor
+        self._tombstones = tombstones
         self._failures = failures
         #: The key at the cursor, if it was the last one of the previous chunk.
         self._last: bytes | None = None
@@ -79,15 +81,19 @@ class _Cursor:
         while valid():
             key = key_of()
             if key >= high:
-                return found
+                break
             value = value_of()
             found.append((key, value))
             left_bytes -= len(value)
             if len(found) == limit or left_bytes <= 0:
                 self._last = key
-                return found
+                break
             advance()
-        check_cursor(cursor, self._failures)
+        else:
+            check_cursor(cursor, self._failures)
+            key = high
+        if self._tombstones is not None:
+            self._tombstones.note_scan(low, key)  # the cursor has no bound, so it also steps over those after `high`
         return found
 
 
@@ -108,17 +114,19 @@ class View:
         twin: View | None = None,
         walk: Walk | None = None,
         usage: object = None,
+        tombstones: Tombstones | None = None,
     ) -> None:
         """`main` and `records` are cursors, and `walk` is of the same state. `postponed` overlays their rows.
 
-        The view refers to `usage` until it is closed or dropped, for `Backend.is_in_use`.
+        The view refers to `usage` until it is closed or dropped, for `Backend.is_in_use`. It reports its scans of the
+        main family to `tombstones`.
         """
         #: A second view of the same state, for a caller that alternates between two positions.
         self.twin = twin
         self.directory = directory
         self._postponed = postponed
         self._failures = failures
-        self._main: _Cursor | None = _Cursor(main, failures)
+        self._main: _Cursor | None = _Cursor(main, failures, tombstones)
         self._records: _Cursor | None = _Cursor(records, failures)
         self._walk = walk
         self._usage = usage

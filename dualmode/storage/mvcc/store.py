@@ -581,6 +581,8 @@ class Store:
             staged.batch.put(rows.DIGEST, digest.encode(after.revision))
         self.backend.write(staged.batch)
         self.digest.value = digest.value
+        if staged.batch.range_deletions:
+            self.backend.flushing.tombstones.note_range_deletion(rows.HEAD + staged.low, staged.count)
         self.backend.flushing.note_range_deletions(staged.batch.range_deletions)
         state.applied_index, state.applied_term, state.revision = applied_index, applied_term, after.revision
         state.record_count, state.record_bytes = after.record_count, after.record_bytes

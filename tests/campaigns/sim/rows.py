@@ -41,6 +41,9 @@ class _State(NamedTuple):
 class Batch(list[tuple[str, bytes, bytes]]):
     """See `dualmode.storage.batch`."""
 
+    #: This database leaves no tombstones.
+    sampled_deletions = ()
+
     @property
     def rows(self) -> Batch:
         return self
