@@ -16,8 +16,8 @@ segments.
 from __future__ import annotations
 
 import sys
-from bisect import bisect_right
-from collections.abc import Callable, Iterable
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Iterable, Sequence
 from operator import attrgetter, itemgetter
 from typing import NoReturn, Protocol
 
@@ -25,8 +25,9 @@ from dualmode.member.kv.pinned_views import PinnedViews
 from dualmode.member.kv.range_limit import NO_LIMIT, RangeLimit
 from dualmode.member.kv.segment import DEFAULT_BOUNDS, SEGMENT_KEY_OVERHEAD_BYTES, CachedSegment, SegmentBounds
 from dualmode.member.kv.undo_log import UndoLog
+from dualmode.member.state.kv.deferred_ranges import Overlay
 from dualmode.member.state.kv.keys_only import without_values
-from dualmode.member.state.kv.ranges import CachedPage, ReadTooLargeError, elements, field
+from dualmode.member.state.kv.ranges import CachedPage, Ranked, Ranking, ReadTooLargeError, elements, field
 from dualmode.storage.mvcc import keyvalue
 from dualmode.storage.mvcc.changes import Change, Commit
 from dualmode.storage.mvcc.interval import FROM_KEY
@@ -50,8 +51,9 @@ class CachedStore(Protocol):
 
 
 class RangeCache:
-    """The cached segments of one store. It must receive every change, and may only be read between apply batches.
+    """The cached segments of one store. It must receive every change.
 
+    It holds the state after the last finished apply batch, so only `ranked_with` may be called during a batch.
     With `keys_only`, the records have no values. `budget_bytes` limits the total size of the segments.
     """
 
@@ -149,18 +151,24 @@ class RangeCache:
             self._range_limit.check(len(page), sum(map(len, chunks)))
         return CachedPage(chunks, len(page), rest)
 
-    def ranked(
-        self, low: bytes, high: bytes | None, limit: int, revision: int, tag: int, is_descending: bool
-    ) -> tuple[list[bytes], int]:
-        """Return the first `limit` framed records of [low, high) in sort order, and the number of keys in the interval.
+    def ranked(self, ranking: Ranking) -> Ranked:
+        """Return the records that `ranking` asks for, with ties in key order. Raises what `read` does."""
+        found = self.ranked_with(ranking, [])
+        if self._range_limit.is_on:
+            self._range_limit.check(len(found.elements), sum(map(len, found.elements)))
+        return found
 
-        `tag` names the KeyValue field to sort by, and ties are in key order. Raises `ReadTooLargeError` like `read`.
-        """
+    def ranked_with(self, ranking: Ranking, overlay: Overlay) -> Ranked:
+        """Return what `ranked` would after the changes in `overlay`, which are not cached. No range limit applies."""
         self._begin()
+        high, revision = ranking.high, ranking.revision
+        tags = [tag for tag, _, _ in ranking.filters]
+        if ranking.tag != keyvalue.KEY_TAG:
+            tags.append(ranking.tag)
         best: list[tuple[int, CachedSegment, int]] = []
-        total = 0
-        position: bytes | None = low
-        index = self._first(low)
+        total = passed = 0
+        position: bytes | None = ranking.low
+        index = self._first(ranking.low)
         while position is not None and _is_before(position, high):
             if index == len(self._segments) or self._segments[index].low > position:
                 self._fill(index, position, high, sys.maxsize - 1)
@@ -168,39 +176,60 @@ class RangeCache:
             size_bytes = segment.size_bytes
             if segment.changes:
                 segment.renew(self._element_of)
+                self.size_bytes += segment.size_bytes - size_bytes
+                size_bytes = segment.size_bytes
             then = self._at(segment, revision) if 0 < revision < self._store.revision else segment
+            self._extract_numbers(then, tags)  # before the overlay, so that they stay cached
+            if overlay:
+                then = self._overlaid(then, overlay)
             first, end = then.places(position, high)
-            count = end - first
-            if tag == keyvalue.KEY_TAG:
-                numbers = list(range(total, total + count))
-            else:
-                if not then.has_numbers(tag):
-                    self._charge_scan(then)
-                numbers = then.numbers(tag)[first:end]
-            best += [(numbers[place], then, first + place) for place in _first_of(numbers, limit, is_descending)]
-            total += count
-            segment.last_use = self._reads
             self.size_bytes += segment.size_bytes - size_bytes
+            places = _passing(then, first, end, ranking.filters)
+            if ranking.tag == keyvalue.KEY_TAG:
+                numbers = list(range(passed, passed + len(places)))
+            else:
+                numbers = _values_at(then.numbers(ranking.tag), places)
+            for chosen in _first_of(numbers, ranking.limit, ranking.is_descending):
+                best.append((numbers[chosen], then, places[chosen]))
+            passed += len(places)
+            total += end - first
+            segment.last_use = self._reads
             position = segment.high
             index += 1
             if self.size_bytes > self.budget_bytes:
                 self._evict()
                 index = self._first(position or b"")
-        best.sort(key=itemgetter(0), reverse=is_descending)
-        found = [segment.element(place) for _, segment, place in best[:limit]]
-        if self._range_limit.is_on:
-            self._range_limit.check(len(found), sum(map(len, found)))
-        return found, total
+        best.sort(key=itemgetter(0), reverse=ranking.is_descending)
+        found = [segment.element(place) for _, segment, place in best[: ranking.limit]]
+        return Ranked(found, passed > ranking.limit, total)
+
+    def _overlaid(self, segment: CachedSegment, overlay: Overlay) -> CachedSegment:
+        """Return a copy of the segment with its part of `overlay` applied, or the segment if that part is empty."""
+        first = bisect_left(overlay, segment.low, key=itemgetter(0))
+        end = len(overlay) if segment.high is None else bisect_left(overlay, segment.high, key=itemgetter(0))
+        if first == end:
+            return segment
+        return segment.changed({key: kv or b"" for key, kv in overlay[first:end]}, self._element_of)
+
+    @property
+    def last_cost(self) -> tuple[int, int]:
+        """The keys and the bytes that the last request read from the store or parsed, even if it was too large."""
+        return self._bounds.response_read_keys - self._left_keys, self._bounds.response_read_bytes - self._left_bytes
 
     def _begin(self) -> None:
         self._reads += 1
         self._left_bytes = self._bounds.response_read_bytes
         self._left_keys = self._bounds.response_read_keys
 
-    def _charge_scan(self, segment: CachedSegment) -> None:
-        if self._left_keys <= 0:
-            self._abandon()
-        self._left_keys -= segment.count
+    def _extract_numbers(self, segment: CachedSegment, tags: list[int]) -> None:
+        """Parse those of a segment's numeric fields that are not cached. Raises if the request has no budget left."""
+        has_budget = self._left_keys > 0
+        for tag in tags:
+            if not segment.has_numbers(tag):
+                if not has_budget:
+                    self._abandon()
+                self._left_keys -= segment.count
+                segment.numbers(tag)
 
     def _abandon(self) -> NoReturn:
         """Raise `ReadTooLargeError`. Segments that were filled stay cached, so a repeated request gets further."""
@@ -421,6 +450,19 @@ def _is_before(key: bytes, end: bytes | None) -> bool:
 
 def _without_value(kv: bytes) -> bytes:
     return field(keyvalue.without_value(kv))
+
+
+def _passing(segment: CachedSegment, first: int, end: int, filters: list[tuple[int, int, int]]) -> Sequence[int]:
+    """Return the indexes in [first, end) of the records that pass the filters of a `Ranking`, in ascending order."""
+    places: Sequence[int] = range(first, end)
+    for tag, lowest, highest in filters:
+        numbers = segment.numbers(tag)
+        places = [place for place in places if lowest <= numbers[place] <= highest]
+    return places
+
+
+def _values_at(numbers: list[int], places: Sequence[int]) -> list[int]:
+    return numbers if len(places) == len(numbers) else [numbers[place] for place in places]
 
 
 def _first_of(numbers: list[int], limit: int, is_descending: bool) -> list[int]:

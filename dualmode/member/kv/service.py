@@ -223,7 +223,7 @@ class KvService:
         if not request.prev_kv:
             self._propose(request.SerializeToString(), request, call, call)
             return
-        reply = WriteTxnReply(call, self._store, self._range_limit, self.large_responses.deletion)
+        reply = WriteTxnReply(call, self._store, self._caches, self._range_limit, self.large_responses.deletion)
         deletion = DeletionWithPrevious(request.key, request.range_end, reply)
         self._propose(request.SerializeToString(), deletion, call, reply)
 
@@ -242,7 +242,7 @@ class KvService:
         transaction = parse_transaction(request, self._max_txn_operations)
         checks.check_txn(transaction)
         if unsafe_branches.is_unsafe(transaction.success) or unsafe_branches.is_unsafe(transaction.failure):
-            reader = WriteTxnReply(call, self._store, self._range_limit, self.large_responses.write_txn)
+            reader = WriteTxnReply(call, self._store, self._caches, self._range_limit, self.large_responses.write_txn)
             reply = unsafe_branches.disable(request, transaction, reader)
             transaction = parse_transaction(request)
             transaction.range_reader = reader
@@ -258,7 +258,7 @@ class KvService:
         if transaction.puts is not None and not transaction.failure:
             self._propose(message, transaction, call, call)
             return
-        reply = WriteTxnReply(call, self._store, self._range_limit, self.large_responses.write_txn)
+        reply = WriteTxnReply(call, self._store, self._caches, self._range_limit, self.large_responses.write_txn)
         transaction.range_reader = reply
         self._propose(message, transaction, call, reply)
 

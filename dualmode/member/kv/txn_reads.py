@@ -13,7 +13,9 @@ from typing import Final
 from dualmode.api import etcdserverpb
 from dualmode.errors import RpcError
 from dualmode.member.kv.incremental import STEP_BYTES, STEP_KEYS
+from dualmode.member.kv.range_cache import RangeCache
 from dualmode.member.kv.range_limit import RangeLimit
+from dualmode.member.kv.read_caches import ReadCaches
 from dualmode.member.state.kv import ranges
 from dualmode.member.state.kv.deferred_ranges import DeferredRange, DeferredRanges
 from dualmode.member.state.kv.ranges import ReadTooLargeError
@@ -25,6 +27,8 @@ READ_KEYS: Final = 4096
 READ_BYTES: Final = 1024 * 1024
 #: Upper bound for the tag and length that a response adds to each record.
 _FRAMING_BYTES: Final = 6
+#: Ranking this many cached keys costs as much as reading one from the store.
+_CACHED_KEYS_PER_READ: Final = 64
 
 
 class BoundedReads:
@@ -54,6 +58,11 @@ class BoundedReads:
     def scanned_keys(self) -> int:
         """The number of keys that have been read or counted."""
         return self._scanned
+
+    @property
+    def read_bytes(self) -> int:
+        """The size of the records that have been read."""
+        return self._read_bytes
 
     def get(self, key: bytes) -> bytes | None:
         self._check_budget()
@@ -94,6 +103,23 @@ class BoundedReads:
         self._scanned += number
         return store.count(key, range_end) if store.pending_changes(key, range_end) else number
 
+    def ranked(self, cache: RangeCache, request: etcdserverpb.RangeRequest) -> ranges.Ranked:
+        """Rank an interval's current keys in the range cache, which spares each waiter of a lock a scan of the others.
+
+        Filling the cache can exceed the budget once, by as much as one Range may read.
+        """
+        self._check_budget()
+        overlay = self._store.pending_changes(request.key, request.range_end)
+        try:
+            found = cache.ranked_with(ranges.Ranking(request), overlay)
+        finally:
+            keys, size_bytes = cache.last_cost
+            self._scanned += keys + len(overlay)
+            self._read_bytes += size_bytes
+        self._scanned += found.total // _CACHED_KEYS_PER_READ
+        self._charge(len(found.elements), sum(map(len, found.elements)))
+        return found
+
     def _check_revision(self, revision: int) -> None:
         if 0 < revision != self._store.current_revision:
             raise ReadTooLargeError  # the amount of history to scan is unknown
@@ -117,16 +143,18 @@ class WriteTxnReply:
     must see is pinned. `complete` then fills in those ranges and sends the response.
     """
 
-    __slots__ = ("_call", "_complete", "_deferred", "_position", "_range_limit", "_reads", "_store")
+    __slots__ = ("_caches", "_call", "_complete", "_deferred", "_position", "_range_limit", "_reads", "_store")
 
     def __init__(
         self,
         call: UnaryCall,
         store: Store,
+        caches: ReadCaches,
         range_limit: RangeLimit,
         complete: Callable[[UnaryCall, bytes, DeferredRanges], Awaitable[None]],
     ) -> None:
         self._call = call
+        self._caches = caches
         self._store = store
         self._range_limit = range_limit
         self._complete = complete
@@ -141,14 +169,19 @@ class WriteTxnReply:
         if reads is None:
             # The batch's budget is only checked between entries, so each transaction gets a small one of its own.
             reads = self._reads = BoundedReads(store, self._range_limit, STEP_KEYS, STEP_BYTES)
-        scanned_before = reads.scanned_keys
+        keys_before, bytes_before = reads.scanned_keys, reads.read_bytes
         try:
-            response = ranges.execute(reads, request, header_field)
+            if not request.revision and ranges.asks_for_first(request):
+                cache = self._caches.keys if request.keys_only else self._caches.records
+                response = header_field + ranges.ranked_fields(reads.ranked(cache, request))
+            else:
+                response = ranges.execute(reads, request, header_field)
         except ReadTooLargeError:
             store.meter.note(STEP_KEYS, STEP_BYTES)
         else:
-            store.meter.note(reads.scanned_keys - scanned_before, len(response))
             return response
+        finally:
+            store.meter.note(reads.scanned_keys - keys_before, reads.read_bytes - bytes_before)
         if self._deferred is None:
             self._deferred = DeferredRanges(store.backend.view(has_twin=True))
         # The view has everything up to the previous batch. Changes since then are read from the overlay.

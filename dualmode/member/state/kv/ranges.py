@@ -6,6 +6,7 @@ Records are only parsed for filtering and sorting.
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple, Protocol
 
@@ -72,6 +73,35 @@ class CachedPage(NamedTuple):
     rest: bytes | None  # where the interval's remaining keys start, or None if there are none
 
 
+class Ranking:
+    """A request for the first `limit` records of [low, high) in the order of the KeyValue field `tag`."""
+
+    __slots__ = ("filters", "high", "is_descending", "limit", "low", "revision", "tag")
+
+    def __init__(self, request: etcdserverpb.RangeRequest) -> None:
+        self.low, self.high = interval(request.key, request.range_end)
+        self.limit: int = request.limit
+        self.revision: int = request.revision
+        self.tag: int = _SORT_TAGS[request.sort_target]
+        self.is_descending: bool = request.sort_order == _DESCEND
+        #: The tag, the lowest and the highest allowed value of each field that the request filters by.
+        self.filters: list[tuple[int, int, int]] = []
+        self._add_filter(keyvalue.CREATE_REVISION_TAG, request.min_create_revision, request.max_create_revision)
+        self._add_filter(keyvalue.MOD_REVISION_TAG, request.min_mod_revision, request.max_mod_revision)
+
+    def _add_filter(self, tag: int, lowest: int, highest: int) -> None:
+        if lowest or highest:
+            self.filters.append((tag, lowest, highest or sys.maxsize))
+
+
+class Ranked(NamedTuple):
+    """The result of a `Ranking`."""
+
+    elements: list[bytes]  # one framed record each
+    has_more: bool  # whether more records pass the filters
+    total: int  # the number of keys in the interval, whatever the filters
+
+
 class CachedRanges(Protocol):
     """A cache of framed records at the current and older revisions (`member.kv.range_cache`)."""
 
@@ -79,9 +109,7 @@ class CachedRanges(Protocol):
 
     def read(self, low: bytes, high: bytes | None, limit: int, revision: int) -> CachedPage: ...
 
-    def ranked(
-        self, low: bytes, high: bytes | None, limit: int, revision: int, tag: int, is_descending: bool
-    ) -> tuple[list[bytes], int]: ...
+    def ranked(self, ranking: Ranking) -> Ranked: ...
 
 
 def execute(
@@ -105,7 +133,7 @@ def execute(
         found = [view.get(key)] if not revision else view.select(key, b"", revision, 1)
         return one_key(found[0] if found else None, header_field)
     if cache is not None and _is_ranked(request) and cache.has(revision):
-        return header_field + _ranked(cache, request)
+        return header_field + ranked_fields(cache.ranked(Ranking(request)))
     if cache is not None and range_end:
         if is_filtered(request) or _is_sorted(request) or not cache.has(revision):
             raise ReadTooLargeError
@@ -142,21 +170,26 @@ def _page(cache: CachedRanges, view: ReadView, request: etcdserverpb.RangeReques
 
 def _is_ranked(request: etcdserverpb.RangeRequest) -> bool:
     """Return whether the request asks for the top few records by a numeric field, or for the last few by key."""
-    if request.limit <= 0 or not request.range_end or is_filtered(request):
+    if request.limit <= 0 or not request.range_end:
         return False
+    if is_filtered(request):
+        return asks_for_first(request)
     if request.sort_target == _BY_KEY:
         return bool(request.sort_order == _DESCEND)
     return bool(request.sort_target != _BY_VALUE and request.sort_order != _NONE)
 
 
-def _ranked(cache: CachedRanges, request: etcdserverpb.RangeRequest) -> bytes:
-    low, high = interval(request.key, request.range_end)
-    tag, is_descending = _SORT_TAGS[request.sort_target], request.sort_order == _DESCEND
-    found, count = cache.ranked(low, high, request.limit, request.revision, tag, is_descending)
-    if request.limit < count:
-        found.append(b"\x18\x01")
-    found.append(count_field(count))
-    return b"".join(found)
+def asks_for_first(request: etcdserverpb.RangeRequest) -> bool:
+    """Return whether the request asks for an interval's first or last key by name or number, as locks and queues do."""
+    if request.limit != 1 or not request.range_end or request.count_only:
+        return False
+    return bool(request.sort_target != _BY_VALUE and request.sort_order != _NONE)
+
+
+def ranked_fields(ranked: Ranked) -> bytes:
+    """Return the `kvs`, `more` and `count` fields of a RangeResponse."""
+    more = b"\x18\x01" if ranked.has_more else b""
+    return b"".join(ranked.elements) + more + count_field(ranked.total)
 
 
 def elements(kvs: list[bytes]) -> list[bytes]:
