@@ -76,7 +76,7 @@ class FlushControl:
         self._checked_steps = steps
         if steps * _TABLE_BYTES_PER_STEP < self._number("total-sst-files-size"):
             return
-        if any([self._number(name) for name in _BACKGROUND_WORK]):
+        if any(self._number(name) for name in _BACKGROUND_WORK):
             return  # RocksDB stalls writes if flushes outpace it
         if self._start_flush():
             self._accepts_write()  # a flush begins at the next write, and clients may only be reading

@@ -9,7 +9,12 @@ import pytest
 
 from dualmode.errors import NoSpaceError
 from dualmode.storage.failures import FailureLatch
-from dualmode.storage.memtable_flushing import STORE_AMPLE_SPACE_BYTES, STORE_RANGE_DELETIONS, FlushControl
+from dualmode.storage.memtable_flushing import (
+    STORE_AMPLE_SPACE_BYTES,
+    STORE_RANGE_DELETIONS,
+    STORE_TOMBSTONE_STEPS,
+    FlushControl,
+)
 from dualmode.storage.rocksdb import STORE_HELD_MEMTABLE_BYTES, STORE_MEMTABLE_BYTES
 
 MIB = 1 << 20
@@ -125,3 +130,22 @@ def test_no_flush_is_requested_while_the_store_waits_for_disk_space() -> None:
     harness.database.is_stopped = False
     assert harness.flushing.has_recovered
     harness.flushing.check_for_flush()
+
+
+@pytest.mark.parametrize(
+    ("properties", "free_bytes", "flushes"),
+    [
+        ({}, DISK_BYTES, 1),
+        ({}, MIB, 0),
+        ({"rocksdb.total-sst-files-size": 1000 * MIB}, DISK_BYTES, 0),
+        ({"rocksdb.compaction-pending": 1}, DISK_BYTES, 0),
+        ({"rocksdb.num-immutable-mem-table": 1}, DISK_BYTES, 0),
+    ],
+)
+def test_slow_scans_start_a_flush_only_if_it_pays_off_and_cannot_stall_writes(properties, free_bytes, flushes) -> None:
+    harness = FlushHarness()
+    harness.free_bytes, harness.database.property_int_value = free_bytes, properties.get
+    harness.flushing.tombstones.steps = STORE_TOMBSTONE_STEPS
+    for _ in range(2):
+        harness.flushing.note_written(1)
+    assert harness.database.flushes == flushes

@@ -189,8 +189,8 @@ class RangeCache:
                 numbers = list(range(passed, passed + len(places)))
             else:
                 numbers = _values_at(then.numbers(ranking.tag), places)
-            for chosen in _first_of(numbers, ranking.limit, ranking.is_descending):
-                best.append((numbers[chosen], then, places[chosen]))
+            chosen = _first_of(numbers, ranking.limit, ranking.is_descending)
+            best += [(numbers[one], then, places[one]) for one in chosen]
             passed += len(places)
             total += end - first
             segment.last_use = self._reads
@@ -201,7 +201,15 @@ class RangeCache:
                 index = self._first(position or b"")
         best.sort(key=itemgetter(0), reverse=ranking.is_descending)
         found = [segment.element(place) for _, segment, place in best[: ranking.limit]]
+        if _is_before(ranking.low, high):
+            self._settle_all(ranking.low, high)
         return Ranked(found, passed > ranking.limit, total)
+
+    def _settle_all(self, low: bytes, high: bytes | None) -> None:
+        """Settle the segments of an interval that has just been read. A queue would leave a trail of empty ones."""
+        first = index = self._first(low)
+        while index < len(self._lows) and _is_before(self._lows[index], high):
+            index = self._settle(index, may_join=index > first)
 
     def _overlaid(self, segment: CachedSegment, overlay: Overlay) -> CachedSegment:
         """Return a copy of the segment with its part of `overlay` applied, or the segment if that part is empty."""

@@ -266,7 +266,7 @@ def test_an_oversized_read_is_abandoned_and_resumes_on_retry(store: FakeStore) -
     cache = store.new_cache(response_read_keys=200, keys=20, read_keys=50)
     for read_all in (
         lambda: cache.read(b"", None),
-        lambda: cache.ranked(b"", None, 1, 0, keyvalue.MOD_REVISION_TAG, False),  # the first key by mod revision
+        lambda: cache.ranked(ranges.Ranking(pb.RangeRequest(range_end=b"\0", limit=1, sort_target="MOD"))),
     ):
         attempts = 1
         while True:
@@ -397,3 +397,16 @@ def outcome(store: Store, request: Any, *caches: Any) -> Any:
             return read_response(incremental_range(store, request))
     except RpcError as error:
         return error.code, error.message
+
+
+def test_a_lock_queue_is_read_from_the_store_once_and_leaves_no_empty_segments(store: FakeStore) -> None:
+    cache = store.new_cache(keys_only=True, keys=16)
+    request = pb.RangeRequest(key=b"0", range_end=b"1", limit=1, sort_target="CREATE", sort_order="ASCEND")
+    request.max_create_revision = 2
+    for first in range(0, 1000, 10):
+        response = pb.RangeResponse.FromString(ranges.execute(store, request, b"", cache=cache))
+        assert (response.kvs[0].key, response.count, response.more) == (key(first), 1000 - first, True)
+        store.write(*[(key(number), None) for number in range(first, first + 10)])
+    assert store.keys_read == 1000
+    assert len(cache._segments) <= 2
+    assert cache.size_bytes == sum(segment.size_bytes for segment in cache._segments)

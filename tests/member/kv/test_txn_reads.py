@@ -15,6 +15,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
 from dualmode.member.kv import checks
 from dualmode.member.state import requests
+from dualmode.member.state.kv import ranges
 from dualmode.member.state.kv.transaction import parse_transaction
 from dualmode.rpc.calls import Turn
 from dualmode.rpc.local_calls import LocalCall
@@ -118,3 +119,52 @@ class DiscardingCall(LocalCall):
     async def reply_large(self, size_bytes: int, chunks: Iterator[bytes], turn: Turn) -> None:
         assert sum(map(len, chunks)) == size_bytes
         self.reply(b"%d" % size_bytes)
+
+
+def random_first_key(rng: Random, revision: int) -> pb.RangeRequest:
+    """Return a request for the first or last key of an interval, with any order and filters."""
+    request = pb.RangeRequest(key=b"k%03d" % rng.randrange(100), range_end=rng.choice([b"k050", b"k300", b"l", b"\0"]))
+    request.limit, request.keys_only = 1, rng.random() < 0.5
+    request.sort_target, request.sort_order = rng.randrange(4), rng.choice([1, 2])
+    for name in ("min_mod_revision", "max_mod_revision", "min_create_revision", "max_create_revision"):
+        if rng.random() < 0.25:
+            setattr(request, name, rng.choice([-1, revision, revision + 1, rng.randrange(revision)]))
+    return request
+
+
+@pytest.mark.slow
+async def test_the_first_key_of_a_long_queue_is_exact_and_needs_no_scan(tmp_path, reference: ApplierHarness) -> None:
+    """Transactions that share a batch read the cache between their writes. `reference` has no cache."""
+
+    class InlineCall(LocalCall):
+        def spawn(self, *_):
+            raise AssertionError("the range was left to an incremental read")
+
+    def send(operations, call):
+        request = pb.TxnRequest(success=operations)
+        member.kv.txn(call, request.SerializeToString())
+        return call, reference.apply(requests.TXN, request, pb.TxnResponse)
+
+    rng = Random(1)
+    async with running_member(tmp_path) as member:
+        for first in range(4):
+            send([{"request_put": {"key": b"k%03d" % number}} for number in range(first, 400, 4)], LocalCall())
+        for _ in range(40):
+            batch = []
+            for _ in range(8):
+                written, deleted = (b"k%03d" % number for number in rng.sample(range(400), 2))
+                operations = [
+                    {"request_put": {"key": written, "value": rng.randbytes(rng.choice([1, 3000]))}},
+                    {"request_delete_range": {"key": deleted}},
+                    {"request_range": random_first_key(rng, reference.store.revision)},
+                ]
+                batch.append(send(rng.sample(operations, 3), LocalCall()))
+            for call, expected in batch:
+                assert pb.TxnResponse.FromString(await call.result()).responses == expected.responses
+            request = random_first_key(rng, reference.store.revision)
+            call, _ = send([{"request_put": {"key": b"k"}}, {"request_range": request}], InlineCall())
+            await call.result()
+            request.revision = rng.choice([0, reference.store.revision - 5])
+            member.kv.range(call := InlineCall(), request.SerializeToString())
+            header_field = member.headers.field(reference.store.revision)
+            assert await call.result() == ranges.execute(reference.store, request, header_field)

@@ -3,6 +3,7 @@
 import gc
 import shutil
 import tracemalloc
+from types import SimpleNamespace
 
 import pytest
 
@@ -282,3 +283,25 @@ def test_a_large_revision_does_not_wait_for_the_memory_of_the_output_behind_it()
     assert not budget.responses.has_reserve
     watches.catch_up()
     assert [sum(len(response.events) for response in client.take_responses()) for client in clients] == [130] * 20
+
+
+@pytest.mark.parametrize("is_gateway", [False, True])
+def test_watches_of_single_keys_share_steps_although_no_chunk_is_cached(store, is_gateway):
+    bounds, client = WatchBounds(large_cache_bytes=0), FakeStream()
+    client.metadata = SimpleNamespace(is_gateway=is_gateway)
+    hub = WatchHub(store, ResponseHeaders(1, 2).field, interval_seconds=float, bounds=bounds)
+    stream = hub.open_stream(client)
+    for key in KEYS:
+        hub.create(stream, pb.WatchCreateRequest(key=key), 0.0)
+    client.take_responses()
+    store.begin_batch()
+    store.put_all([(key, b"") for key in KEYS])
+    store.end_batch(1, 1)
+    hub.publish([LargeCommit(store.revision, b"k", b"l")])
+    steps = []
+    while hub.has_catching_up:
+        hub.catch_up()
+        steps.append([event.kv.key for response in client.take_responses() for event in response.events])
+    assert sorted(key for step in steps for key in step) == KEYS
+    assert len(steps) < 10
+    assert max(map(len, steps)) < len(KEYS)

@@ -11,6 +11,7 @@ from dualmode.member.state import requests
 from dualmode.member.state.auth.authorization import Authorizer
 from dualmode.member.state.auth.caller import Caller
 from dualmode.storage.backend import Backend
+from dualmode.storage.mvcc.interval import contains
 from dualmode.storage.mvcc.store import Store
 from tests.member.state.harness import ApplierHarness
 
@@ -18,15 +19,18 @@ from tests.member.state.harness import ApplierHarness
 class CountedKeys:
     def __init__(self, keys: list[bytes]) -> None:
         self._keys = sorted(keys)
-        self.reads = 0
+        self.reads = []
 
-    def keys_from(self, lease_id: int, start: bytes, limit: int) -> list[bytes]:
-        self.reads += 1
-        return [key for key in self._keys if key >= start][:limit]
+    def first_key(self, lease_id: int, low: bytes, high: bytes | None) -> bytes | None:
+        self.reads.append((low, high))
+        return next((key for key in self._keys if contains(low, high, key)), None)
 
 
 @pytest.mark.parametrize("forbidden", [None, b"0", b"b", b"c\0", b"w"])
-def test_a_lease_is_checked_with_one_read_per_permission(tmp_path: Path, forbidden: bytes | None) -> None:
+@pytest.mark.parametrize("put_key", [None, b"a5", b"c", b"z"])
+def test_a_lease_is_checked_with_one_read_per_permission(
+    tmp_path: Path, put_key: bytes | None, forbidden: bytes | None
+) -> None:
     """The user may write [a, b), the key c, and everything from x on."""
     harness = ApplierHarness(Store(Backend.open(tmp_path)))
     writable = [(b"a", b"b"), (b"c", b""), (b"x", b"\0")]
@@ -42,10 +46,13 @@ def test_a_lease_is_checked_with_one_read_per_permission(tmp_path: Path, forbidd
     keys = [b"c", *(b"%b%d" % (prefix, number) for prefix in (b"a", b"y") for number in range(100))]
     attached = CountedKeys(keys if forbidden is None else [*keys, forbidden])
     authorizer, caller = Authorizer(accounts, attached), Caller("u", accounts.revision)
+    request = pb.PutRequest(key=put_key, lease=7) if put_key else pb.LeaseRevokeRequest(ID=7)
     if forbidden is None:
-        authorizer.check_lease(7, caller)
+        authorizer.check(request, caller)
     else:
         with pytest.raises(errors.RpcError) as caught:
-            authorizer.check_lease(7, caller)
+            authorizer.check(request, caller)
         assert caught.value == errors.PERMISSION_DENIED
-    assert attached.reads <= len(writable)
+    assert len(attached.reads) <= len(writable)
+    if put_key:
+        assert not any(contains(*read, put_key) for read in attached.reads), "its neighbours may be tombstones"

@@ -1,0 +1,62 @@
+"""Scans that keep stepping over deleted rows lead to a flush, and others do not."""
+
+import pytest
+
+from dualmode.storage.mvcc.budget import ApplyBudget
+from dualmode.storage.tombstones import Tombstones, is_sampled
+
+KEYS = [b"q/%05d" % number for number in range(3000)]
+SCANS = {
+    "range": lambda store: store.select(b"q/", b"q0", limit=1),
+    "count": lambda store: store.count(b"q/", b"q0"),
+    "comparison": lambda store: list(store.scan(b"q/", b"q0")),
+    "keys of the lease": lambda store: store.leases.keys_of(7),
+    "view that ends before them": lambda store: store.view_at(0).rows(b"Kp", b"Kq"),
+}
+
+
+def apply(store, write):
+    store.begin_batch()
+    write()
+    store.end_batch(store.applied_index + 1, 1)
+
+
+def flushes_after(store, scan):
+    """Return whether repeating `scan` empties the memtable, although nothing is written."""
+    for _ in range(250):
+        scan(store)
+    assert store.backend.has_recovered
+    return store.backend._database.property_int_value("rocksdb.num-entries-active-mem-table") < len(KEYS)
+
+
+@pytest.fixture
+def filled(store):
+    apply(store, lambda: [store.put(key, b"", 7) for key in KEYS])
+    return store
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", SCANS)
+def test_only_scans_across_deleted_keys_start_a_flush(filled, name):
+    apply(filled, lambda: filled.delete_range(b"q/", b"q0"))
+    assert not flushes_after(filled, lambda store: store.select(b"r", b"s"))
+    assert flushes_after(filled, SCANS[name])
+    assert not SCANS[name](filled)
+    assert filled.backend.flushing.tombstones.steps == 0
+
+
+@pytest.mark.slow
+def test_keys_that_were_deleted_as_a_range_count_too(filled):
+    staged = filled.stage(ApplyBudget())
+    for _ in staged.delete_range(b"q/", b"q0"):
+        staged.flush()
+    filled.publish(staged, 2, 1)
+    assert flushes_after(filled, SCANS["range"])
+
+
+@pytest.mark.parametrize(("rows", "steps"), [(KEYS, 3000), (KEYS * 3, 3000), (KEYS[:100] * 100, 0)])
+def test_the_estimate_counts_distinct_rows_and_ignores_a_few(rows, steps):
+    tombstones = Tombstones()
+    tombstones.note_deletions(list(filter(is_sampled, rows)))
+    tombstones.note_scan(b"q/", b"q0")
+    assert tombstones.steps == pytest.approx(steps, rel=0.25)
