@@ -24,7 +24,6 @@ from dualmode.member.concurrency.local_client import LocalClient, Services
 from dualmode.member.concurrency.lock import LockService
 from dualmode.member.concurrency.waiters import Waiters
 from dualmode.member.kv.range_limit import RangeLimit
-from dualmode.member.kv.range_stream import RangeStream
 from dualmode.member.kv.service import KvService
 from dualmode.member.lease.cluster_leader import ClusterLeader
 from dualmode.member.lease.expiry import LeaseExpiry
@@ -352,7 +351,6 @@ class MemberServer:
             flusher=self.flusher,
             paced_views=self.paced_views,
         )
-        self.range_stream = RangeStream(replica, self.kv.large_responses)
 
     def _make_administration_services(self) -> None:
         settings, replica, accounts = self.settings, self.replica, self.management.accounts
@@ -470,7 +468,6 @@ class MemberServer:
         """Return all RPCs that this member serves, each wrapped in its authorisation check."""
         services = (
             self.kv,
-            self.range_stream,
             self.watch,
             self.lease,
             self.cluster,

@@ -10,7 +10,7 @@ from dataclasses import replace
 from typing import Any, Final, cast
 
 from dualmode.errors import RpcError
-from dualmode.rpc.calls import Kind, Method, ServerStream, StreamHandler, Turn, UnaryCall, UnaryHandler
+from dualmode.rpc.calls import Method, ServerStream, StreamHandler, Turn, UnaryCall, UnaryHandler
 from dualmode.runtime.metrics import Histogram, exponential_buckets
 
 #: Prometheus's default buckets, which etcd uses for grpc_server_handling_seconds.
@@ -37,7 +37,7 @@ class CallTimes:
         """Return `method` with a handler that records how long each call takes."""
         labels = method.kind.value, method.service, method.name
         histogram = self.histograms[labels] = Histogram(BOUNDS_SECONDS)
-        if method.kind is Kind.UNARY:
+        if method.has_unary_handler:
             handler = self._unary(cast(UnaryHandler, method.handler), self._noting(method, histogram))
             return replace(method, handler=handler)
         return replace(method, handler=self._stream(cast(StreamHandler, method.handler), histogram))

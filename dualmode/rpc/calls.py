@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator
 from enum import Enum
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
 
 from dualmode.errors import RpcError
 from dualmode.http.interface import Pairs
@@ -22,6 +22,8 @@ from dualmode.runtime.memory_budget import (
 
 #: Waits until incremental work may take its next step.
 Turn = Callable[[], Awaitable[None]]
+#: The size for `UnaryCall.reply_large` that makes each chunk a message. Only for a method that `splits_response`.
+SEPARATE_MESSAGES: Final = 0
 
 
 class Metadata(Protocol):
@@ -227,6 +229,14 @@ class Method:
     response: Any
     handler: UnaryHandler | StreamHandler
     json_paths: tuple[str, ...] = ()  # "/v3/kv/range"; the gateway adds the /v3alpha and /v3beta aliases
+    #: Whether this server stream is one response that may be split into several messages. It then has a `UnaryHandler`,
+    #: so that a short response needs no task. Only gRPC can serve it.
+    splits_response: bool = False
+
+    @property
+    def has_unary_handler(self) -> bool:
+        """Whether `handler` is a `UnaryHandler`."""
+        return self.kind is Kind.UNARY or self.splits_response
 
     @property
     def path(self) -> bytes:

@@ -10,7 +10,7 @@ class MethodCounters:
     """The counters of one method.
 
     A unary call receives one message and, if it succeeds, sends one, so its message counts are derived from the call
-    counts.
+    counts. A split response counts its further messages like a stream.
     """
 
     __slots__ = (
@@ -89,4 +89,4 @@ class MethodCounters:
 
     @property
     def messages_sent(self) -> int:
-        return self.ok if self._is_unary else self._sent
+        return self.ok + self._sent if self._is_unary else self._sent

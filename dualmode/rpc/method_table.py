@@ -9,7 +9,7 @@ from typing import Final
 from dualmode import limits
 from dualmode.api.methods import METHODS
 from dualmode.errors import Code, RpcError
-from dualmode.rpc.calls import ClientCall, Metadata, Method
+from dualmode.rpc.calls import ClientCall, Kind, Metadata, Method
 from dualmode.rpc.counters import MethodCounters
 from dualmode.rpc.timeouts import Deadlines
 
@@ -68,7 +68,8 @@ class MethodTable:
         self.entries: dict[bytes, MethodEntry] = {}
         for method in methods:
             assert method.path not in self.entries, f"{method.path!r} is registered twice"
-            self.entries[method.path] = MethodEntry(method, MethodCounters(method.kind), self.shared)
+            counters = MethodCounters(Kind.UNARY if method.has_unary_handler else method.kind)
+            self.entries[method.path] = MethodEntry(method, counters, self.shared)
         self.services = frozenset(entry.method.service for entry in self.entries.values())
 
     def unknown(self, path: bytes) -> RpcError:

@@ -14,7 +14,7 @@ from dualmode.errors import RpcError
 from dualmode.member.auth.call_access import Access
 from dualmode.member.auth.simple_tokens import login_index
 from dualmode.member.replica.pending_requests import PendingRequests
-from dualmode.rpc.calls import ClientCall, Kind, Method, ServerStream, UnaryCall
+from dualmode.rpc.calls import ClientCall, Method, ServerStream, UnaryCall
 from dualmode.rpc.decode import decode
 
 #: The value of `AlarmRequest.action` that only lists alarms.
@@ -69,7 +69,7 @@ def after_pending_login(
                 await pending.wait_until_readable()
         await handler(server_stream)
 
-    return replace(method, handler=unary if method.kind is Kind.UNARY else stream)
+    return replace(method, handler=unary if method.has_unary_handler else stream)
 
 
 def guarded(method: Method, access: Access) -> Method:
@@ -96,4 +96,4 @@ def guarded(method: Method, access: Access) -> Method:
         check(server_stream)
         await handler(server_stream)
 
-    return replace(method, handler=unary if method.kind is Kind.UNARY else stream)
+    return replace(method, handler=unary if method.has_unary_handler else stream)

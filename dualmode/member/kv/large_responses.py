@@ -21,6 +21,7 @@ import trio
 from dualmode import limits
 from dualmode.api import etcdserverpb
 from dualmode.member.auth.call_access import Access
+from dualmode.member.kv import range_stream
 from dualmode.member.kv.incremental import (
     DEFAULT_BOUNDS,
     JSON_BOUNDS,
@@ -39,14 +40,12 @@ from dualmode.member.kv.slow_reads import report_if_slow
 from dualmode.member.paced_views import PacedView, PacedViews
 from dualmode.member.state.kv.counts import CountIncompleteError, Counts
 from dualmode.member.state.kv.deferred_ranges import DeferredRanges
-from dualmode.member.state.kv.ranges import ReadTooLargeError, count_field
+from dualmode.member.state.kv.ranges import ReadTooLargeError
 from dualmode.member.state.kv.transaction import Transaction
-from dualmode.rpc.calls import ClientCall, ServerStream, UnaryCall
-from dualmode.rpc.large_response import reader_timeout
+from dualmode.rpc.calls import SEPARATE_MESSAGES, ClientCall, UnaryCall
 from dualmode.rpc.response_memory import ResponseMemory
 from dualmode.rpc.step_scheduler import StepScheduler
 from dualmode.runtime.fair_queue import Party
-from dualmode.runtime.varints import varint
 from dualmode.storage.mvcc.store import Store
 
 #: What a response is charged in addition to its footprint, for its view and for the output that it may queue.
@@ -78,50 +77,23 @@ class LargeResponses:
         """Respond to a validated RangeRequest."""
         await self._send(call, lambda party: self._begin_range(call, request, party))
 
-    async def stream(self, stream: ServerStream, request: etcdserverpb.RangeRequest) -> None:
-        """Send a range's records as they are read.
-
-        As in etcd, the last message also carries the header, `more` and `count`, so a short range is one message.
-        """
-        party = self._access.party_of(stream)
-        memory = ResponseMemory(stream)
+    async def stream(self, call: UnaryCall, request: etcdserverpb.RangeRequest) -> None:
+        """Respond to a validated request of RangeStream, sending its records as they are read."""
+        party, memory = self._access.party_of(call), ResponseMemory(call)
         await memory.reserve(_SENDING_BYTES + limits.MAX_REQUEST_BYTES)  # Nothing is known about its records yet.
-        response = await self._begin_range(stream, request, party)
-        with closing(self._views.add(response.close, stream.peer.account)) as view:
-            unsent = b""
-            for records in response.records():
-                if records:
-                    if unsent:
-                        view.pause()
-                        with reader_timeout():
-                            await stream.send(stream_response(unsent))
-                        view.resume()
-                    unsent = records
-                memory.resize(_SENDING_BYTES + response.footprint.size_bytes + len(unsent))
-                await self._scheduler.step(party)
-            last = response.header_field + unsent + response.ending()
-        await stream.send(stream_response(last))
+        await self._scheduler.step(party)
+        response = await self._begin_range(call, request, party)
+        footprint, view = response.footprint, self._views.add(response.close, call.peer.account)
 
-    async def count(self, call: ClientCall, request: etcdserverpb.RangeRequest) -> bytes:
-        """Return the serialized RangeResponse for a count-only request."""
-        party = self._access.party_of(call)
-        while True:
-            self._access.check_read(call, request.key, request.range_end)
-            try:
-                total = self._counts.total(self._store, request.key, request.range_end, request.revision)
-                return self._header_field(self._store.revision) + count_field(total)
-            except CountIncompleteError as incomplete:
-                if not await self._finish_count(incomplete, party):
-                    break
-        async with self._scheduler.place(party):
-            response = await self._begin_range(call, request, party)
-            try:
-                while not response.measure():
-                    await self._scheduler.step(party)
-                message = b"".join(response.chunks())
-            finally:
-                response.close()
-        return message
+        async def turn() -> None:
+            view.resume()
+            memory.resize(_SENDING_BYTES + footprint.size_bytes + footprint.largest_chunk_bytes)  # one is held back
+            await self._scheduler.step(party)
+            view.pause()  # The next chunk is read before any other task runs.
+
+        with closing(view):
+            view.pause()
+            await call.reply_large(SEPARATE_MESSAGES, range_stream.messages_of(response), turn)
 
     async def txn(self, call: UnaryCall, transaction: Transaction) -> None:
         """Respond to a read-only transaction."""
@@ -244,8 +216,3 @@ class LargeResponses:
 
 def _bounds_for(call: ClientCall) -> StepBounds:
     return JSON_BOUNDS if call.metadata.is_gateway else DEFAULT_BOUNDS
-
-
-def stream_response(message: bytes) -> bytes:
-    """Wrap part of a serialized RangeResponse in a RangeStreamResponse."""
-    return b"\x0a" + varint(len(message)) + message

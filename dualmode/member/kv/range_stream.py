@@ -2,21 +2,20 @@
 
 Merged, the chunks equal the RangeResponse that Range would have returned at the start. The last chunk has the header,
 `more` and `count`, so a watch from the next revision misses nothing. Other requests are served between chunks, and a
-slow client ties up only one chunk of memory.
+slow client ties up only one chunk of memory. A range that Range would read inline is read the same way, as one chunk.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Final
 
 from dualmode.api import etcdserverpb
 from dualmode.errors import Code, fixed_error
 from dualmode.member.kv import checks
-from dualmode.member.kv.large_responses import LargeResponses, stream_response
-from dualmode.member.replica.replica import Replica
+from dualmode.member.kv.incremental import IncrementalRange
 from dualmode.member.state.kv import ranges
-from dualmode.rpc.calls import Kind, Method, ServerStream
-from dualmode.rpc.decode import decode
+from dualmode.runtime.varints import varint
 
 _SORTED: Final = fixed_error(Code.UNIMPLEMENTED, "RangeStream does not support custom sort orders")
 _FILTERED: Final = fixed_error(Code.UNIMPLEMENTED, "RangeStream does not support revision filters")
@@ -36,28 +35,22 @@ def check(request: etcdserverpb.RangeRequest) -> None:
         raise _FILTERED
 
 
-class RangeStream:
-    """The handler of `etcdserverpb.KV/RangeStream`."""
+def message_of(part: bytes) -> bytes:
+    """Wrap a serialized RangeResponse, or a part of one, in a RangeStreamResponse."""
+    return b"\x0a" + varint(len(part)) + part
 
-    def __init__(self, replica: Replica, large_responses: LargeResponses) -> None:
-        self._replica = replica
-        self._large_responses = large_responses
 
-    def methods(self) -> list[Method]:
-        """Return the handler's entry for the method table."""
-        pb = etcdserverpb
-        kind = Kind.SERVER_STREAM
-        return [
-            Method("etcdserverpb.KV", "RangeStream", kind, pb.RangeRequest, pb.RangeStreamResponse, self.range_stream)
-        ]
+def messages_of(response: IncrementalRange) -> Iterator[bytes]:
+    """Yield a RangeStreamResponse, or b"", for each step of reading `response`.
 
-    async def range_stream(self, stream: ServerStream) -> None:
-        """Stream a range. The read is linearizable unless the request asks for a serializable one."""
-        request = decode(etcdserverpb.RangeRequest, await stream.receive() or b"")
-        check(request)
-        if not request.serializable:
-            await self._replica.pending.wait_until_readable()
-        if request.count_only:
-            await stream.send(stream_response(await self._large_responses.count(stream, request)))
+    The last records are held back for the message with the header. Kubernetes stops reading when it has as many keys
+    as its limit, and takes the revision and the count from that message.
+    """
+    unsent = b""
+    for records in response.records():
+        if records and unsent:
+            yield message_of(unsent)
         else:
-            await self._large_responses.stream(stream, request)
+            yield b""
+        unsent = records or unsent
+    yield message_of(response.header_field + unsent + response.ending())

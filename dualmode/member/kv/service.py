@@ -16,7 +16,7 @@ from dualmode import errors, limits
 from dualmode.api import etcdserverpb
 from dualmode.edge.flusher import Flusher
 from dualmode.member.auth.call_access import Access
-from dualmode.member.kv import checks, unsafe_branches
+from dualmode.member.kv import checks, range_stream, unsafe_branches
 from dualmode.member.kv.key_count import KeyCount, finish_count
 from dualmode.member.kv.large_responses import LargeResponses
 from dualmode.member.kv.range_limit import RangeLimit
@@ -37,6 +37,7 @@ from dualmode.member.state.kv.transaction import DeletionWithPrevious, Transacti
 from dualmode.member.state.requests import Request
 from dualmode.rpc.calls import Kind, Method, Reply, UnaryCall
 from dualmode.rpc.decode import decode
+from dualmode.rpc.large_response import LARGE_MESSAGE_BYTES
 from dualmode.rpc.step_scheduler import StepScheduler
 from dualmode.runtime.memory_budget import (
     SMALL_RESPONSE_BYTES,
@@ -114,6 +115,15 @@ class KvService:
             ),
             Method(_SERVICE, "Txn", Kind.UNARY, pb.TxnRequest, pb.TxnResponse, self.txn),
             Method(_SERVICE, "Compact", Kind.UNARY, pb.CompactionRequest, pb.CompactionResponse, self.compact),
+            Method(
+                _SERVICE,
+                "RangeStream",
+                Kind.SERVER_STREAM,
+                pb.RangeRequest,
+                pb.RangeStreamResponse,
+                self.range_stream,
+                splits_response=True,
+            ),
         ]
 
     async def run(self) -> None:
@@ -142,6 +152,16 @@ class KvService:
         else:
             self._replica.pending.when_readable(lambda: self._send_range(call, request), call)
 
+    def range_stream(self, call: UnaryCall, message: bytes) -> None:
+        """Read a range as `range` does, and respond in messages of bounded size."""
+        self.ranges += 1
+        request = decode(etcdserverpb.RangeRequest, message)
+        range_stream.check(request)
+        if self._replica.pending.can_read_now or request.serializable:
+            self._send_range(call, request, is_stream=True)
+        else:
+            self._replica.pending.when_readable(lambda: self._send_range(call, request, is_stream=True), call)
+
     def _send_get(self, call: UnaryCall, key: bytes) -> None:
         if self._queue.is_active and self._queue.defers(call, partial(self._send_get, call, key)):
             return
@@ -156,19 +176,19 @@ class KvService:
         if len(response) >= SMALL_RESPONSE_BYTES:
             self._queue.charge(len(response) * _SECONDS_PER_BYTE)
 
-    def _send_range(self, call: UnaryCall, request: etcdserverpb.RangeRequest) -> None:
-        if self._queue.is_active and self._queue.defers(call, partial(self._send_range, call, request)):
+    def _send_range(self, call: UnaryCall, request: etcdserverpb.RangeRequest, is_stream: bool = False) -> None:
+        if self._queue.is_active and self._queue.defers(call, partial(self._send_range, call, request, is_stream)):
             return
         try:
-            pending = self._try_range(call, request)
+            pending = self._try_range(call, request, is_stream)
         except ReadTooLargeError:
-            call.spawn(self.large_responses.range, call, request)
+            call.spawn(self._send_large_range, call, request, is_stream)
             return
         if pending is not None:
-            call.spawn(self._count_first, call, request, pending)
+            call.spawn(self._count_first, call, request, is_stream, pending)
 
     def _try_range(
-        self, call: UnaryCall, request: etcdserverpb.RangeRequest, has_task: bool = False
+        self, call: UnaryCall, request: etcdserverpb.RangeRequest, is_stream: bool, has_task: bool = False
     ) -> CountIncompleteError | None:
         """Respond to a range, or return the count that must be finished first."""
         if self._accounts.is_enabled:
@@ -179,12 +199,16 @@ class KvService:
         try:
             response = ranges.execute(store, request, self._headers.field(store.revision), self.counts, cache)
             self._slow_reads.after_range(began, request, response)
+            if is_stream:
+                response = range_stream.message_of(response)
+                if len(response) >= LARGE_MESSAGE_BYTES:
+                    raise ReadTooLargeError
             if self._queue.has_room(call, len(response)):
                 call.reply(response)
             elif has_task:  # The task must respond before it returns, and does so in chunks.
                 raise ReadTooLargeError
             else:
-                self._queue.repeat_with_memory(call, len(response), partial(self._send_range, call, request))
+                self._queue.repeat_with_memory(call, len(response), partial(self._send_range, call, request, is_stream))
         except CountIncompleteError as incomplete:
             return incomplete
         finally:  # An attempt that turns out too large has taken time too.
@@ -192,7 +216,7 @@ class KvService:
         return None
 
     async def _count_first(
-        self, call: UnaryCall, request: etcdserverpb.RangeRequest, first: CountIncompleteError
+        self, call: UnaryCall, request: etcdserverpb.RangeRequest, is_stream: bool, first: CountIncompleteError
     ) -> None:
         """Finish the count and respond to the range. Concurrent writes may make further counts necessary."""
         pending: CountIncompleteError | None = first
@@ -201,8 +225,14 @@ class KvService:
         try:
             while pending is not None:
                 await finish_count(self.counts, pending, turn)
-                pending = self._try_range(call, request, has_task=True)
+                pending = self._try_range(call, request, is_stream, has_task=True)
         except ReadTooLargeError:
+            await self._send_large_range(call, request, is_stream)
+
+    async def _send_large_range(self, call: UnaryCall, request: etcdserverpb.RangeRequest, is_stream: bool) -> None:
+        if is_stream:
+            await self.large_responses.stream(call, request)
+        else:
             await self.large_responses.range(call, request)
 
     def put(self, call: UnaryCall, message: bytes) -> None:

@@ -8,7 +8,6 @@ from dualmode.edge.mux import is_grpc
 from dualmode.errors import Code, RpcError
 from dualmode.http.interface import STREAMED, RequestHead
 from dualmode.http.routing import Link, Route
-from dualmode.rpc.calls import Kind
 from dualmode.rpc.grpc.status import error_only
 from dualmode.rpc.grpc.streaming import GrpcStreamRoute
 from dualmode.rpc.grpc.unary import GrpcUnaryRoute
@@ -21,7 +20,7 @@ _POST: Final = b"POST"
 def grpc_routes(table: MethodTable) -> dict[bytes, Route]:
     """Return the route of each method by its `:path`."""
     return {
-        path: GrpcUnaryRoute(entry) if entry.method.kind is Kind.UNARY else GrpcStreamRoute(entry)
+        path: GrpcUnaryRoute(entry) if entry.method.has_unary_handler else GrpcStreamRoute(entry)
         for path, entry in table.entries.items()
     }
 

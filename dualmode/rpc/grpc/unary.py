@@ -13,7 +13,8 @@ from typing import Final, cast
 from dualmode.errors import RpcError, copy_of
 from dualmode.http.interface import RequestHead
 from dualmode.http.routing import Link, Sink
-from dualmode.rpc.calls import UnaryHandler
+from dualmode.rpc.calls import SEPARATE_MESSAGES, UnaryHandler
+from dualmode.rpc.counters import MethodCounters
 from dualmode.rpc.grpc import framing
 from dualmode.rpc.grpc.status import HEAD, OK_TRAILERS, error_only, error_trailers
 from dualmode.rpc.handler_errors import abandon, status_of
@@ -51,6 +52,8 @@ class GrpcCall(UnaryBase):
             abandon(self.link, self.stream_id)
 
     def _large_body(self, size_bytes: int) -> LargeBody:
+        if size_bytes == SEPARATE_MESSAGES:
+            return _SplitBody(self.link, self.stream_id, self.entry.counters)
         return _LargeBody(self.link, self.stream_id, size_bytes)
 
     def _error_when_late(self) -> RpcError:
@@ -76,6 +79,29 @@ class _LargeBody:
 
     def send(self, chunk: bytes) -> None:
         self._link.send_data(self._stream_id, chunk)
+
+    def end(self, error: RpcError | None) -> None:
+        self._link.end_stream(self._stream_id, error_trailers(error))
+
+
+class _SplitBody:
+    """A `large_response.LargeBody` over gRPC in which each chunk is a message."""
+
+    __slots__ = ("_counters", "_has_sent", "_link", "_stream_id")
+
+    def __init__(self, link: Link, stream_id: int, counters: MethodCounters) -> None:
+        self._link = link
+        self._stream_id = stream_id
+        self._counters = counters
+        self._has_sent = False
+
+    def start(self) -> None:
+        self._link.start_response(self._stream_id, HEAD)
+
+    def send(self, chunk: bytes) -> None:
+        self._counters.sent_many(int(self._has_sent), len(chunk))  # the call's success counts one message
+        self._has_sent = True
+        self._link.send_data(self._stream_id, framing.frame(chunk))
 
     def end(self, error: RpcError | None) -> None:
         self._link.end_stream(self._stream_id, error_trailers(error))

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from dualmode.main import console
-from dualmode.member.kv import large_responses
+from dualmode.member.kv import large_responses, service
 from dualmode.rpc import timeouts
 
 
@@ -31,6 +31,7 @@ def late_header() -> None:
         return response
 
     responses._begin_range = begin_with_late_header
+    service.LARGE_MESSAGE_BYTES = 0  # A list that fits in one message is read at one instant.
 
 
 def early_deadline() -> None:

@@ -106,7 +106,7 @@ async def call_member(
     if not process.is_alive:
         raise ConnectionError
     on_arrival()
-    send = _call_stream if method in ("RangeStream", "LeaseKeepAlive") else _call_unary
+    send = _call_stream if method == "LeaseKeepAlive" else _call_unary
     with trio.move_on_after(timeout_seconds) as scope:
         process.calls[task := _Task(scope)] = None
         try:
@@ -135,6 +135,8 @@ async def _call_unary(process: MemberProcess, method: str, request: Any, identit
     process.calls[call] = None
     try:
         process.read(lambda: process.handlers[method](call, request.SerializeToString()))
+        if method == "RangeStream":  # Its messages are joined, which merges them.
+            return pb.RangeStreamResponse.FromString(await call.result()).range_response
         return METHODS[method].response.FromString(await call.result())
     finally:
         del process.calls[call]
@@ -150,8 +152,6 @@ async def _call_stream(process: MemberProcess, method: str, request: Any, identi
     await stream.serve(method)
     if stream.error is not None:
         raise stream.error
-    if method == "RangeStream":
-        return pb.RangeStreamResponse.FromString(b"".join(messages)).range_response
     return METHODS[method].response.FromString(b"".join(messages))
 
 

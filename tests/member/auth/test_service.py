@@ -404,7 +404,7 @@ async def outcome_of(client: Client, method: Method) -> Any:
     """Return the error of a call of any kind, the cancel reason of a watch, or None."""
     message = method.request(**VALID_REQUESTS.get(method.name, {})).SerializeToString()
     handler: Any = method.handler
-    if method.kind is Kind.UNARY:
+    if method.has_unary_handler:
         call = LocalCall(client.metadata())
         try:
             with trio.fail_after(20):

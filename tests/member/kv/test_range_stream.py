@@ -12,6 +12,7 @@ from dualmode.errors import Code, RpcError
 from dualmode.member.kv.range_stream import check
 from dualmode.member.server import MemberServer
 from dualmode.member.state.kv.counts import CountBounds, KeyBlocks
+from dualmode.rpc.calls import SEPARATE_MESSAGES
 from dualmode.rpc.local_calls import LocalCall
 from tests.member.harness import running_member, submit
 from tests.rpc.calling import call_unary
@@ -21,37 +22,38 @@ KEY_COUNT = 300
 
 @pytest.fixture
 async def member(tmp_path: Path) -> AsyncIterator[MemberServer]:
-    """300 keys of growing values: revisions 2 to 301."""
+    """300 keys of growing values, which together are too large for one message: revisions 2 to 301."""
     async with running_member(tmp_path, max_request_bytes=20_000) as running:
         for number in range(KEY_COUNT):
-            await submit(running, pb.PutRequest(key=b"%03d" % number, value=b"v" * number))
+            await submit(running, pb.PutRequest(key=b"%03d" % number, value=b"v" * 30 * number))
         yield running
 
 
-class FakeStream:
-    """A stream that collects the responses and calls `after_each` after each one."""
+class StreamedCall(LocalCall):
+    """A call that collects the messages of a split response, and calls `after_each` after each one."""
 
-    def __init__(self, request: Any, after_each: Callable[[int], Any] | None = None) -> None:
-        call = LocalCall()
-        self.metadata, self.peer = call.metadata, call.peer
-        self._request = request.SerializeToString()
+    def __init__(self, after_each: Callable[[int], Any] | None = None) -> None:
+        super().__init__()
         self._after_each = after_each
-        self.chunks: list[bytes] = []
+        self.messages: list[bytes] = []
 
-    async def receive(self) -> bytes:
-        return bytes(self._request)
-
-    async def send(self, message: bytes) -> None:
-        self.chunks.append(message)
-        if self._after_each is not None:
-            await self._after_each(len(self.chunks))
+    async def reply_large(self, size_bytes, chunks, turn) -> None:
+        assert size_bytes == SEPARATE_MESSAGES
+        for message in chunks:
+            if message:
+                self.messages.append(message)
+                if self._after_each is not None:
+                    await self._after_each(len(self.messages))
+            await turn()
+        self.reply(self.messages.pop())
 
 
 async def read_chunks(member: MemberServer, request: Any, after_each: Any = None) -> list[Any]:
     """Return the RangeResponses of all chunks."""
-    stream: Any = FakeStream(request, after_each)
-    await member.range_stream.range_stream(stream)
-    return [pb.RangeStreamResponse.FromString(chunk).range_response for chunk in stream.chunks]
+    call = StreamedCall(after_each)
+    member.kv.range_stream(call, request.SerializeToString())
+    last = await call.result()
+    return [pb.RangeStreamResponse.FromString(message).range_response for message in (*call.messages, last)]
 
 
 def merged(chunks: list[Any]) -> Any:
@@ -93,11 +95,19 @@ async def test_chunks_add_up_to_the_range_response(member: MemberServer, fields:
         assert (chunk.more, chunk.count) == (False, 0)
         assert chunk.kvs
     assert bool(chunks[-1].kvs) == bool(expected.kvs), "the last keys come with the header, as in etcd"
-    assert max(len(chunk.SerializeToString()) for chunk in chunks) < 60_000
+    assert max(len(chunk.SerializeToString()) for chunk in chunks) < (1 << 20 if len(chunks) == 1 else 150_000)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("fields", [{}, {"limit": 200}, {"keys_only": True}])
+async def test_a_short_range_waits_for_no_task_and_no_memory(member: MemberServer) -> None:
+    call = StreamedCall()
+    member.kv.range_stream(call, pb.RangeRequest(key=b"000", range_end=b"005", serializable=True).SerializeToString())
+    assert call.is_over
+    assert pb.RangeStreamResponse.FromString(await call.result()).range_response.count == 5
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fields", [{}, {"limit": 290}, {"keys_only": True, "sort_target": "MOD"}])
 async def test_keys_count_and_header_share_one_revision(member: MemberServer, fields: dict[str, Any]) -> None:
     """A client watches from the revision after the header's, so every change must be in the list or the watch."""
     request = pb.RangeRequest(key=b"\0", range_end=b"\0", **fields)
@@ -109,6 +119,7 @@ async def test_keys_count_and_header_share_one_revision(member: MemberServer, fi
         await submit(member, pb.DeleteRangeRequest(key=b"298"))
 
     assert merged(await read_chunks(member, request, write)) == expected  # `write` runs after each chunk
+    assert member.store.revision > expected.header.revision
     assert (expected.count, expected.header.revision) == (KEY_COUNT, KEY_COUNT + 1)
 
 

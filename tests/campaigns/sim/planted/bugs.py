@@ -233,8 +233,8 @@ FORMER_BUGS: Final = (
     Bug(
         "range-stream-reports-its-last-revision",
         "member/kv/large_responses.py",
-        "response.header_field + unsent",
-        "self._header_field(self._store.revision) + unsent",
+        "# one is held back",
+        "; response.header_field = self._header_field(self._store.revision)",
     ),
     Bug(
         "count-in-a-large-transaction-returns-keys",
