@@ -15,6 +15,7 @@ BENCHMARKS: Final = {
     "interference": ("interference", "Latency of small requests during large reads and maintenance"),
     "pauses": ("pauses", "How long reads and keep-alives wait while very large entries are applied"),
     "revisions": ("revisions", "CPU per change in revisions of 10 to 100,000 changes"),
+    "patterns": ("patterns", "CPU of locks, queues, watched deletions and streamed lists, at two sizes"),
     "leases": ("reference.leases", "Whether leases survive a leader kill and a reconnect storm"),
     "scale": ("scale", "One member with very many connections or leases"),
     "pagination": ("pagination", "What each read cache contributes to a paginated list"),

@@ -144,6 +144,11 @@ class Session:
             self._unconfirmed_watches += len(creates)
             self._drain()
 
+    @property
+    def awaits_events(self) -> bool:
+        """Whether events of the operations that have started are still to arrive."""
+        return self._missing_events > 0
+
     def run(self, is_done: Callable[[], bool]) -> Result:
         """Start operations until `is_done` returns True or all scripts have returned, and wait for those in flight.
 
