@@ -45,15 +45,19 @@ class DepartedClients:
         while True:
             await self._is_needed.wait()
             while self._waiting:
-                for scope, is_awaited in self._waiting.items():
-                    try:
-                        is_wanted = is_awaited()
-                    except Exception:  # A bug must end only this call.
-                        _log.exception("a call failed; this is a bug in dualmode, please report it")
-                        is_wanted = False
-                    if not is_wanted:
-                        scope.cancel()
+                self.check()
                 await trio.sleep(limits.TYPICAL_RESPONSE_SECONDS)
+
+    def check(self) -> None:
+        """Cancel the calls whose client has departed by now."""
+        for scope, is_awaited in self._waiting.items():
+            try:
+                is_wanted = is_awaited()
+            except Exception:  # A bug must end only this call.
+                _log.exception("a call failed; this is a bug in dualmode, please report it")
+                is_wanted = False
+            if not is_wanted:
+                scope.cancel()
 
     async def while_awaited(
         self, is_awaited: Callable[[], bool], function: Callable[..., Awaitable[None]], *args: Any

@@ -19,7 +19,9 @@ class Waiters:
     """The calls that want a lock or leadership at this member. `departed_clients` must be running."""
 
     def __init__(self, departed_clients: DepartedClients) -> None:
-        self._departed_clients = departed_clients
+        self._json_calls = departed_clients
+        #: A gRPC call is cancelled as soon as its client leaves, so `check` looks at these often enough.
+        self._grpc_calls = DepartedClients()
         #: The create revisions of keys, oldest acquisition first.
         self._granted: dict[int, None] = {}
         self._checks_cut_off = 0
@@ -37,6 +39,7 @@ class Waiters:
     def check(self, is_cut_off: bool) -> None:
         """Record whether this member is cut off by its disk. Call this once per election timeout."""
         self._checks_cut_off = self._checks_cut_off + 1 if is_cut_off else 0
+        self._grpc_calls.check()
 
     async def wait(self, call: UnaryCall, function: Callable[[], Awaitable[None]]) -> None:
         """Run `function`. Raises REQUEST_CANCELED if the caller departs, and NO_LEADER if this member stays cut off.
@@ -44,8 +47,9 @@ class Waiters:
         A member that is cut off applies nothing, so the caller would never learn of its turn. Its lease is still
         renewed, so it would block all later waiters.
         """
+        calls = self._json_calls if call.metadata.is_gateway else self._grpc_calls
         try:
-            await self._departed_clients.while_awaited(lambda: call.is_awaited and not self._stays_cut_off, function)
+            await calls.while_awaited(lambda: call.is_awaited and not self._stays_cut_off, function)
         except RpcError:
             if self._stays_cut_off:
                 raise errors.NO_LEADER from None

@@ -180,17 +180,13 @@ class RangeCache:
                 size_bytes = segment.size_bytes
             then = self._at(segment, revision) if 0 < revision < self._store.revision else segment
             self._extract_numbers(then, tags)  # before the overlay, so that they stay cached
-            if overlay:
+            if overlay and _is_before(overlay[0][0], segment.high):
                 then = self._overlaid(then, overlay)
             first, end = then.places(position, high)
             self.size_bytes += segment.size_bytes - size_bytes
             places = _passing(then, first, end, ranking.filters)
-            if ranking.tag == keyvalue.KEY_TAG:
-                numbers = list(range(passed, passed + len(places)))
-            else:
-                numbers = _values_at(then.numbers(ranking.tag), places)
-            chosen = _first_of(numbers, ranking.limit, ranking.is_descending)
-            best += [(numbers[one], then, places[one]) for one in chosen]
+            if places:
+                best += _best_of(then, places, ranking, passed)
             passed += len(places)
             total += end - first
             segment.last_use = self._reads
@@ -464,17 +460,33 @@ def _passing(segment: CachedSegment, first: int, end: int, filters: list[tuple[i
     """Return the indexes in [first, end) of the records that pass the filters of a `Ranking`, in ascending order."""
     places: Sequence[int] = range(first, end)
     for tag, lowest, highest in filters:
-        numbers = segment.numbers(tag)
-        places = [place for place in places if lowest <= numbers[place] <= highest]
+        if not places:
+            break
+        least, greatest = segment.extremes(tag)
+        if greatest < lowest or least > highest:
+            return []
+        if least < lowest or greatest > highest:
+            numbers = segment.numbers(tag)
+            places = [place for place in places if lowest <= numbers[place] <= highest]
     return places
 
 
-def _values_at(numbers: list[int], places: Sequence[int]) -> list[int]:
-    return numbers if len(places) == len(numbers) else [numbers[place] for place in places]
+def _best_of(
+    segment: CachedSegment, places: Sequence[int], ranking: Ranking, passed: int
+) -> list[tuple[int, CachedSegment, int]]:
+    """Return the sort value, the segment and the index of the first `ranking.limit` records among `places`.
 
-
-def _first_of(numbers: list[int], limit: int, is_descending: bool) -> list[int]:
-    """Return the indexes of the first `limit` numbers in sort order."""
-    if limit == 1 and numbers:
-        return [numbers.index(max(numbers) if is_descending else min(numbers))]
-    return sorted(range(len(numbers)), key=numbers.__getitem__, reverse=is_descending)[:limit]
+    A key's sort value is its position among the records that pass the filters, of which `passed` precede the segment.
+    """
+    limit, is_descending = ranking.limit, ranking.is_descending
+    if ranking.tag == keyvalue.KEY_TAG:
+        count = min(limit, len(places))
+        first = len(places) - count if is_descending else 0
+        return [(passed + position, segment, places[position]) for position in range(first, first + count)]
+    numbers = segment.numbers(ranking.tag)
+    if limit == 1 and len(places) == segment.count:
+        least, greatest = segment.extremes(ranking.tag)
+        value = greatest if is_descending else least
+        return [(value, segment, numbers.index(value))]
+    ordered = sorted(places, key=numbers.__getitem__, reverse=is_descending)
+    return [(numbers[place], segment, place) for place in ordered[:limit]]

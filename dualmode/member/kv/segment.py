@@ -58,6 +58,7 @@ class CachedSegment:
     """All records in [low, high), which may be none. Owned by `RangeCache`."""
 
     __slots__ = (
+        "_extremes",
         "_keys",
         "_lengths",
         "_numbers",
@@ -93,6 +94,8 @@ class CachedSegment:
         self._lengths: list[int] = []
         #: The values of a numeric KeyValue field, by its tag, extracted at the first sort by that field.
         self._numbers: dict[int, list[int]] = {}
+        #: The lowest and the highest of each list in `_numbers`, once they have been asked for.
+        self._extremes: dict[int, tuple[int, int]] = {}
         #: Memory use, including pending changes.
         self.size_bytes = SEGMENT_OVERHEAD_BYTES + len(elements)
         self.last_use = 0
@@ -162,6 +165,14 @@ class CachedSegment:
             self._update_size()
         return found
 
+    def extremes(self, tag: int) -> tuple[int, int]:
+        """Return the lowest and the highest of `numbers(tag)`. The segment must not be empty."""
+        found = self._extremes.get(tag)
+        if found is None:
+            numbers = self.numbers(tag)
+            found = self._extremes[tag] = min(numbers), max(numbers)
+        return found
+
     def element(self, place: int) -> bytes:
         """Return the element of the key at index `place`."""
         start = sum(self._lengths[:place])
@@ -212,6 +223,7 @@ class CachedSegment:
             found += previous._numbers[tag][at:]
         chunks.append(old_elements[start:])
         self._keys, self._lengths, self._numbers = keys + old_keys[at:], lengths + old_lengths[at:], numbers
+        self._extremes = {}
         self.elements = b"".join(chunks)
         self.count = len(self._keys)
         self._update_size()
@@ -224,6 +236,7 @@ class CachedSegment:
         self.elements += following.elements
         self.count += following.count
         self._keys, self._lengths, self._numbers = [], [], {}
+        self._extremes = {}
         self._update_size()
 
     def _update_size(self) -> None:
