@@ -73,7 +73,7 @@ from dualmode.rpc.step_scheduler import StepScheduler
 from dualmode.runtime.fair_queue import Party
 from dualmode.runtime.memory_monitor import resident_bytes
 from dualmode.runtime.metrics import Histogram, exponential_buckets
-from dualmode.runtime.waking import WakeUp
+from dualmode.runtime.waking import WakeUp, next_multiple
 from dualmode.storage.mvcc.budget import DEFAULT_BUDGET, ApplyBudget
 from dualmode.throttling.guard import RefusalLog
 
@@ -512,7 +512,7 @@ class MemberServer:
 
     async def _check_for_leader(self) -> None:
         while True:
-            await trio.sleep(self.settings.election_seconds)
+            await trio.sleep_until(next_multiple(self.settings.election_seconds))
             self.leader_streams.check(self.replica.has_leader_for_calls)
             self._keep_alive_streams.check(self.replica.has_leader_for_keep_alives)
             self._waiters.check(self.replica.is_cut_off_by_disk)

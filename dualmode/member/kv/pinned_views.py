@@ -14,6 +14,7 @@ from typing import Final, Protocol
 import trio
 
 from dualmode.member.kv.segment import RESPONSE_READ_BYTES
+from dualmode.runtime.waking import next_multiple
 from dualmode.storage.mvcc import large_records
 from dualmode.storage.mvcc.head_cache import head_rows
 from dualmode.storage.mvcc.interval import FROM_KEY
@@ -79,7 +80,7 @@ class PinnedViews:
         """Close unused views periodically, and all views when cancelled."""
         try:
             while True:
-                await trio.sleep(PINNED_VIEW_SECONDS / 2)
+                await trio.sleep_until(next_multiple(PINNED_VIEW_SECONDS / 2))
                 too_old = self._clock() - PINNED_VIEW_SECONDS
                 for revision in [revision for revision, used_at in self._used_at.items() if used_at < too_old]:
                     self._release(revision)

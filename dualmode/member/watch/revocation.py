@@ -14,6 +14,7 @@ from dualmode import errors, limits
 from dualmode.member.watch.hub import WatchHub
 from dualmode.member.watch.watcher import WatchStream
 from dualmode.rpc.calls import ClientCall
+from dualmode.runtime.waking import next_multiple
 
 #: Watchers checked per event-loop iteration, which takes about a millisecond.
 _WATCHERS_PER_SLICE: Final = 256
@@ -42,7 +43,7 @@ class WatchRevoker:
     async def run(self) -> None:
         """Check at every tick, until cancelled."""
         while True:
-            await trio.sleep(limits.TICK_SECONDS)
+            await trio.sleep_until(next_multiple(limits.TICK_SECONDS))
             revision = self._permissions.enabled_revision
             for stream in self._hub.open_streams():
                 if stream.auth_revision != revision:
