@@ -14,12 +14,13 @@ from tests.member.concurrency.client import MemberClient, UnaryCall
 pytestmark = pytest.mark.parametrize("method", ["Lock", "Campaign"])
 
 
-async def start_waiting(client: MemberClient, method: str) -> UnaryCall:
+async def start_waiting(client: MemberClient, method: str, is_json: bool = False) -> UnaryCall:
     """Return a call with lease 2 that waits behind the holder, which has lease 1."""
     for lease in (1, 2):
         await client.call("LeaseGrant", ID=lease, TTL=60)
     await client.call(method, name=b"q", lease=1)
     call = client.start_call(method, name=b"q", lease=2)
+    call.metadata.is_gateway = is_json
     await client.wait_for_keys(2)
     return call
 
@@ -38,7 +39,7 @@ async def expect_canceled(client: MemberClient, method: str, call: UnaryCall) ->
 
 
 async def test_a_half_closed_caller_leaves_the_queue_before_its_turn(client: MemberClient, method: str) -> None:
-    call = await start_waiting(client, method)
+    call = await start_waiting(client, method, is_json=True)
     call.is_awaited = False
     await expect_canceled(client, method, call)
     assert await client.wait_for_keys(1) == [b"q/1"]
