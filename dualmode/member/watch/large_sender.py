@@ -61,7 +61,7 @@ class LargeSender:
         #: The backlogs that may be able to continue, in the order of their turns.
         self._ready: OrderedDict[Backlog, None] = OrderedDict()
         self._line: _Line | None = None
-        #: The changes and bytes that the current step may still read, or convert to JSON.
+        #: The changes and bytes that the current step may still read, or convert to JSON. Both are 0 between steps.
         self._left_changes = self._left_bytes = 0
 
     @property
@@ -145,6 +145,7 @@ class LargeSender:
         for _ in range(self._bounds.slice_watchers):
             if not self._ready or self._take_turn(next(iter(self._ready))) or self._delivery.sent_bytes > limit_bytes:
                 break
+        self._left_changes = self._left_bytes = 0
         if not self._ready:
             self._line = None
 
