@@ -19,6 +19,7 @@ import click
 from benchmarks.load.session import READY, Script, Session
 from benchmarks.options import ONLY_OPTION, programs_options, selected
 from benchmarks.publishing import Measured, published
+from benchmarks.reference.loads import client_context
 from benchmarks.tables import Rows, comparison
 from dualmode.api import etcdserverpb as pb
 from dualmode.api import v3lockpb
@@ -46,7 +47,7 @@ def _key(number: int) -> bytes:
 
 
 def _session(server: Server, script: Callable[[], Script], connections: int = 1) -> Session:
-    return Session([server.target], script, connections, context=server.tls.client_context())
+    return Session([server.target], script, connections, context=client_context(server.tls))
 
 
 def _seconds_each(server: Server, script: Callable[[], Script], count: int, connections: int = 1) -> float:
