@@ -78,6 +78,8 @@ class ContinuousBackup:
                 self._stored_until = max(self._stored_until, self._started_at)
                 recorder = self._begin(*self._announced)
                 self._auth_states[recorder] = auth_state
+            if self._spool.error:  # Pruning knows only stored files, and could delete what the waiting ones follow.
+                self._spool.drain(_DRAIN_SECONDS)
 
         return take(self._plan, self._save, progress, self._announce, on_stored, self._has_no_chain)
 

@@ -157,6 +157,8 @@ class Scenario:
                 server.life = next_life(server.life, f"{next(self._serials):016x}")
                 print(f"a life begins at revision {server.life.revision}, with {server.life.epochs}")
                 self.world.lives.append(server.life)
+                # A job that learns of no recovery can run past a manual backup whose writes the next one has lost.
+                self.world.may_be_ambiguous |= not server.reports_epoch and len(self.world.lives) > 2
             server.term += 1
             server.disconnect()
             self._is_recovering, server.is_reachable = False, True
@@ -192,6 +194,7 @@ class Scenario:
                 expected = self.checks.restore(past, state).rows
                 self.world.capacity_bytes = None
                 prepared = prepare(past, state, self.world.recipients, time.time())
+            self.world.backed_up.append(None)
             with self.checks.open() as past:
                 try:
                     newest = past.find(None)

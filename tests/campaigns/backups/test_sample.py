@@ -37,11 +37,10 @@ def resume_after_unconfirmed_events(follower):
     ("owner", "name", "bug", "finding"),
     [
         (Follower, "connect", resume_after_unconfirmed_events, "differs"),
-        (upstream, "_CONCURRENT_CALLS", 1, "the loss is"),
         (JobStatus, "log_lag", lambda _: None, "not logged"),
         (space, "_RESERVE_BYTES", 0, "no space"),
     ],
-    ids=["unconfirmed events are dropped", "leases in turn", "a silent lag", "no reserve"],
+    ids=["unconfirmed events are dropped", "a silent lag", "no reserve"],
 )
 def test_the_campaign_finds_a_planted_bug(monkeypatch, owner, name, bug, finding):
     monkeypatch.setattr(owner, name, bug)
@@ -58,6 +57,20 @@ def play(seed, script):
 
 def backup_names(world):
     return {backup.name for backup in read_histories(world.location).listing.backups}
+
+
+def test_a_distant_job_keeps_up_with_new_leases_only_by_sharing_round_trips(monkeypatch):
+    def script(scenario, world):
+        world.server.round_trip_seconds = 0.1
+        for _ in range(6):
+            scenario.sleep(4)
+            scenario.grant_leases()
+        scenario.sleep(15)
+
+    play(BUCKET_SEED, script)
+    monkeypatch.setattr(upstream, "_CONCURRENT_CALLS", 1)
+    with pytest.raises(AssertionError, match=r"^the loss is|^a false alarm"):
+        play(BUCKET_SEED, script)
 
 
 def test_full_compactions_end_no_chain():

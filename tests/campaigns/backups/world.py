@@ -35,7 +35,8 @@ from tests.backups.disasters import Store
 from tests.campaigns.backups.cluster import Connection, Server
 from tests.campaigns.backups.scheduler import Condition, Scheduler
 
-UNIX_SECONDS = 1.8e9
+#: In the past, so that the real dates of temporary files never make them look abandoned.
+UNIX_SECONDS = 1_749_999_600
 #: Shorter than the job's own, so that a short run reaches them.
 AUTH_SNAPSHOT_SECONDS = 5.0
 LASTING_LAG_SECONDS = 10.0
@@ -80,8 +81,8 @@ class World:
         self._chain_times, self.late_chains = {}, set()
         #: Whether the location may hold writes that no recovery has given up, so that an operator must choose.
         self.may_be_ambiguous = False
-        #: The life of each backup that has been stored.
-        self._backed_up = []
+        #: The life of each backup that has been stored, or None for a prepared one.
+        self.backed_up = []
         self._store = Store(replica=Store(), on_put=lambda name: None)
         self._replace_system(patch, directory)
         (directory / "backups").mkdir()
@@ -198,7 +199,7 @@ class World:
 
     def _note(self, operation, arguments):
         if operation == "sizes":
-            self.scheduler.process.listed_backups = len(self._backed_up)
+            self.scheduler.process.listed_backups = len(self.backed_up)
         elif operation == "write":
             self._note_segment(parse_segment(arguments[0].rpartition("/")[2]))
         elif (operation == "store" and self.location.path) or (operation == "mark" and "uploaded-" in arguments[0]):
@@ -210,11 +211,11 @@ class World:
             self.counts["backups pruned"] += 1
 
     def _note_backup(self, life, revision, listed_backups):
-        seen, unseen = self._backed_up[:listed_backups], self._backed_up[listed_backups:]
+        seen, unseen = self.backed_up[:listed_backups], self.backed_up[listed_backups:]
         # A backup that begins a history cannot supersede one that it has not seen, and merges with it only afterwards.
         self.may_be_ambiguous |= bool(unseen) and life not in seen
         self.may_be_ambiguous |= life is not self.server.life  # It was in flight during a recovery.
-        self._backed_up.append(life)
+        self.backed_up.append(life)
         self.stored_revisions[life] = max(self.stored_revisions[life], revision)
 
     def _note_segment(self, segment):
