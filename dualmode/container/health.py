@@ -33,7 +33,7 @@ def main(port: str = "") -> int:
         print(f"the server does not respond: {error}")
         return 1
     print(response.partition(b"\r\n\r\n")[2].decode(errors="replace").strip())
-    return 0 if response.startswith(b"HTTP/1.1 200 ") else 1
+    return 0 if response.startswith((b"HTTP/1.1 200 ", b"HTTP/1.0 200 ")) else 1
 
 
 if __name__ == "__main__":
