@@ -21,7 +21,8 @@ _USED_BY_FLAG: Final = {
     "--resolver-prefix": "Announcements UpstreamConnection._sinks",
     "--cache-bytes": """
         CachedRangeRoute ResponseCache SharedWatchService._shared Subscriptions UpstreamConnection._sinks
-        UpstreamTable.by_id UpstreamTable.groups UpstreamWatch.members MeteredInput._credit_bytes""",
+        UpstreamTable.by_id UpstreamTable.groups UpstreamWatch.members
+        DownstreamWatches.capacity MeteredInput._credit_bytes Stream.unacknowledged""",
 }
 
 rest.gauges()  # The worker then reads the source once, before it forks for each seed.
