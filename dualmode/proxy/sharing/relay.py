@@ -126,6 +126,7 @@ class Relays:
 
     def begin_message(self, head: etcdserverpb.WatchResponse) -> None:
         """Prepare for the events of a message, and pass on the fragments that were gathered before it."""
+        self._responses.seen_revision = max(self._responses.seen_revision, head.header.revision)
         if self._relay is not None and self._relay.upstream.id != head.watch_id:
             self.interrupt(RpcError(Code.UNAVAILABLE, "the endpoint has interrupted a fragmented watch response"))
         upstream = self._subscriptions.upstream.by_id.get(head.watch_id)

@@ -14,7 +14,8 @@ from dualmode.api import etcdserverpb
 from dualmode.client.connection import UpstreamConnection
 from dualmode.errors import COMPACTED, Code, LimitReached, RpcError
 from dualmode.proxy.endpoints.failover import Upstreams
-from dualmode.proxy.limits import QUEUED_REQUESTS
+from dualmode.proxy.limits import QUEUED_REQUESTS, RETRY_SECONDS
+from dualmode.proxy.observability.containment import contained
 from dualmode.proxy.sharing.identities import Identity, Renew, identity_from, metadata_of
 from dualmode.proxy.sharing.relay import Refusals
 from dualmode.proxy.sharing.resumable_call import ResumableCall
@@ -30,6 +31,8 @@ _PATH: Final = b"/etcdserverpb.Watch/Watch"
 _PROGRESS_SECONDS: Final = 1.0
 #: How long a move waits. Progress takes this long only while another watch on the stream is catching up.
 _MOVE_SECONDS: Final = 30.0
+#: How long the check for a rollback waits for a quorum.
+_ROLLBACK_CHECK_SECONDS: Final = 60.0
 
 
 class SharedStream:
@@ -51,7 +54,7 @@ class SharedStream:
         self.identity = identity
         self._upstreams = upstreams
         self._progress_noted_at = -math.inf
-        self._is_resuming = False
+        self._is_resuming = self._is_checking_for_rollback = False
         #: The key under which new clients find this stream; None if it was private from the start.
         self.key: Identity | None = None
         self.watches = SharedWatches(self._send, on_message, refusals)
@@ -115,6 +118,29 @@ class SharedStream:
         except RpcError as error:
             return error.message == COMPACTED.message
         return False
+
+    async def check_for_rollback(self, key: bytes) -> None:
+        """End the stream if its member is behind because the cluster has lost writes. The user may read `key`.
+
+        A forced cluster keeps its ID and uses the lost revisions again, so resumed watches would skip events. Their
+        clients can notice that only if they reconnect. A lagging member never returns an older linearizable read.
+        """
+        if self._is_checking_for_rollback:
+            return
+        self._is_checking_for_rollback = True
+        seen_revision = self.watches.responses.seen_revision
+        request = etcdserverpb.RangeRequest(key=key or b"\0", count_only=True).SerializeToString()
+        with contained(), trio.move_on_after(_ROLLBACK_CHECK_SECONDS):
+            while not self.call.is_over:
+                try:
+                    response = await probe_token(self._upstreams, self.identity, request)
+                except RpcError:
+                    await trio.sleep(RETRY_SECONDS)
+                    continue
+                if etcdserverpb.RangeResponse.FromString(response).header.revision < seen_revision:
+                    self.call.end(RpcError(Code.UNAVAILABLE, "dualmode: the cluster has returned to an older revision"))
+                break
+        self._is_checking_for_rollback = False
 
     def leave(self, client: DownstreamWatches) -> None:
         """Remove a client, and end the stream if it was the last."""

@@ -39,11 +39,11 @@ TOKEN_PROBE: Final = etcdserverpb.RangeRequest(key=b"\0", serializable=True, cou
 _NO_RESPONSE: Final = (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.CANCELLED)
 
 
-async def probe_token(upstreams: Upstreams, identity: Identity, request: bytes = TOKEN_PROBE) -> None:
-    """Make a cheap read as `identity`. Raises RpcError, which is PERMISSION_DENIED only if the token is valid."""
+async def probe_token(upstreams: Upstreams, identity: Identity, request: bytes = TOKEN_PROBE) -> bytes:
+    """Return a cheap read as `identity`. Raises RpcError, which is PERMISSION_DENIED only if the token is valid."""
     # This is not a client's call, so it records no endpoint in the access log.
     forward = MessageForward(upstreams, on_endpoint=lambda endpoint: None)
-    await forward.unary(_RANGE, CallMetadata(metadata_of(identity)), request)
+    return bytes(await forward.unary(_RANGE, CallMetadata(metadata_of(identity)), request))
 
 
 class TokenUsers:

@@ -106,6 +106,10 @@ class UpstreamResponses:
         self._delivery = UpstreamDelivery(subscriptions.pause)
         #: Called for a client that watches from a future revision; None on a private stream.
         self.on_future: Callable[[DownstreamWatches], None] | None = None
+        #: The highest revision that any member has reported on this stream.
+        self.seen_revision = 0
+        #: Called with the key of a watch that has resumed at a member below that revision.
+        self.on_behind: Callable[[bytes], None] = lambda key: None
 
     @property
     def fragment_bytes(self) -> int:
@@ -130,6 +134,7 @@ class UpstreamResponses:
         """Handle a serialized WatchResponse. Raises the errors of `parse`."""
         message = self.parse(data)
         response = ParsedResponse(message)
+        self.seen_revision = max(self.seen_revision, response.revision)
         if message.created:
             self._on_created(message, response)
         elif message.watch_id == NO_WATCH and not message.canceled:
@@ -175,6 +180,8 @@ class UpstreamResponses:
                 self._end(watch, response.addressed(message.watch_id if message.watch_id < 0 else watch.watch_id))
         elif upstream.is_resumed:
             self._subscriptions.upstream.confirm_resumed(upstream)
+            if response.revision < self.seen_revision:
+                self.on_behind(upstream.request.key)
         else:
             upstream.is_created = True
             upstream.position = response.revision

@@ -16,7 +16,7 @@ from dualmode.proxy.sharing.watch_call import GATHER_WAIT_SECONDS
 from dualmode.rpc.grpc.framing import frame
 from dualmode.rpc.large_response import READER_TIMEOUT_SECONDS
 from dualmode.runtime.memory_budget import Account, MemoryBudget
-from tests.proxy.sharing.fake_proxy import WATCH, sharing_proxy
+from tests.proxy.sharing.fake_proxy import RANGE, WATCH, sharing_proxy
 
 #: At this limit, responses of 64 KiB are gathered, and an event may take 128 KiB.
 LIMIT_BYTES = 2 << 20
@@ -192,3 +192,18 @@ async def test_a_watch_that_is_past_an_event_that_can_never_fit_continues_after_
         again = await confirm(proxy.member)
         await feed(proxy.member, framed(response(events([6]), watch_id=again.watch_id)))
         assert (again.start_revision, received(output)) == (6, [response(events([6]), watch_id=0)])
+
+
+@pytest.mark.parametrize(("cluster_revision", "is_ended"), [(49, True), (50, False)], ids=["rolled back", "lagging"])
+async def test_a_watch_does_not_resume_in_a_cluster_that_has_lost_writes(cluster_revision, is_ended, autojump_clock):
+    async with limited_proxy() as proxy:
+        _, output = await watch(proxy)
+        await feed(proxy.member, framed(response(events([50]))))
+        await proxy.lose_member()
+        await confirm(proxy.member, revision=40)
+        proxy.member.fail(Code.UNAVAILABLE, b"etcdserver: no leader")
+        await proxy.wait_for_calls(RANGE, 2)
+        assert not pb.RangeRequest.FromString(proxy.member.messages[0]).serializable
+        proxy.member.respond(pb.RangeResponse(header={"revision": cluster_revision}).SerializeToString())
+        await wait_all_tasks_blocked()
+        assert output.is_ended == is_ended
