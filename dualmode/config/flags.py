@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from dualmode.config.given import RawValue, ReadResult, Source, hint
+from dualmode.config.ineffective import graded
 from dualmode.config.option import Option
 from dualmode.config.redaction import is_secret_flag, redacted
 
@@ -51,11 +52,21 @@ def parse_flags(arguments: Sequence[str], options: Mapping[str, Option]) -> Read
                 text = "true"
             elif remaining:
                 text = remaining.pop()
+                _report_flag_as_value(name, text, options, result)
             else:
                 result.errors.append(f"flag needs an argument: --{name}")
                 continue
         result.given.append(RawValue(option, text, Source("flag", f"--{name}")))
     return result
+
+
+def _report_flag_as_value(name: str, text: str, options: Mapping[str, Option], result: ReadResult) -> None:
+    """Add a notice if the value of the flag `name` is another flag, as after an empty shell variable. Go accepts it."""
+    other = text.removeprefix("--").partition("=")[0]
+    if text.startswith("--") and other in options:
+        notice = f"--{other} has no effect, because it is taken as the value of --{name}"
+        result.notices.append(notice)
+        result.ineffective.append(graded(notice, other))
 
 
 def _positional(word: str, previous: RawValue | None) -> str:

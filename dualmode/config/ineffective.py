@@ -6,8 +6,9 @@ from typing import Final
 
 #: An option with one of these words in its name controls who has access, or which data and cluster a member serves.
 _SAFETY_WORDS: Final = frozenset({
-    "audit", "auth", "bcrypt", "cacert", "cert", "cipher", "cors", "file", "key", "listen", "namespace", "revocation",
-    "tls", "user", "whitelist", "cluster", "corrupt", "dir", "discovery", "hash", "restore",
+    "audit", "auth", "bcrypt", "cacert", "cert", "cipher", "cors", "file", "gateway", "key", "listen", "namespace",
+    "page", "password", "revocation", "tls", "user", "whitelist",
+    "cluster", "corrupt", "dir", "discovery", "gates", "hash", "member", "name", "peer", "restore",
 })  # fmt: skip
 
 

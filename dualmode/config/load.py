@@ -45,7 +45,7 @@ class Loaded:
     without_etcd_variables: Values
     #: The data directory of an image or a unit. Whether it applies depends on where the data is.
     packaged_data_dir: RawValue | None = None
-    #: Describes each variable that was meant as an option, but is none.
+    #: Describes each variable or argument that was meant as an option, but is none.
     misspelt: tuple[str, ...] = ()
 
     def override(self, raw: RawValue) -> None:
@@ -132,7 +132,7 @@ def load(
         extra=extra_values,
         without_etcd_variables=without_etcd_variables,
         packaged_data_dir=member_defaults.get("data-dir"),
-        misspelt=tuple(environment.ineffective),
+        misspelt=(*flags.ineffective, *environment.ineffective),
     )
 
 
