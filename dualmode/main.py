@@ -148,7 +148,7 @@ def _help(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
         print(page, end="")
     else:
         print(help_text(topic))
-        if topic and not topic.startswith("-") and topic not in (*_MODES, *TOOLS):
+        if topic and not topic.startswith("-") and topic not in (*_MODES, *_ETCD_PROXIES, *TOOLS):
             print("dualmode: no such help topic; `dualmode help problems` lists the problems", file=sys.stderr)
     return EXIT_SUCCESS
 

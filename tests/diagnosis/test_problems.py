@@ -45,3 +45,9 @@ def test_an_unknown_topic_leads_to_the_list(capsys):
     assert "backup prepare" in overview.out
     main(overview.err.split("`")[1].split()[1:], {})
     assert {*PROBLEMS, "everything-lost"} <= set(capsys.readouterr().out.split())
+
+
+@pytest.mark.parametrize("command", ["member", "proxy", "grpc-proxy", "gateway", "version"])
+def test_a_command_is_no_unknown_topic(command, capsys):
+    main(["help", command], {})
+    assert not capsys.readouterr().err
