@@ -65,6 +65,9 @@ $(BIN)/python $(PIP_INSTALL) --no-compile -c requirements/locked.txt -e $(1)
 endef
 unexport PYTHONDONTWRITEBYTECODE
 
+# An upgrade of the system can remove the interpreter of a finished environment.
+.PHONY: $(if $(realpath $(BIN)/python),,$(READY) $(READY_DEV))
+
 $(READY): pyproject.toml requirements/locked.txt
 	$(call install,.)
 

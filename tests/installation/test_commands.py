@@ -136,3 +136,13 @@ def test_repeating_make_completes_a_failed_or_interrupted_set_up(clone):
         file.unlink()
     assert make() == 0
     subprocess.run([clone / ".venv" / "bin" / "python", "-c", "import trio"], check=True)
+
+
+@pytest.mark.parametrize("has_python", [True, False])
+def test_make_repeats_a_finished_set_up_only_if_its_python_is_gone(has_python, tmp_path):
+    (tmp_path / "bin").mkdir()
+    (tmp_path / "bin" / "python").symlink_to(sys.executable if has_python else tmp_path / "uninstalled")
+    (tmp_path / ".ready-run").touch()
+    command = ["make", "--dry-run", "member", f"VENV={tmp_path}", f"PYTHON={sys.executable}"]
+    planned = subprocess.check_output(command, cwd=ROOT, env=new_users_environment(), text=True)
+    assert ("-m venv" in planned) != has_python
