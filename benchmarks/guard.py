@@ -16,10 +16,12 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 from random import Random
+from statistics import median
 from typing import Any, Final
 
 import click
 
+from benchmarks import patterns
 from benchmarks.reference.loads import Load
 from dualmode.api import etcdserverpb
 from dualmode.http.interface import WHOLE_OR_STREAMED, Fields
@@ -101,6 +103,17 @@ def cluster_in_loops(names: Sequence[str]) -> dict[str, float]:
                     samples.append((loop, cluster.cpu_seconds() - before))
             found[name] = min(spent for _, spent in samples) / min(loop for loop, _ in samples)
     return found
+
+
+def pattern_in_loops(name: str) -> float:
+    """Return a member's CPU time for 1,000 operations of a pattern at its larger size, in calibration loops.
+
+    A pattern takes seconds, so it runs once, and is compared with the typical loop rather than the best.
+    """
+    loops = [seconds_of(calibration) for _ in range(REPETITIONS)]
+    seconds = patterns.measure("dualmode", name, patterns.PATTERNS[name][1])
+    loops += [seconds_of(calibration) for _ in range(REPETITIONS)]
+    return 1000 * seconds / median(loops)
 
 
 def seconds_of(work: Callable[[], None]) -> float:
@@ -375,10 +388,14 @@ CLUSTER_GUARDED: Final = {
     "cluster: watched transactions": Load("update", 21, "all", watchers=6),
 }
 
+#: The keys of `patterns.PATTERNS`, by the names of their baselines.
+PATTERNS_GUARDED: Final = {name.format(size): name for name, (_, size) in patterns.PATTERNS.items()}
+
 
 def measured(names: Sequence[str]) -> dict[str, float]:
     """Return the CPU time of each named workload in calibration loops."""
     found = {name: in_loops(GUARDED[name]) for name in names if name in GUARDED}
+    found |= {name: pattern_in_loops(PATTERNS_GUARDED[name]) for name in names if name in PATTERNS_GUARDED}
     in_cluster = [name for name in names if name in CLUSTER_GUARDED]
     return found | cluster_in_loops(in_cluster) if in_cluster else found
 
@@ -386,8 +403,8 @@ def measured(names: Sequence[str]) -> dict[str, float]:
 @click.command()
 @click.option("--record", is_flag=True, help="Record the current measurements as the baseline.")
 def main(record: bool) -> None:
-    """Compare the CPU cost of the hot path and of a three-member cluster with the recorded values."""
-    now = measured([*GUARDED, *CLUSTER_GUARDED])
+    """Compare the CPU cost of the hot path, a three-member cluster and the patterns with the recorded values."""
+    now = measured([*GUARDED, *CLUSTER_GUARDED, *PATTERNS_GUARDED])
     if record:
         RECORD.write_text(json.dumps({name: round(ratio, 2) for name, ratio in now.items()}, indent=1) + "\n")
     recorded = json.loads(RECORD.read_text())
