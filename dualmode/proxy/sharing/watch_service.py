@@ -7,7 +7,6 @@ stream. A client that could run into any of these first moves to a private strea
 from __future__ import annotations
 
 from contextlib import suppress
-from functools import partial
 from typing import Final, Protocol
 
 import trio
@@ -308,6 +307,7 @@ class SharedWatchService:
 
     def _stream(self, connection: UpstreamConnection, identity: Identity) -> SharedStream:
         assert self._nursery is not None, "run() has started"
+        nursery = self._nursery
         rewrite = self._inside.on_response if self._inside is not None else None
         stream = SharedStream(
             self._upstreams,
@@ -319,7 +319,7 @@ class SharedWatchService:
             self._gathered,
             self._refusals,
         )
-        stream.watches.responses.on_behind = partial(self._nursery.start_soon, stream.check_for_rollback)
+        stream.watches.responses.on_behind = lambda key: nursery.start_soon(stream.check_for_rollback, key)
         stream.watches.relays.isolate = self._on_large_response
         return stream
 
