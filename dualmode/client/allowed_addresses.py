@@ -98,9 +98,12 @@ class EndpointRule:
             if target in self.named:
                 self._other_clusters[target] = info.cluster_id
             verb = "serves" if self._owner == "proxy" else "uses"
+            remedy = f"restart the {self._owner} with the new cluster's endpoints"
+            if self._owner == "proxy" and self._follows_new_cluster and self.named:
+                remedy = "the proxy follows once the old one is unreachable and most configured endpoints agree"
             return Reason(
                 f"it belongs to cluster {info.cluster_id:x}, and this {self._owner} {verb} {self.cluster_id:x}; "
-                f"if the cluster was restored or replaced, restart the {self._owner} with the new cluster's endpoints",
+                f"if the cluster was restored or replaced, {remedy}",
                 Cause.OTHER_CLUSTER,
             )
         return ""
