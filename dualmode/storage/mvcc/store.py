@@ -231,7 +231,7 @@ class Store:
             yield large_records.record_of(self.backend, head)
 
     def select_page(self, key: bytes, range_end: bytes, limit: int, limit_bytes: int) -> tuple[list[bytes], bool]:
-        """Return the interval's first current KeyValues, and whether more may follow. Only valid between batches.
+        """Return the interval's first KeyValues as of the last finished batch, and whether more may follow.
 
         Reading stops after `limit` KeyValues, or soon after they total `limit_bytes`.
         """
