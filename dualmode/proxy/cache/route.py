@@ -174,6 +174,7 @@ class _Listener:
     def end(self, error: RpcError | None = None) -> None:
         """Invalidate all entries of the identity, because the stream has ended."""
         self._route.lose(self.identity)
+        self.close()  # The upstream stream would otherwise stay open without any client.
 
 
 def _cacheable(body: bytes) -> etcdserverpb.RangeRequest | None:

@@ -14,9 +14,11 @@ from dualmode.http.interface import Fields, RequestHead
 from dualmode.http.routing import Link
 from dualmode.proxy.cache.ranges import PROXY_CACHED_RESPONSE_BYTES
 from dualmode.proxy.cache.route import RANGE, CachedRangeRoute
+from dualmode.proxy.sharing.identities import identity_of
 from dualmode.proxy.sharing.token_users import TokenUsers
 from dualmode.proxy.sharing.watch_service import SharedWatchService
 from dualmode.rpc.grpc.framing import frame
+from dualmode.runtime.memory_budget import MemoryBudget
 from tests.edge.fakes import BufferedRoute
 from tests.proxy.fake_upstreams import FakeUpstreams
 from tests.rpc.fake_link import FakeLink, grpc_head
@@ -128,3 +130,30 @@ async def test_a_large_request_is_not_cached_because_its_watch_could_end_the_sha
     member = FakeMember([RESPONSE])
     await request_twice(member, frame(pb.RangeRequest(key=bytes(100_000), serializable=True).SerializeToString()))
     assert member.calls == 2
+
+
+@pytest.mark.parametrize("cause", ["large response", "lost member"])
+async def test_a_watch_stream_that_only_the_cache_used_ends_with_its_entries(
+    autojump_clock: MockClock, cause: str
+) -> None:
+    """Each token has its own stream, which nothing else would ever close."""
+    member, upstreams, budget = FakeMember([RESPONSE]), cast(Any, FakeUpstreams()), MemoryBudget(2 * limits.MIB)
+    watches = SharedWatchService(upstreams, TokenUsers(upstreams), budget=budget)
+    events = [{"kv": {"key": b"a", "mod_revision": 9, "value": bytes(5000)}}] * 30
+    async with trio.open_nursery() as nursery:
+        await nursery.start(watches.run)
+        route = CachedRangeRoute(BufferedRoute(member.respond), watches, 10 * limits.MIB)
+        route.serve(FakeLink(), 1, grpc_head(RANGE), REQUEST)
+        await wait_all_tasks_blocked()
+        [call], stream = upstreams.received, watches.shared_now(identity_of(grpc_head(RANGE)))
+        call.send(pb.WatchResponse(header={"revision": 9}, watch_id=1, created=True).SerializeToString())
+        if cause == "large response":
+            call.send(pb.WatchResponse(header={"revision": 9}, watch_id=1, events=events).SerializeToString())
+        else:
+            call.lose(may_have_left=True)
+        await trio.sleep(1)
+        assert len(route.cache) == 0
+        assert stream.call.is_over
+        assert upstreams.received == [call]
+        assert not any(pool.used_bytes for pool in budget.pools().values())
+        nursery.cancel_scope.cancel()
