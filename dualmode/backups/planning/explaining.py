@@ -36,8 +36,10 @@ def warnings_for(plan: Plan, state: PastState, is_newest: bool) -> list[str]:
         f"{one}. Other files have the same keys, but users and roles are those of {backup.name}" for one in problems
     ]
     if is_newest:
-        if state.entry != history.tip and not problems:
-            warnings.append(f"users and roles are those of {backup.name}, not of the later {history.tip.backup.name}")
+        renamed = [one for one in plan.overtaken_renamed(history) if one.taken_at > history.tip.backup.taken_at]
+        latest = renamed[-1] if renamed else history.tip.backup
+        if backup != latest and not problems:
+            warnings.append(f"users and roles are those of {backup.name}, not of the later {latest.name}")
         stranded = stranded_warnings(plan.histories)
         warnings += [f"if the cluster was wiped or set back, the newest state lacks data. {one}" for one in stranded]
         warnings += [f"a recovery left behind the changes up to {_end_of(one)}" for one in plan.left_behind(state)]
@@ -51,9 +53,13 @@ def describe_loss(plan: Plan, state: PastState) -> list[str]:
         lines.append(f"Warning: {DOUBTS[record.health]}.")
     if state.revision < record.revision:
         lines.append(f"Users and roles are those of the later revision {record.revision}.")
-    if state.runs:
-        lines.append("Users and roles are those of that backup.")
     own = plan.histories.by_name.get(record.history)
+    # Users change without a revision, so the count of lost revisions below does not cover them.
+    reached = [entry for entry in own.usable_entries if entry.record.revision <= state.revision] if own else []
+    if state.entry in reached[:-1]:
+        lines.append(f"Users and roles are those of that backup, not of the later {reached[-1].backup.name}.")
+    elif state.runs:
+        lines.append("Users and roles are those of that backup.")
     last = plan.last_revision(own) if own else 0
     if record.is_prepared:
         lines.append("That backup was prepared earlier, so this repeats that choice. Its date is not that of its keys.")

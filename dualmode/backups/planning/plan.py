@@ -14,7 +14,7 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Final, NamedTuple
 
 from dualmode.backups.errors import AmbiguousBackupsError, DamagedBackupError, NoBackupsError
-from dualmode.backups.format.listing import RecordedBackup
+from dualmode.backups.format.listing import Backup, RecordedBackup
 from dualmode.backups.format.names import Record, SourceHealth
 from dualmode.backups.format.segments import parse_renamed
 from dualmode.backups.locations.interface import CHANGES_FOLDER
@@ -145,6 +145,7 @@ class Plan:
         Raises the errors of `select_newest`, also if later writes are stored that no route reaches.
         """
         bridged = {join.run.chain.stem for join in self.joins()}
+        bridged |= {backup.stem for history in self.histories.current for backup in self.overtaken_renamed(history)}
         try:
             backup = select_newest(self.histories, candidate, bridged)
         except NoBackupsError:
@@ -164,6 +165,18 @@ class Plan:
         if not candidate:
             self._check_for_later_writes(history, max(until, backup.taken_at))
         return state._replace(time=until or None)
+
+    def overtaken_renamed(self, history: History) -> list[Backup]:
+        """Return the compressed or incomplete backups of `history` whose revision and date a chain has passed."""
+        listing = self.histories.listing
+        revisions = {one.stem: one.revision for one in listing.records if self.histories.name_of(one) == history.name}
+        followed = [route for route in self.routes[history] if route.runs]
+        return [
+            backup
+            for backup in listing.renamed
+            if backup.stem in revisions
+            and any(route.last >= revisions[backup.stem] and route.until > backup.taken_at for route in followed)
+        ]
 
     def damage_in(self, history: History, after: int, revision: int) -> list[str]:
         """Return the problems of the unusable files of `history` that hold revisions from `after` to `revision`."""

@@ -172,3 +172,16 @@ def test_a_restore_says_that_it_lacks_the_users_of_a_later_backup(site):
     manual = site.take()
     site.write("a", chain)
     assert f"not of the later {manual.name}" in site.run("prepare", "--dry-run")
+
+
+def test_a_compressed_manual_backup_is_needed_only_until_the_chain_passes_it(site):
+    chain = site.begin_chain()
+    site.write("a", chain)
+    site.write("b")
+    manual = site.take()
+    manual.rename(f"{manual}.gz")
+    assert "compressed or incomplete" in site.run("check", status=1)
+    site.write("c", chain)
+    site.run("check", "--read-all")
+    assert site.restored() == "abc"
+    assert f"not of the later {manual.name}.gz" in site.run("prepare", "--dry-run")
