@@ -54,12 +54,22 @@ def open_past(
     """
     location, name = open_source(text)
     try:
-        with Past(location, identity, progress=ProgressPrinter(), file_name=name, verifies=verifies) as past:
+        with (
+            suggesting_identity(without_key),
+            Past(location, identity, progress=ProgressPrinter(), file_name=name, verifies=verifies) as past,
+        ):
             yield past
     except MissingSourceError as error:
         raise CommandError(str(error), if_missing) from None
+
+
+@contextmanager
+def suggesting_identity(code: Exit) -> Iterator[None]:
+    """Add the flag that names a secret key to the error for a missing one, and exit with `code`."""
+    try:
+        yield
     except MissingKeyError as error:
-        raise CommandError(f"{error}: specify it with --identity", without_key) from None
+        raise CommandError(f"{error}: specify it with --identity", code) from None
 
 
 @contextmanager

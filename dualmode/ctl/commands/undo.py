@@ -16,11 +16,12 @@ from dualmode.ctl.backup_source import (
     find_state,
     in_range,
     open_past,
+    suggesting_identity,
 )
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import boolean, number, text
 from dualmode.ctl.commands.key_ranges import RANGE_FLAGS, interval
-from dualmode.ctl.errors import CommandError, bad_arguments
+from dualmode.ctl.errors import CommandError, Exit, bad_arguments
 from dualmode.ctl.history import RangeHistory, with_remedies
 from dualmode.ctl.output.report import Record, check_form, counted, key_text, render_report
 from dualmode.ctl.progress import ProgressPrinter, print_status
@@ -128,8 +129,11 @@ def _stored_state(target: _Target, key: bytes, range_end: bytes) -> tuple[State,
     By the next run, a relative time has moved, and the newest backup may contain the unwanted change.
     """
     is_wanted = in_range(key, range_end)
-    with clean_up_on_signal(), open_past(target.backup, target.identity) as past:
-        found = find_state(past, target.point, target.candidate)
+    # Released exit codes depend on whether the state must be searched for, or is the last one of a backup.
+    if_missing = Exit.BAD_ARGUMENTS if target.point else Exit.ERROR
+    with clean_up_on_signal(), open_past(target.backup, target.identity, if_missing=if_missing) as past:
+        with suggesting_identity(Exit.ERROR if target.point or past.chains else Exit.BAD_ARGUMENTS):
+            found = find_state(past, target.point, target.candidate)
         print_status(f"reading {found}")
         records = (mvccpb.KeyValue.FromString(value) for _, value in past.rows(found))
         state = {kv.key: (kv.value, kv.lease) for kv in records if is_wanted(kv.key)}

@@ -163,3 +163,30 @@ def test_only_a_cluster_that_was_restored_from_the_prepared_backup_is_confirmed(
         assert f"{member.url} was not restored" in refusal(backups, rewound, member)
         etcd.compact(etcd.get("later").mod_revision)
         assert refusal(backups, rewound) is None
+
+
+@pytest.mark.parametrize("revision", [2, 3])
+def test_the_dry_run_names_a_later_backup_whose_users_it_leaves_out(site, revision):
+    site.write("a")
+    chain = site.begin_chain()
+    assert "Users and roles" not in site.run("prepare", "--dry-run", "--to", 2)
+    manual = site.take()
+    site.write("bc", chain)
+    printed = site.run("prepare", "--dry-run", "--to", revision)
+    assert f"from {chain.backup.name}" in printed
+    assert f"Users and roles are those of that backup, not of the later {manual.name}" in printed
+
+
+@pytest.mark.slow
+def test_the_exit_status_of_undo_for_a_missing_key_or_location(site, member, capsys):
+    def undo(*flags):
+        return main(["ctl", "--endpoints", member.url, "undo", "a", "--backup", str(site.directory), *flags], {})
+
+    assert undo("--to", "2") == 128
+    site.write("a")
+    chain = site.begin_chain()
+    chain.backup.rename(f"{chain.backup}.age")
+    assert (undo(), undo("--to", "2")) == (128, 1)
+    site.write("b", chain)
+    assert undo() == 1
+    assert capsys.readouterr().err.count("specify it with --identity") == 3
