@@ -122,13 +122,28 @@ def _is_explained_elsewhere(found: Finding, source: Diagnosis, diagnoses: Sequen
     """Return whether a finding is about a running member for which another finding has the right remedy."""
     if found.problem == Problem.TOO_FEW_MEMBERS:
         return len(diagnoses) >= source.cluster_size and any(one.state == WAITING for one in diagnoses)
-    if found.problem == Problem.MEMBER_EXITED:  # It may have started since, but not yet have reached `source`.
-        return _named(found.member, diagnoses) is not None
-    member = _named(found.member, diagnoses) if found.problem == Problem.MEMBER_DOWN else None
+    if found.problem == Problem.NO_LEADER:
+        return _is_serving(diagnoses) and _runs_twice(source, diagnoses)
+    member = _named(found.member, diagnoses)
     if member is None:
+        return False
+    if found.problem == Problem.MEMBER_EXITED:  # It may have started since, but not yet have reached `source`.
+        return True
+    if found.problem == Problem.PEER_ADDRESS:  # Registering the URL of a copy would disconnect the original.
+        return _runs_twice(member, diagnoses)
+    if found.problem == Problem.INEFFECTIVE_OPTION:  # Release 0.5.0 repeats another member's note as a warning.
+        return member.name != source.name and any(one.problem == found.problem for one in member.findings)
+    if found.problem != Problem.MEMBER_DOWN:
         return False
     has_expired = any(one.problem == Problem.CERTIFICATE_EXPIRED for one in (*source.findings, *member.findings))
     return member.state == WAITING or has_expired
+
+
+def _runs_twice(member: Diagnosis, diagnoses: Sequence[Diagnosis]) -> bool:
+    """Return whether another process has the ID of `member`, as on a copy of its volume."""
+    identity = member.cluster_id, member.member_id
+    runs = {one.run_id for one in diagnoses if (one.cluster_id, one.member_id) == identity}
+    return all(identity) and len(runs) > 1
 
 
 def _is_serving(diagnoses: Sequence[Diagnosis]) -> bool:
@@ -172,7 +187,9 @@ def _with_remedy(found: Finding, source: Diagnosis, diagnoses: Sequence[Diagnosi
         return replace(found, remedy=f"{reason} {found.remedy}")
     else:
         return found
-    misplaced = [one.name for one in diagnoses if any(it.problem == Problem.PEER_ADDRESS for it in one.findings)]
+    misplaced = sorted(
+        {it.member for one in diagnoses for it in one.findings if it.problem == Problem.PEER_ADDRESS and it.member}
+    )
     step = f"Correct the peer URL of {' and '.join(misplaced)}." if misplaced else _CHECK_NETWORK
     return replace(found, remedy=f"{reason} {step}", remedy_kind=RemedyKind.OTHER)
 
