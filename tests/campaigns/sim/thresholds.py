@@ -43,6 +43,7 @@ THRESHOLDS: Final[dict[str, dict[str, tuple[int, ...]]]] = {
         "response_read_bytes": _CACHE_BYTES,
         "response_read_keys": (8, 24),
     },
+    "member.kv.service": {"LARGE_MESSAGE_BYTES": (1, 200)},
     "member.kv.txn_reads": {"STEP_KEYS": _KEYS, "STEP_BYTES": _BYTES},
     "member.kv.txn_reads:BoundedReads.__init__": {"max_keys": _KEYS, "max_bytes": _BYTES},
     "member.state.kv.counts": {"COUNT_STEPS_AT_ONCE": (1, 2), "SHORT_BLOCK_DELTAS": (2, 8), "LONG_BLOCK_PARTS": (2, 3)},
