@@ -41,8 +41,8 @@ uv-venv = echo "Getting Python 3.13 through uv."; $(1) venv --quiet --seed --all
 
 define install-uv
 $(if $(shell command -v python3),,$(error $(NO_PYTHON)))
-echo "dualmode needs Python 3.11 to 3.14. Installing uv into $(OWN_UV), to download one."
-$(call python-venv,python3,--clear $(OWN_UV))
+@echo "dualmode needs Python 3.11 to 3.14. Installing uv into $(OWN_UV), to download one."
+@$(call python-venv,python3,--clear $(OWN_UV))
 $(OWN_UV)/bin/python $(PIP_INSTALL) uv
 endef
 
@@ -50,7 +50,7 @@ endef
 define create-venv
 [ ! -e $(VENV)/pyvenv.cfg ] || rm -rf $(BIN)/python* $(VENV)/.ready-* $(addprefix $(VENV)/lib/*/site-packages/,pip pip-*)
 $(if $(INTERPRETER)$(UV),,$(install-uv))
-$(if $(INTERPRETER),$(call python-venv,$(INTERPRETER),$(VENV)),$(call uv-venv,$(or $(UV),$(OWN_UV)/bin/uv)))
+@$(if $(INTERPRETER),$(call python-venv,$(INTERPRETER),$(VENV)),$(call uv-venv,$(or $(UV),$(OWN_UV)/bin/uv)))
 endef
 
 HAS_VENV = $(shell { $(BIN)/python -c '$(IS_SUPPORTED)' && $(BIN)/python -m pip install --help; } >/dev/null 2>&1 && echo yes)
