@@ -115,13 +115,13 @@ async def test_keep_alive_authorization_is_cached_until_attached_keys_or_permiss
         await submit_as_root(member, pb.LeaseGrantRequest(ID=7, TTL=600))
         await submit_as_root(member, pb.PutRequest(key=b"a", lease=7))
 
-        reads, keys_from = list[bytes](), member.store.leases.keys_from
+        reads, first_key = list[bytes](), member.store.leases.first_key
 
-        def counted(lease_id: int, start: bytes, limit: int) -> list[bytes]:
-            reads.append(start)
-            return keys_from(lease_id, start, limit)
+        def counted(lease_id: int, low: bytes, high: bytes | None) -> bytes | None:
+            reads.append(low)
+            return first_key(lease_id, low, high)
 
-        monkeypatch.setattr(member.store.leases, "keys_from", counted)
+        monkeypatch.setattr(member.store.leases, "first_key", counted)
         assert [await renew_as(member, "alice") for _ in range(3)] == [600] * 3
         assert reads == [b"", b"a\0"]
         assert await renew_as(member, "bob") == errors.PERMISSION_DENIED
