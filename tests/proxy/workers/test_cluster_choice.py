@@ -138,8 +138,9 @@ def test_all_workers_switch_when_one_finds_a_new_cluster(tmp_path, etcd, restore
 
 @pytest.mark.slow
 def test_a_restarted_worker_keeps_to_the_cluster_of_the_others(tmp_path, etcd, restored):
-    """`dualmode proxy` may switch only when it starts, and the restart of a worker is no such start."""
-    with Relay(etcd.url) as balancer, start_proxy(tmp_path, balancer.url, flags=("--workers=2",)) as proxy:
+    """This proxy may switch only when it starts, and the restart of a worker is no such start."""
+    flags = ("--workers=2", "--follow-new-cluster=false")
+    with Relay(etcd.url) as balancer, start_proxy(tmp_path, balancer.url, flags=flags) as proxy:
         _, second = worker_pids(proxy, 2)
         balancer.redirect(restored.url)
         os.kill(second, signal.SIGKILL)
