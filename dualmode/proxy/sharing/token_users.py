@@ -91,7 +91,7 @@ class TokenUsers:
             del self._accepted_at[taken]
         self._users[token] = user
         if self._worker is not None:
-            self._worker.users.write(self._worker.index, token, user)
+            self._worker.users.write(self._worker.index, self._worker.cluster.cluster_id, token, user)
         if renew is not None:
             self._renewals[token] = renew
         if len(self._users) > _TOKENS:
@@ -114,7 +114,9 @@ class TokenUsers:
         """Return the user of a call's token for rate limits and the audit log, if it was issued through any worker."""
         token = metadata.token or ""
         user = self._users.get(token)
-        return user if user is not None or self._worker is None else self._worker.users.read(token)
+        if user is not None or self._worker is None:
+            return user
+        return self._worker.users.read(self._worker.cluster.cluster_id, token)
 
     def renewal_of(self, identity: Identity) -> Renew | None:
         """Return the function that replaces the caller's token if the proxy logged in for the caller, else None."""

@@ -76,7 +76,7 @@ class ChosenCluster:
 
     def __init__(self, send: Callable[[WorkerMessage], None]) -> None:
         self._send = send
-        self._cluster_id = 0
+        self.cluster_id = 0
         self._awaits_serve = False
         self._served = Signal()
         self._on_choice: Callable[[int], None] = lambda cluster_id: None
@@ -84,12 +84,12 @@ class ChosenCluster:
     def follow(self, on_choice: Callable[[int], None]) -> None:
         """Pass the current and each later choice to `on_choice`, which must abort connections to other clusters."""
         self._on_choice = on_choice
-        if self._cluster_id:
-            on_choice(self._cluster_id)
+        if self.cluster_id:
+            on_choice(self.cluster_id)
 
     def handle(self, message: WorkerMessage) -> None:
         """Handle PREPARE or SERVE."""
-        self._cluster_id, self._awaits_serve = message.cluster_id, message.kind is MessageKind.PREPARE
+        self.cluster_id, self._awaits_serve = message.cluster_id, message.kind is MessageKind.PREPARE
         self._on_choice(message.cluster_id)
         if self._awaits_serve:
             self._send(WorkerMessage(MessageKind.PREPARED))
@@ -101,10 +101,10 @@ class ChosenCluster:
 
         0 stands for an endpoint that does not report its cluster, which only has to wait for a switch to finish.
         """
-        if cluster_id not in (0, self._cluster_id) and not self._awaits_serve:
+        if cluster_id not in (0, self.cluster_id) and not self._awaits_serve:
             self._awaits_serve = True
-            self._send(WorkerMessage(MessageKind.PROPOSE, cluster_id, self._cluster_id))
+            self._send(WorkerMessage(MessageKind.PROPOSE, cluster_id, self.cluster_id))
         with trio.move_on_after(2 * PREPARE_TIMEOUT_SECONDS):
             while self._awaits_serve:
                 await self._served.wait()
-        return not self._awaits_serve and cluster_id in (0, self._cluster_id)
+        return not self._awaits_serve and cluster_id in (0, self.cluster_id)

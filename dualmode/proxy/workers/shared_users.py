@@ -35,17 +35,17 @@ class SharedUsers:
         #: The next record to write, by bucket and worker.
         self._cursors = mmap.mmap(-1, _BUCKETS * workers)
 
-    def write(self, index: int, token: str, user: str) -> None:
-        """Record that `token` was issued to `user` through worker `index`."""
-        digest, bucket = self._locate(token)
+    def write(self, index: int, cluster_id: int, token: str, user: str) -> None:
+        """Record that a cluster issued `token` to `user` through worker `index`."""
+        digest, bucket = self._locate(cluster_id, token)
         row, name = bucket * self._workers + index, user.encode()
         offset = (row * _RECORDS_PER_WORKER + self._cursors[row]) * _RECORD.size
         self._cursors[row] = (self._cursors[row] + 1) % _RECORDS_PER_WORKER
         _RECORD.pack_into(self._records, offset, digest, zlib.crc32(digest + name), name)
 
-    def read(self, token: str) -> str | None:
-        """Return the user of `token`, if it is known."""
-        digest, bucket = self._locate(token)
+    def read(self, cluster_id: int, token: str) -> str | None:
+        """Return the user of `token`, if this cluster is known to have issued it."""
+        digest, bucket = self._locate(cluster_id, token)
         # `mmap.find` can read past the end of the mapping in Python 3.11.2 (python/cpython#105235).
         records = self._records[bucket * self._bucket_bytes : (bucket + 1) * self._bucket_bytes]
         offset = records.find(digest)
@@ -54,6 +54,7 @@ class SharedUsers:
         _, checksum, name = _RECORD.unpack_from(records, offset)
         return str(name, "utf-8") if zlib.crc32(digest + name) == checksum else None
 
-    def _locate(self, token: str) -> tuple[bytes, int]:
-        digest = hashlib.blake2b(token.encode("utf-8", "surrogateescape"), digest_size=16, key=self._key).digest()
+    def _locate(self, cluster_id: int, token: str) -> tuple[bytes, int]:
+        issued = cluster_id.to_bytes(8) + token.encode("utf-8", "surrogateescape")
+        digest = hashlib.blake2b(issued, digest_size=16, key=self._key).digest()
         return digest, int.from_bytes(digest[:4]) % _BUCKETS
