@@ -15,6 +15,7 @@ from typing import Final
 
 from dualmode.client.calls import ClientStream
 from dualmode.client.connection import UpstreamConnection
+from dualmode.proxy.limits import STREAM_WINDOW_BYTES
 from dualmode.runtime.memory_budget import Claim, Share
 
 #: What a member may send on a narrowed connection beyond what the reader has asked for.
@@ -41,6 +42,8 @@ class MeteredInput(ClientStream):
         self._early = standing.take(0)
         #: The size of `buffer` at which the reader wants to be woken.
         self._wanted_bytes = 0
+        #: The bytes to drop as they arrive. `buffer` is empty while there are any.
+        self._unwanted_bytes = 0
 
     def on_data(self, data: bytes, flow_bytes: int) -> None:
         if self.http_status != 200:
@@ -48,6 +51,8 @@ class MeteredInput(ClientStream):
             return
         self.buffer += data
         self._credit_bytes -= flow_bytes - len(data)  # HTTP/2 padding
+        if self._unwanted_bytes:
+            self._drop_unwanted()
         self._charge_early()
         pool = self._early.share.pool
         if self._early.size_bytes > 2 * READ_AHEAD_BYTES and pool.used_bytes > pool.limit_bytes // _EARLY_DIVISOR:
@@ -86,14 +91,28 @@ class MeteredInput(ClientStream):
         """Wait until `buffer` has `size_bytes`. Raises CallError if the call fails, and EOFError if it ends with OK."""
         self._wanted_bytes = size_bytes
         while len(self.buffer) < size_bytes:
-            if self.is_ended:
-                raise self.error or EOFError()
-            wanted_bytes = min(size_bytes, len(self.buffer) + _MOST_CREDIT_BYTES)
-            due_bytes = wanted_bytes + READ_AHEAD_BYTES - self._credit_bytes
-            if due_bytes > READ_AHEAD_BYTES // 2:
-                self._credit_bytes += due_bytes
-                self.connection.grant(self.stream_id, due_bytes)
-            await self._changed.wait()
+            await self._wait_for_input(min(size_bytes, len(self.buffer) + _MOST_CREDIT_BYTES))
+
+    async def drop(self, size_bytes: int) -> None:
+        """Drop the next `size_bytes` at full speed, which takes no memory. Raises the errors of `fill`."""
+        self._wanted_bytes, self._unwanted_bytes = 0, size_bytes
+        self._drop_unwanted()
+        while self._unwanted_bytes:
+            await self._wait_for_input(min(self._unwanted_bytes, STREAM_WINDOW_BYTES))
+
+    def _drop_unwanted(self) -> None:
+        size_bytes = min(len(self.buffer), self._unwanted_bytes)
+        self._unwanted_bytes -= size_bytes
+        self.skip(size_bytes)
+
+    async def _wait_for_input(self, wanted_bytes: int) -> None:
+        if self.is_ended:
+            raise self.error or EOFError()
+        due_bytes = wanted_bytes + READ_AHEAD_BYTES - self._credit_bytes
+        if due_bytes > READ_AHEAD_BYTES // 2:
+            self._credit_bytes += due_bytes
+            self.connection.grant(self.stream_id, due_bytes)
+        await self._changed.wait()
 
     def take(self, size_bytes: int) -> bytes:
         """Remove and return the start of `buffer`."""

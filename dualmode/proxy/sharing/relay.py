@@ -115,6 +115,11 @@ class Relays:
         return self._relay is not None
 
     @property
+    def is_shared(self) -> bool:
+        """Whether the upstream stream has several clients."""
+        return len(self._subscriptions.streams) > 1
+
+    @property
     def client(self) -> WatchClient | None:
         """The recipient of the response that is being relayed, if there is one."""
         return None if self._relay is None else self._relay.watch.stream.client
@@ -135,6 +140,20 @@ class Relays:
             if self._relay is not None:
                 for fragment in fragments:
                     self._relay.send_fragment(fragment)
+
+    def isolate_recipients(self, head: etcdserverpb.WatchResponse, oldest: int) -> None:
+        """Keep a response that must wait, and has no event before `oldest`, from delaying other clients.
+
+        No relay may be active. Afterwards the response is no longer wanted, or this stream is private.
+        """
+        if not self.is_wanted(head):
+            return
+        upstream = self._subscriptions.upstream.by_id[head.watch_id]
+        stream = next(iter(upstream.members)).stream
+        if self.is_shared or stream.ends_with_member:
+            self._relay = self._begin(upstream, head, oldest)
+        elif not stream.is_gone:
+            self.isolate(stream)
 
     def forward(self, head: etcdserverpb.WatchResponse, events: bytes, left_bytes: int) -> None:
         """Pass on serialized events, after which `left_bytes` of the message remain. Raises DecodeError or RpcError."""

@@ -7,6 +7,9 @@ A member produces a large response as its own memory allows, and the streams tha
 gathering must never be the only way forward. All gathered responses use one share, which leaves the pool's reserve
 free, and a response is relayed once it has waited for `GATHER_WAIT_SECONDS`. A relay claims only events that have begun
 to arrive, which the member can always finish, and holds no claim while it waits for another.
+
+A wait for memory blocks the whole stream, so a stream with several clients never waits. It discards the response, whose
+clients wait for it on private streams.
 """
 
 from __future__ import annotations
@@ -41,6 +44,8 @@ STEP_BYTES: Final = 64 * 1024
 _FIELD_START_BYTES: Final = 11
 _LENGTH_DELIMITED: Final = 2
 _EVENT_TAG: Final = 0x5A
+_KV_TAG: Final = 0x12
+_MOD_REVISION_TAG: Final = 0x18
 
 
 class WatchCall(MeteredInput):
@@ -92,7 +97,7 @@ class WatchCall(MeteredInput):
         if total_bytes <= SMALL_BYTES:
             return True
         if total_bytes <= self._part_of_limit(GATHERED_DIVISOR):
-            with trio.move_on_after(GATHER_WAIT_SECONDS):
+            with trio.move_on_after(0 if self._relays.is_shared else GATHER_WAIT_SECONDS):
                 await self.claim(self._gathered.responses, size_bytes)
                 return True
             self.release()
@@ -114,17 +119,22 @@ class WatchCall(MeteredInput):
         self._fragments.resize(self._responses.fragment_bytes)
         while left_bytes and relays.is_wanted(head):
             await self._wait_for_client()
-            events = await self._read_events(left_bytes)
-            if events is None:
+            step_bytes = await self._next_step_bytes(left_bytes)
+            if step_bytes is None:
                 relays.refuse(head, self._part_of_limit(EVENT_DIVISOR))
                 break
-            if is_alone and len(start) + len(events) == size_bytes:
+            if not relays.is_active and not self._own.responses.has_room(step_bytes):
+                relays.isolate_recipients(head, await self._peek_revision(step_bytes))
+                if not relays.is_wanted(head):
+                    break
+            events = await self._read_events(step_bytes)
+            if is_alone and not relays.is_active and len(start) + len(events) == size_bytes:
                 return start + events
             left_bytes -= len(events)
             relays.forward(head, events, left_bytes)
             del events  # Nothing is charged for it during the next wait.
             self.release()
-        await self._discard(left_bytes)
+        await self.drop(left_bytes)
         return None
 
     async def _read_head(self, size_bytes: int) -> bytes:
@@ -140,19 +150,28 @@ class WatchCall(MeteredInput):
             head += self.take(field_bytes)
         return head
 
-    async def _read_events(self, left_bytes: int) -> bytes | None:
-        """Claim and return the next event and some that have arrived with it, or None if it can never fit."""
+    async def _next_step_bytes(self, left_bytes: int) -> int | None:
+        """Return the size of the next event and some that have arrived with it, or None if it can never fit."""
         end = await self._next_field_bytes(left_bytes)
         if end > self._part_of_limit(EVENT_DIVISOR):
             return None
         arrived = bytes(self.buffer[: min(STEP_BYTES, left_bytes)]) if end < STEP_BYTES else b""
         while (following := _end_of_field(arrived, end)) <= len(arrived):
             end = following
-        del arrived
-        await self.claim(self._own.responses, end)
-        await self.fill(end)
+        return end
+
+    async def _peek_revision(self, step_bytes: int) -> int:
+        """Return the revision of the next event, or 0 if its key is too long to read past without a claim."""
+        most_bytes = min(step_bytes, READ_AHEAD_BYTES)
+        while not (revision := _first_revision(bytes(self.buffer[:most_bytes]))) and len(self.buffer) < most_bytes:
+            await self.fill(len(self.buffer) + 1)
+        return revision
+
+    async def _read_events(self, step_bytes: int) -> bytes:
+        await self.claim(self._own.responses, step_bytes)
+        await self.fill(step_bytes)
         await trio.lowlevel.checkpoint()
-        return self.take(end)
+        return self.take(step_bytes)
 
     async def _next_field_bytes(self, left_bytes: int) -> int:
         # Asking for more than the field has could wait for an event that the member has yet to produce.
@@ -173,13 +192,6 @@ class WatchCall(MeteredInput):
                 reason = f"dualmode: the client has read nothing of a large response for {READER_TIMEOUT_SECONDS:.0f} s"
                 self._relays.interrupt(RpcError(Code.UNAVAILABLE, reason))
 
-    async def _discard(self, left_bytes: int) -> None:
-        while left_bytes:
-            await self.fill(1)
-            size_bytes = min(len(self.buffer), left_bytes)
-            self.skip(size_bytes)
-            left_bytes -= size_bytes
-
     def cancel(self) -> None:
         super().cancel()
         self._fragments.release()
@@ -188,6 +200,19 @@ class WatchCall(MeteredInput):
 def malformed(cause: DecodeError) -> RpcError:
     """Return the error that ends the clients' streams after a response that cannot be parsed."""
     return RpcError(Code.INTERNAL, f"the endpoint sent a malformed watch response: {cause}")
+
+
+def _first_revision(events: bytes) -> int:
+    """Return `kv.mod_revision` from the start of serialized events, or 0 if they are cut off before it."""
+    number = position = 0
+    try:
+        for tag in (_EVENT_TAG, _KV_TAG, _MOD_REVISION_TAG):
+            while events[position] != tag:
+                position = _end_of_field(events, position)
+            number, position = read_varint(events, position + 1)
+    except IndexError:
+        return 0
+    return number
 
 
 def _end_of_field(data: bytes, position: int) -> int:

@@ -112,20 +112,47 @@ async def test_a_long_lived_watch_returns_the_memory_of_each_fragmented_response
         assert len(proxy.upstreams.received) == 1
 
 
-async def test_a_large_event_stays_at_the_member_until_there_is_memory_and_is_then_shared(autojump_clock):
+async def test_a_large_event_stays_at_the_member_until_there_is_memory_and_delays_no_new_client(autojump_clock):
     data = framed(response(events([6], 60_000)))
     async with limited_proxy() as proxy:
-        outputs = [(await watch(proxy))[1] for _ in range(2)]
+        _, output = await watch(proxy)
         others = Account(proxy.budget, "other:1").responses.take(LIMIT_BYTES)
         await feed(proxy.member, data[:1000])
         await trio.sleep(2 * GATHER_WAIT_SECONDS)
         assert proxy.member.granted_bytes < 2 * READ_AHEAD_BYTES
         assert proxy.upstreams.withheld_responses
+        waiting = proxy.member
+        await watch(proxy, b"other")
+        assert proxy.member is not waiting
         others.release()
         await wait_all_tasks_blocked()
-        assert proxy.member.granted_bytes > len(data)
-        await feed(proxy.member, data[1000:])
-        assert [received(output) for output in outputs] == [[response(events([6], 60_000), watch_id=0)]] * 2
+        assert waiting.granted_bytes > len(data)
+        await feed(waiting, data[1000:])
+        assert received(output) == [response(events([6], 60_000), watch_id=0)]
+
+
+@pytest.mark.parametrize(
+    ("event", "start_revision"),
+    [
+        ({"kv": {"key": b"k", "create_revision": 2, "mod_revision": 300, "value": bytes(60_000)}}, 299),
+        ({"type": "DELETE", "kv": {"key": b"k", "mod_revision": 300}, "prev_kv": {"value": bytes(90_000)}}, 299),
+        ({"kv": {"key": b"k" * 60_000, "mod_revision": 300}}, CREATED_AT),
+    ],
+    ids=["put", "deletion", "long key"],
+)
+async def test_an_event_that_waits_for_memory_delays_only_its_own_clients(event, start_revision, mock_clock):
+    async with limited_proxy() as proxy:
+        *outputs, bystander = [(await watch(proxy, key))[1] for key in (b"k", b"k", b"other")]
+        stalled = Account(proxy.budget, "other:1").responses.take(LIMIT_BYTES)
+        await feed(proxy.member, framed(response([event]), response(events([301], 10), watch_id=3)))
+        assert received(bystander) == [response(events([301], 10), watch_id=0)]
+        for private in proxy.upstreams.received[1:]:
+            assert (await confirm(private, revision=301)).start_revision == start_revision
+            await feed(private, framed(response([event])))
+        assert not any(output.body for output in outputs)
+        stalled.release()
+        await wait_all_tasks_blocked()
+        assert [received(output) for output in outputs] == [[response([event], watch_id=0)]] * 2
 
 
 async def test_the_clients_of_a_large_response_get_private_streams_and_the_others_continue():
@@ -137,6 +164,18 @@ async def test_the_clients_of_a_large_response_get_private_streams_and_the_other
             assert (await confirm(private, revision=50)).start_revision == 8
             await feed(private, framed(response(events([9] * 30))))
         assert [received(output) for output in outputs] == [[response(events([9] * 30), watch_id=0)]] * 2
+
+
+async def test_a_discarded_response_takes_one_round_trip_and_no_memory():
+    data = framed(response(events([9] * 100)))
+    async with limited_proxy() as proxy:
+        for key in (b"k", b"other"):
+            await watch(proxy, key)
+        shared = proxy.member
+        await feed(shared, data[:10_000])
+        assert shared.granted_bytes > len(data)
+        shared.sink.on_data(data[10_000:], len(data) - 10_000)
+        assert held_bytes(proxy) == 0
 
 
 async def test_equal_watches_of_one_client_receive_a_large_response_in_turn():
