@@ -23,11 +23,12 @@ from dualmode.client.connection import UpstreamConnection
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import PeerError
 from dualmode.proxy.endpoints.connecting import ProbedConnection
+from dualmode.proxy.endpoints.dialling_ahead import DialsAhead
 from dualmode.proxy.endpoints.load_balancing import LoadBalancer
 from dualmode.proxy.endpoints.pool import ConnectionPool
 from dualmode.proxy.endpoints.probing import OtherClusterError
 from dualmode.proxy.endpoints.silence_detector import SilenceDetector
-from dualmode.proxy.limits import RETRY_SECONDS, ROUND_PAUSE_SECONDS
+from dualmode.proxy.limits import DIAL_AHEAD_SECONDS, RETRY_SECONDS, ROUND_PAUSE_SECONDS
 from dualmode.proxy.observability.containment import contained
 from dualmode.runtime import log
 from dualmode.runtime.waking import Signal, WakeUp
@@ -345,13 +346,24 @@ class Upstreams:
 
         That endpoint moves to the front.
         """
+        targets = list(dict.fromkeys(self._order.to_try(trio.current_time())))
+        dials = DialsAhead(self._connect)
+        async with trio.open_nursery() as nursery:
+            if self.lost:  # At first, the fastest endpoint would choose the cluster.
+                nursery.start_soon(dials.run, targets, DIAL_AHEAD_SECONDS)
+            best = await self._choose(targets, dials)
+            nursery.cancel_scope.cancel()
+        dials.close_unused()
+        return best
+
+    async def _choose(self, targets: Sequence[Url], dials: DialsAhead) -> UpstreamConnection | None:
         problems = []
         unfit: ProbedConnection | None = None
-        for target in self._order.to_try(trio.current_time()):
+        for target in targets:
             if target not in self._order:
                 continue  # removed during this round
             try:
-                opened = await self._connect(target)
+                opened = await dials.connect(target)
             except PeerError as error:
                 problems.append(str(error))
             else:

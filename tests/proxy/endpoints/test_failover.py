@@ -262,3 +262,28 @@ async def test_calls_wait_for_a_free_stream_if_no_other_connection_can_be_opened
         assert (notified, len(full.waiting)) == ([], 1)
         full.waiting[0]()
         assert notified == ["room"]
+
+
+@pytest.mark.parametrize(("reachable", "chosen"), [("", None), ("abc", B), ("a", A)])
+async def test_slow_endpoints_are_dialled_together_and_chosen_in_order(reachable, chosen, autojump_clock) -> None:
+    """Confirming that an endpoint belongs to another cluster takes many dials."""
+    connections, results = [], []
+
+    async def open_(target, start_task):
+        if connections:
+            await trio.sleep(5 if target == B else 4)
+            if target.host not in reachable:
+                raise PeerError("another cluster")
+        connections.append(FakeConnection(target))
+        return ProbedConnection(connections[-1], EndpointInfo(1))
+
+    upstreams = Upstreams([A, B, C], open_, Flusher())
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(upstreams.run)
+        await wait_all_tasks_blocked()
+        upstreams.ready.close()
+        upstreams.when_ready(results.append)
+        await trio.sleep(6)
+        assert [one and one.target for one in results] == [chosen]
+        assert [one for one in connections if one.is_open] == list(filter(None, results))
+        nursery.cancel_scope.cancel()
