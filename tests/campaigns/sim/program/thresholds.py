@@ -41,6 +41,8 @@ THRESHOLDS: Final[dict[str, dict[str, tuple[int, ...]]]] = {
     "rpc.gateway.unary": {"LARGE_MESSAGE_BYTES": _BYTES},
     "rpc.grpc.unary": {"LARGE_MESSAGE_BYTES": _BYTES},
     "runtime.memory_budget": {"_MAX_POOL_BYTES": (100_000, 400_000)},
+    # At the least memory limit, these divisors gather responses of 256 bytes to 8 KiB, and relay the others.
+    "proxy.sharing.watch_call": {"SMALL_BYTES": (200, 1000), "STEP_BYTES": _BYTES, "GATHERED_DIVISOR": (1024, 32_768)},
 }
 
 
