@@ -69,7 +69,7 @@ show 10.0.0.2
 """
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_members_move_to_dualmode_and_back_with_their_keys(tmp_path):
     page = (ROOT / "docs" / "migrating.md").read_text().partition("## From Bitnami's")[0]  # See tests/platforms.
     rolling, importing, exporting = re.findall(r"^```sh\n(.*?)^```", page, re.MULTILINE | re.DOTALL)

@@ -60,12 +60,12 @@ def recover(reader, page, before=None, value="world", **options):
     reader.run("dualmode ctl get hello", f"... hello {value}")
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_the_tutorial(reader):
     reader.follow("tutorial")
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_the_pages_for_failed_members(reader):
     start_cluster(reader)
     wait = "crash m1 m2 m3; start m1 --cluster-witness-timeout 0; start m2 --cluster-witness-timeout 0"
@@ -97,7 +97,7 @@ def test_the_pages_for_lost_data(reader):
     recover(reader, "backup-check", {"Several histories": wipe, "2. If the wipe was an accident, restore": restore})
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_the_pages_for_space_speed_and_certificates(reader):
     start_cluster(reader, "mkdir m1.etcd; mount -t tmpfs -o size=100m,mode=700 tmpfs m1.etcd")
     fill = "cat /dev/zero >m1.etcd/filler || true"

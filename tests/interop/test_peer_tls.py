@@ -29,12 +29,14 @@ def test_a_mixed_cluster_replicates_with_certificates_from_one_ca(tmp_path: Path
             assert_replicates(cluster)
 
 
+@pytest.mark.full
 def test_a_mixed_cluster_replicates_with_self_signed_certificates(tmp_path: Path) -> None:
     with Cluster(tmp_path, ("--peer-auto-tls",), is_peer_tls=True) as cluster:
         cluster.start_new({"d1": "dualmode", "d2": "dualmode", "e1": "etcd"})
         assert_replicates(cluster)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("rule", "refusal"),
     [

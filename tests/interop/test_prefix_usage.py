@@ -33,6 +33,7 @@ def reported_usage(cluster: dualmode.Cluster) -> list[dict[str, tuple[int, int]]
     ]
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("seed", [1])
 def test_all_members_report_the_same_usage(seed: int) -> None:
     """Usage is the number of keys and bytes under each prefix that has a quota (--max-prefix-keys or -bytes).

@@ -106,6 +106,7 @@ class Site:
             return set(pool.map(self.put, range(16)))
 
 
+@pytest.mark.full
 def test_writes_reach_only_voting_members_of_the_cluster_that_the_proxy_serves(tmp_path):
     with ExitStack() as stack:
         site = Site(tmp_path, stack)

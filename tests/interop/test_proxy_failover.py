@@ -21,6 +21,7 @@ from tests.harness.writer import PREFIX, PREFIX_END, ConcurrentWriters, check_se
 pytestmark = pytest.mark.interop
 
 
+@pytest.mark.full
 def test_a_proxy_follows_member_replacement(tmp_path: Path) -> None:
     with Cluster(tmp_path) as cluster:
         cluster.start_new({"e0": "etcd", "e1": "etcd", "d0": "dualmode"})
@@ -124,6 +125,7 @@ def _watch_writes(target: str, events: list[tuple[int, bytes]], stop: threading.
                     events += [(event.kv.mod_revision, event.kv.key) for event in response.events]
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("program", ["etcd", "dualmode"])
 def test_writes_and_watches_through_a_proxy_survive_member_faults(tmp_path: Path, program: str) -> None:
     """Unlike the simulation, this puts a proxy before etcd, and accepts only errors that etcd's clients expect."""

@@ -23,6 +23,7 @@ def lock(client: Client, name: bytes) -> grpc.Future:
     )
 
 
+@pytest.mark.full
 def test_mass_cancellation_does_not_fail_another_clients_call(tmp_path: Path) -> None:
     """All clients share the proxy's connection to the member, which tolerates only so many HTTP/2 stream resets.
 

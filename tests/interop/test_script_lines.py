@@ -73,6 +73,7 @@ def run_script(runner: CtlRunner, shell: Shell, lines: list[str]) -> list[str]:
     ]
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("scenario", scenarios())
 def test_shell_commands_behave_the_same_with_etcds_tools_and_dualmodes(
     pair: ServerGroup, tmp_path: Path, scenario: str

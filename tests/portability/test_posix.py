@@ -23,7 +23,7 @@ def test_without_linux_calls_the_runtime_uses_selectors_and_no_parent_death_sign
     assert run_without_linux("-c", PROBE).stdout.endswith("_SelectorPollSet'> None\n")
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_the_end_to_end_tests_pass_without_linux_only_system_calls(tmp_path):
     tests = ["tests/test_end_to_end.py", "tests/runtime/test_platform.py"]
     result = run_without_linux("-m", "pytest", "-q", "-p", "no:cacheprovider", f"--basetemp={tmp_path}/run", *tests)

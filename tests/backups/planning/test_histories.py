@@ -113,6 +113,7 @@ def test_a_restored_cluster_continues_the_backups_without_the_alarms(tmp_path):
     assert run_backup("check", tmp_path) == 0
 
 
+@pytest.mark.full
 @pytest.mark.skipif(not shutil.which("timeout"), reason="needs timeout")
 @pytest.mark.parametrize("has_authentication", [False, True])
 def test_the_manuals_drill_serves_the_newest_backup_and_changes_no_file(has_authentication, tmp_path):
