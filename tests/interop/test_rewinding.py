@@ -17,7 +17,7 @@ from tests.backups.commands import run_backup
 from tests.backups.conftest import member
 from tests.backups.recording.test_continuous import running_job, wait_for_revision
 from tests.backups.s3_server import S3Server, s3
-from tests.campaigns.comparison.programs import LAST_RELEASE, oracle
+from tests.campaigns.comparison.programs import oracle
 from tests.harness.cluster import Cluster, eventually
 from tests.harness.grpc_client import connect
 from tests.harness.servers import ETCDUTL, make_certificates, start_dualmode, start_etcd
@@ -51,11 +51,9 @@ def test_etcd_starts_from_a_prepared_file_with_the_sources_keys_and_leases(start
     assert actual["revision"] > 10**9
 
 
-def test_the_last_release_restores_the_snapshots_and_a_prepared_backup(tmp_path):
-    oracle(LAST_RELEASE, tmp_path)
-    program = (
-        f"import sys; sys.path.insert(0, {str(tmp_path / LAST_RELEASE)!r}); import dualmode.main as m; m.console()"
-    )
+def test_a_release_without_chains_restores_the_snapshots_and_a_prepared_backup(tmp_path):
+    source = oracle("d5191ac3", tmp_path).source
+    program = f"import sys; sys.path.insert(0, {str(source)!r}); import dualmode.main as m; m.console()"
     backups = tmp_path / "backups"
     with dualmode.Member() as member, member.client() as etcd:
         etcd.put("a", "in the snapshot")
@@ -69,7 +67,7 @@ def test_the_last_release_restores_the_snapshots_and_a_prepared_backup(tmp_path)
         assert run_backup("prepare", backups) == 0
 
 
-@pytest.mark.parametrize("release", ["3a877e5", "ac9d0b2", "b7e8cec", "08eb9d1", "6fdc78d4", LAST_RELEASE])
+@pytest.mark.parametrize("release", ["3a877e5", "ac9d0b2", "b7e8cec", "08eb9d1", "6fdc78d4", "d5191ac3", "7db2a359"])
 def test_a_location_of_an_earlier_release_is_rewound_and_continued(release, member, tmp_path, capsys):
     """98760eb took no backups."""
     backups, key = tmp_path / "backups", f"{release}/key"
