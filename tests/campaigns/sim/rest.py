@@ -30,7 +30,7 @@ _POLL_SECONDS: Final = 0.37
 LASTING: Final = {
     "replicated or stored state": """
         Accounts Alarms Lessor Membership MemoryStorage SimpleTokens Tracker.votes WriteAheadLog._released SegmentEnd
-        ProgressRecord Hasher._compaction_hashes""",
+        ProgressRecord Hasher._compaction_hashes Tombstones""",
     "a cache with a bound or an expiry": """
         CachedSegment Counts FirstBlocks HeadCache HeaderDecoder JwtTokens KeepAliveResponses KeyBlocks KeyCountDeltas
         KnownHeads LinearizableReads._contexts Logins._known PinnedViews RangeCache RequestHeads ResponseHeaders
