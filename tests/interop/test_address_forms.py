@@ -10,6 +10,7 @@ from tests.interop.address_forms import HOSTS, LISTEN_HOSTS
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
 
 
+@pytest.mark.full
 def test_dualmode_dials_and_listens_on_the_same_host_forms_as_etcd(tmp_path):
     """A script in its own network namespace reports which host spellings each program could dial or listen on."""
     observed = json.loads(run_in_namespaces("tests.interop.address_forms", directory=tmp_path, timeout_seconds=300))

@@ -68,6 +68,7 @@ def endpoint_of_proxy(cluster: Cluster) -> str | None:
     return next((name for name in NAMES if in_use.format(cluster.server(name).url) in lines), None)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("is_leader", [True, False], ids=["leader", "follower"])
 def test_a_proxy_moves_its_writes_and_watches_to_another_member(cluster: Cluster, is_leader: bool) -> None:
     cluster.launch_proxy("proxy").process.wait_ready()
@@ -93,6 +94,7 @@ def test_a_proxy_moves_its_writes_and_watches_to_another_member(cluster: Cluster
     cluster.wait_until_equal()
 
 
+@pytest.mark.full
 def test_a_follower_ends_its_watches_but_forwards_keep_alives(cluster: Cluster) -> None:
     cluster.move_leader("a")
     client, leader = log_in(cluster, "b"), log_in(cluster, "a")
@@ -119,6 +121,7 @@ def test_a_follower_ends_its_watches_but_forwards_keep_alives(cluster: Cluster) 
     assert put(client, b"key")
 
 
+@pytest.mark.full
 def test_waiting_lock_and_campaign_calls_fail_and_can_be_repeated_elsewhere(cluster: Cluster) -> None:
     """They would otherwise never learn of their turn, and block all later waiters.
 
@@ -146,6 +149,7 @@ def test_waiting_lock_and_campaign_calls_fail_and_can_be_repeated_elsewhere(clus
     assert [kv.create_revision < revision for kv in client.Range(key=b"queue/", range_end=b"queue0").kvs] == [True] * 2
 
 
+@pytest.mark.full
 def test_a_call_that_timed_out_does_not_release_the_lock_after_the_recovery(cluster: Cluster) -> None:
     cluster.move_leader("a")
     client, leader = log_in(cluster, "b"), log_in(cluster, "a")

@@ -19,6 +19,7 @@ PASSING = {"waiting", "no-leader", "member-down", "too-few-members", "endpoint-d
 BUSY_MACHINE = {"slow-disk", "slow-network", "overloaded"}
 
 
+@pytest.mark.full
 def test_a_forgotten_learner_a_wrong_clock_and_an_ignored_option(tmp_path, capsys):
     with Cluster(tmp_path, has_relays=False) as cluster:
         cluster.start_new({"m1": "dualmode", "m2": "dualmode"})
@@ -35,6 +36,7 @@ def test_a_forgotten_learner_a_wrong_clock_and_an_ignored_option(tmp_path, capsy
         operator.is_healthy_again()
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("prefix", "flags", "problem"),
     [((), ("--max-connections=20",), "connection-limit"), (("prlimit", "--nofile=170"), (), "descriptors-exhausted")],
@@ -54,6 +56,7 @@ def test_a_member_that_is_out_of_connections_is_reported_by_its_peers(tmp_path, 
             )
 
 
+@pytest.mark.full
 def test_a_connection_leak_is_reported_before_any_limit_is_reached(tmp_path, capsys):
     with Cluster(tmp_path, has_relays=False) as cluster, ExitStack() as leaked:
         cluster.start_new({"m1": "dualmode"})
@@ -71,6 +74,7 @@ def test_a_connection_leak_is_reported_before_any_limit_is_reached(tmp_path, cap
         operator.until(lambda report: "connections-leaking" not in str(report), via=["m1"])
 
 
+@pytest.mark.full
 def test_forming_handovers_and_rolling_restarts_leave_no_finding(tmp_path, capsys):
     with Cluster(tmp_path, has_relays=False) as cluster:
         members, operator = [cluster.prepare(name, "dualmode") for name in NAMES], Operator(cluster, capsys)

@@ -65,6 +65,7 @@ def contents(client, key=b"app/", range_end=b"app0"):
     return {kv.key: kv.value for kv in client.Range(key=key, range_end=range_end).kvs}
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("source", ["history", "backup"])
 def test_undo_restores_ten_thousand_deleted_keys_under_concurrent_writes(client, ctl, tmp_path, source):
     rng = random.Random(1)
