@@ -116,7 +116,7 @@ ci-wheel: $(if $(BUILD_WITH),,$(READY_DEV))
 define test-installed
 rm -rf $(addprefix $(1)/,tests benchmarks tools)
 cp -r tests benchmarks tools docs conf certs examples packages requirements *.md LICENSE NOTICE Makefile mkdocs.yml pyproject.toml $(1)
-cd $(1) && PYTHONPATH=$$PWD $(abspath $(BIN))/python $(PYTEST) $(2)
+cd $(1) && PYTHONPATH=$$PWD $(abspath $(BIN))/python $(PYTEST) $(NAMED_PLUGINS) $(2)
 endef
 
 test-compiled: $(READY_DEV) $(READY_COMPILED) ## run every test against the compiled build
@@ -156,7 +156,7 @@ test-new-user: $(READY_DEV) ## run `make member` and, offline, `make test` as an
 	$(BIN)/python -m tests.installation.new_user
 
 test-released: $(READY_DEV) ## run the public tests and examples of each release against this checkout (needs the git history)
-	$(BIN)/python -m tools.released_tests -q -n $(JOBS) --dist worksteal $(ARGS)
+	$(BIN)/python -m tools.released_tests -q -n $(JOBS) --dist worksteal $(NAMED_PLUGINS) $(ARGS)
 
 $(READY_LOWEST): $(READY_DEV) tools/lowest_versions.py
 	rm -rf build/lowest && mkdir -p build/lowest

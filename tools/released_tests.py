@@ -16,6 +16,7 @@ import subprocess
 import sys
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from functools import cache
 from pathlib import Path
 from typing import Final
 
@@ -180,6 +181,7 @@ def _extract(commit: str, directory: Path) -> None:
     shutil.copytree(ROOT / _PACKAGED_PAGES, directory / _PACKAGED_PAGES, dirs_exist_ok=True)
 
 
+@cache
 def fingerprints(source: str) -> dict[str, str]:
     """Return the code of each test function in `source`, with the module's definitions that it uses.
 
@@ -238,7 +240,8 @@ def run(commit: str, pytest_arguments: Sequence[str], covered: set[str]) -> bool
             source = source.replace(old, new)
         file.write_text(tolerate_private_imports(source), encoding="utf-8")
     print(f"Running the tests of {commit}", flush=True)
-    command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", *selection, *pytest_arguments]
+    workers = f"--maxprocesses={2 + len(selection) // 20}"  # Starting one costs as much as many tests.
+    command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", workers, *selection, *pytest_arguments]
     return subprocess.run(command, cwd=directory).returncode == 0
 
 
