@@ -15,12 +15,14 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
 from typing import Final
 
 ROOT: Final = Path(__file__).parents[1]
+_BUILD: Final = ROOT / "build" / "released"
 
 
 @dataclass(frozen=True)
@@ -228,21 +230,26 @@ def _select(release: Release, directory: Path, covered: set[str]) -> list[str]:
     return selected
 
 
-def run(commit: str, pytest_arguments: Sequence[str], covered: set[str]) -> bool:
-    """Run the tests of one release that are not yet `covered`, and return whether they passed."""
-    directory = ROOT / "build" / "released" / commit
+def prepare(commit: str, covered: set[str]) -> list[str]:
+    """Unpack the tests of one release, and return those that are not yet `covered`."""
+    directory = _BUILD / commit
     _extract(commit, directory)
-    if not (selection := _select(RELEASES[commit], directory, covered)):
-        return True
+    selection = _select(RELEASES[commit], directory, covered)
     for file in (directory / "tests").rglob("*.py"):
         source = file.read_text(encoding="utf-8")
         for old, new in RELEASES[commit].replaced.items():
             source = source.replace(old, new)
         file.write_text(tolerate_private_imports(source), encoding="utf-8")
-    print(f"Running the tests of {commit}", flush=True)
+    return selection
+
+
+def run(commit: str, selection: Sequence[str], pytest_arguments: Sequence[str]) -> bool:
+    """Run the prepared tests of one release, and return whether they passed."""
     workers = f"--maxprocesses={2 + len(selection) // 20}"  # Starting one costs as much as many tests.
     command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", workers, *selection, *pytest_arguments]
-    return subprocess.run(command, cwd=directory).returncode == 0
+    result = subprocess.run(command, cwd=_BUILD / commit, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    print(f"The tests of {commit}:\n{result.stdout}", flush=True)
+    return result.returncode == 0
 
 
 def main() -> None:
@@ -260,7 +267,12 @@ def main() -> None:
         )
         raise SystemExit(0 if options.skip_without_history else 1)
     covered: set[str] = set()
-    if failed := [commit for commit in reversed(commits) if not run(commit, pytest_arguments, covered)]:
+    passed = {}
+    with ThreadPoolExecutor(2) as pool:  # Most releases have too few tests of their own to keep the cores busy.
+        for commit in reversed(commits):
+            if selection := prepare(commit, covered):
+                passed[commit] = pool.submit(run, commit, selection, pytest_arguments)
+    if failed := [commit for commit in passed if not passed[commit].result()]:
         raise SystemExit(f"tests of {', '.join(failed)} failed, so programs written for those releases may break")
 
 
