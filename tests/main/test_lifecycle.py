@@ -191,7 +191,9 @@ async def start(*, ready):
         await trio.sleep_forever()
     finally:
         print("closing", flush=True)
-        time.sleep(60)  # a loop that hangs
+        # Hang the event loop. Python handles a signal that arrives just before a sleep only after that sleep.
+        for _ in range(600):
+            time.sleep(0.1)
 os._exit(lifecycle.run(start, {}))
 """
     child = subprocess.Popen([sys.executable, "-c", program], stdout=subprocess.PIPE, stderr=subprocess.PIPE)
