@@ -114,6 +114,14 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             item.add_marker(pytest.mark.skip(reason="needs the uncompiled modules"))
 
 
+@pytest.fixture
+def deep_recursion() -> Iterator[None]:
+    """Pause the garbage collector, because its callbacks and other tests' finalizers fail at the recursion limit."""
+    gc.disable()
+    yield
+    gc.enable()
+
+
 @pytest.fixture(autouse=True)
 def _restore_log_configuration() -> Iterator[None]:
     """Undo the logging configuration of a test that runs the program in this process."""

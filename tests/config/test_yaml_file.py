@@ -170,6 +170,7 @@ def test_sources_include_line_numbers() -> None:
     assert {one.source.kind for one in reading.given} == {"file"}
 
 
+@pytest.mark.usefixtures("deep_recursion")
 @pytest.mark.parametrize(
     ("text", "expected"),
     [

@@ -52,6 +52,7 @@ def test_the_mode_is_identified_from_the_directory_listing(listing: DirectoryLis
     assert identify(listing) is mode
 
 
+@pytest.mark.usefixtures("deep_recursion")
 @pytest.mark.parametrize(
     ("listing", "message"),
     [

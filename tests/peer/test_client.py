@@ -143,6 +143,7 @@ def http_response(body: bytes, status: int = 200) -> bytes:
     return b"HTTP/1.1 %d OK\r\nx-etcd-cluster-id: c1\r\ncontent-length: %d\r\n\r\n%b" % (status, len(body), body)
 
 
+@pytest.mark.usefixtures("deep_recursion")
 @pytest.mark.parametrize(
     "response",
     [

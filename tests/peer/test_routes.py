@@ -307,6 +307,7 @@ async def test_invalid_lease_requests_are_rejected(node: PeerNode, path: str) ->
         assert (response.status_code, response.text) == (status, text)
 
 
+@pytest.mark.usefixtures("deep_recursion")
 @pytest.mark.slow
 async def test_the_hash_endpoint_returns_the_hash_or_the_same_errors_as_etcd(node: PeerNode) -> None:
     """The fake service in cluster c1 returns a fixed hash at revision 9, or raises `refusal` if that is set."""

@@ -151,6 +151,7 @@ def test_an_empty_json_object_selects_its_oneof_field() -> None:
     assert decode(pb.WatchRequest, b'{"progress_request":{}}').WhichOneof("request_union") == "progress_request"
 
 
+@pytest.mark.usefixtures("deep_recursion")
 @pytest.mark.parametrize(
     ("message_class", "text", "expected"),
     [

@@ -148,6 +148,7 @@ def test_required_claims_are_validated_and_others_are_ignored(key_dir: Path) -> 
         assert tokens.caller_of(signed_token(key_dir, remaining), 7) is None
 
 
+@pytest.mark.usefixtures("deep_recursion")
 @pytest.mark.slow
 def test_invalid_tokens_are_rejected(key_dir: Path) -> None:
     """The member expects RS256 with RS.key. Each token is malformed, altered, oversized or signed in another way."""

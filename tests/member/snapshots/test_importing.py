@@ -233,6 +233,7 @@ def test_conf_state_round_trips_through_json(conf_state: ConfState) -> None:
     assert decode_conf_state(encode_conf_state(conf_state)) == conf_state
 
 
+@pytest.mark.usefixtures("deep_recursion")
 def test_conf_state_json_matches_etcd() -> None:
     text = b'{"voters":[8634260996663806492],"auto_leave":false}'
     assert encode_conf_state(ConfState(voters=(8634260996663806492,))) == text

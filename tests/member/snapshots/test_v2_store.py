@@ -92,6 +92,7 @@ def test_arbitrary_node_contents_are_rejected_or_decoded(name: str, value: objec
     assert found.version is None or isinstance(found.version, str)
 
 
+@pytest.mark.usefixtures("deep_recursion")
 def test_excessively_nested_json_is_rejected() -> None:
     with pytest.raises(StorageError):
         decode(b"[" * 200_000)

@@ -69,6 +69,7 @@ def test_no_flipped_bit_changes_the_recorded_data_directories(tmp_path):
             assert read_record(tmp_path) == record
 
 
+@pytest.mark.usefixtures("deep_recursion")
 @pytest.mark.parametrize(
     "content", [b"", b"[]", b"1", b'{"owner": 1}', b"\xff", b"[" * 100_000, b'{"reached": {"2": 99}}']
 )

@@ -41,6 +41,7 @@ def test_data_in_use_is_not_moved(tmp_path: Path) -> None:
         repairs.move_aside(tmp_path / "member", tmp_path / "member" / "wal")
 
 
+@pytest.mark.usefixtures("deep_recursion")
 @pytest.mark.parametrize("damage", [b"", b"[]", b'{"repairedAt": [[]]}', b"\xff", b"[" * 100_000])
 def test_a_damaged_repair_history_is_read_as_empty(tmp_path: Path, damage: bytes) -> None:
     repairs.write_repairs(tmp_path, [1.5])

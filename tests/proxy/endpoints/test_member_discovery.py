@@ -111,6 +111,7 @@ async def test_a_cluster_file_written_by_etcd_is_read(tmp_path: Path) -> None:
     assert await discover(tmp_path, "--proxy=on", peers=FakePeers({"http://a:2380": [ONE]})) == LISTED[:1]
 
 
+@pytest.mark.usefixtures("deep_recursion")
 @pytest.mark.parametrize("text", ["", "[]", "{", '{"PeerURLs":["ftp://a"]}', '{"PeerURLs":[1]}', "[" * 10_000])
 async def test_a_corrupt_cluster_file_prevents_startup(tmp_path: Path, text: str) -> None:
     (tmp_path / "cluster").write_text(text)

@@ -69,6 +69,7 @@ def test_a_valid_registration_is_parsed(value: bytes, name: str, address: str) -
     assert announced(value) == etcdserverpb.Member(name=name, clientURLs=[address])
 
 
+@pytest.mark.usefixtures("deep_recursion")
 @pytest.mark.parametrize(
     "value",
     [
