@@ -168,9 +168,12 @@ class UpstreamResponses:
         upstream.made_at = response.revision
         upstream.earlier_progress_requests = self._subscriptions.progress.requests_sent
         watch = next(iter(upstream.members), None)
+        is_recreated = upstream.is_resumed or (watch is not None and watch.is_silent)
+        if is_recreated and not message.canceled and response.revision < self.seen_revision:
+            self.on_behind(upstream.request.key)
         if message.canceled:
             self._subscriptions.upstream.forget(upstream)
-            if upstream.is_resumed or (watch is not None and watch.is_silent):
+            if is_recreated:
                 # The token may have expired. Clients can obtain a new one and recreate their watches.
                 for stream in {watch.stream for watch in upstream.members}:
                     self._subscriptions.end_stream(
@@ -180,8 +183,6 @@ class UpstreamResponses:
                 self._end(watch, response.addressed(message.watch_id if message.watch_id < 0 else watch.watch_id))
         elif upstream.is_resumed:
             self._subscriptions.upstream.confirm_resumed(upstream)
-            if response.revision < self.seen_revision:
-                self.on_behind(upstream.request.key)
         else:
             upstream.is_created = True
             upstream.position = response.revision

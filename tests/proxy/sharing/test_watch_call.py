@@ -246,3 +246,22 @@ async def test_a_watch_does_not_resume_in_a_cluster_that_has_lost_writes(cluster
         proxy.member.respond(pb.RangeResponse(header={"revision": cluster_revision}).SerializeToString())
         await wait_all_tasks_blocked()
         assert output.is_ended == is_ended
+
+
+async def test_a_paused_watch_does_not_resume_in_a_cluster_that_has_lost_writes(autojump_clock):
+    async with limited_proxy() as proxy:
+        sink, output = await watch(proxy)
+        sink.on_data(framed(pb.WatchRequest(create_request={"key": b"k"})), 0)
+        await confirm(proxy.member)
+        await feed(proxy.member, framed(response(events([50] * 30))))  # The second watch waits for its turn.
+        sink.on_data(framed(pb.WatchRequest(cancel_request={"watch_id": 0})), 0)
+        await wait_all_tasks_blocked()
+        await proxy.lose_member()
+        member = proxy.member
+        for watch_id in (1, 2):  # the paused watch, and the header for the cancellation
+            member.send(response(watch_id=watch_id, revision=40, created=True).SerializeToString())
+        with trio.fail_after(1):
+            await proxy.wait_for_calls(RANGE, 1)
+        proxy.member.respond(pb.RangeResponse(header={"revision": 40}).SerializeToString())
+        await wait_all_tasks_blocked()
+        assert output.is_ended
