@@ -14,7 +14,7 @@ An endpoint that is merely unhealthy (a learner, leaderless or unresponsive) is 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from dualmode.client.reasons import Cause, Reason
@@ -128,13 +128,14 @@ class EndpointRule:
         self.accept(EndpointInfo(cluster_id))
         return is_switch
 
-    def adopt_new_cluster(self) -> bool:
+    def adopt_new_cluster(self, confirmed: Container[Url] | None = None) -> bool:
         """Switch to the cluster that most configured endpoints report, and return whether that happened.
 
         Call this when no endpoint of the current cluster is reachable. Requiring a majority keeps one stray endpoint
-        from redirecting clients during an outage.
+        from redirecting clients during an outage. If `confirmed` is given, only the reports of those endpoints count.
         """
-        reported, self._other_clusters = Counter(self._other_clusters.values()), {}
+        reports, self._other_clusters = self._other_clusters, {}
+        reported = Counter(reports[url] for url in reports if confirmed is None or url in confirmed)
         if not reported or (self._is_confirmed and not self._follows_new_cluster):
             return False
         ((cluster_id, count),) = reported.most_common(1)

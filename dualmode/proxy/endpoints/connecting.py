@@ -8,8 +8,7 @@
 from __future__ import annotations
 
 import ssl
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Container
 from dataclasses import dataclass
 from typing import Any, Final, Protocol
 
@@ -97,6 +96,8 @@ class EndpointConnector:
             learner, 4 times               the fourth learner
             learner, unreachable           the learner, or the error if its connection has ended meanwhile
             unreachable                    PeerError
+            other, unreachable, healthy    the healthy member
+            other, unreachable 4 times     PeerError
             other cluster, 12 times        OtherClusterError
 
         OtherClusterError is evidence for switching clusters, so it is raised only if no dial has reached this one.
@@ -122,11 +123,24 @@ class EndpointConnector:
     async def _reach_cluster(
         self, target: Url, start_task: Callable[..., Any], dials: int
     ) -> tuple[ProbedConnection, int]:
-        """Dial past other clusters up to `dials` times, and return the connection and the number of unused dials."""
-        for dials_left in range(dials - 1, 0, -1):
-            with suppress(OtherClusterError):
-                return await self._open_once(target, start_task), dials_left
-        return await self._open_once(target, start_task), 0
+        """Dial past other clusters up to `dials` times, and return the connection and the number of unused dials.
+
+        After another cluster has responded, only `DIALS` failed dials in a row end the search. A load balancer with
+        a backend that is down could otherwise never confirm a restored cluster.
+        """
+        failures_left = 1
+        while True:
+            try:
+                return await self._open_once(target, start_task), dials - 1
+            except OtherClusterError:
+                dials -= 1
+                if not dials:
+                    raise
+                failures_left = DIALS
+            except PeerError:
+                failures_left -= 1
+                if not failures_left:
+                    raise
 
     async def _open_once(self, target: Url, start_task: Callable[..., Any]) -> ProbedConnection:
         timeout_seconds = self._dial_timeout_seconds
@@ -165,10 +179,13 @@ class EndpointConnector:
             return info._replace(problem=DRAINING)
         return info
 
-    def adopt_new_cluster(self) -> bool:
-        """Switch to a cluster that has replaced the current one if the rule allows it; return whether it did."""
+    def adopt_new_cluster(self, confirmed: Container[Url]) -> bool:
+        """Switch to a cluster that has replaced the current one if the rule allows it; return whether it did.
+
+        `confirmed` holds the endpoints for which `open` has just raised OtherClusterError.
+        """
         previous = self.rule.cluster_id
-        if not self.rule.adopt_new_cluster():
+        if not self.rule.adopt_new_cluster(confirmed):
             return False
         _log.warning(
             "the configured endpoints now belong to another cluster; serving that cluster",

@@ -76,7 +76,14 @@ async def test_dialling_ends_with_the_last_member_of_the_cluster(dials: str, use
 
 @pytest.mark.parametrize(
     ("dials", "error"),
-    [("U", PeerError), ("EU", PeerError), ("O" * 12, OtherClusterError), ("E" + "O" * 11, PeerError)],
+    [
+        ("U", PeerError),
+        ("EU", PeerError),
+        ("OUUUU", PeerError),
+        ("O" * 12, OtherClusterError),
+        ("OUU" * 11 + "O", OtherClusterError),
+        ("E" + "O" * 11, PeerError),
+    ],
 )
 async def test_an_endpoint_counts_as_another_cluster_only_if_every_dial_says_so(dials: str, error: type) -> None:
     connector = ScriptedConnector(dials)

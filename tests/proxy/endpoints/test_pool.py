@@ -26,6 +26,7 @@ from dualmode.proxy.endpoints.http_transports import HttpTransports
 from dualmode.proxy.endpoints.tls import EndpointTls
 from dualmode.proxy.forwarding.grpc_route import GrpcForwardRoute
 from dualmode.proxy.forwarding.http_route import HttpForwardRoute
+from dualmode.proxy.limits import DIALS
 from dualmode.rpc.departed_clients import DepartedClients
 from dualmode.rpc.grpc.framing import frame
 from dualmode.rpc.timeouts import Deadlines
@@ -91,6 +92,8 @@ class Site:
 
         link, name = Link(), self.backends[0]
         self.backends.rotate(-1)
+        if name == "down":
+            return
         self.links.append(link)
         with link.scope:
             async with await dial(self.addresses[name]) as far, trio.open_nursery() as nursery:
@@ -159,6 +162,23 @@ async def test_a_stray_backend_of_another_cluster_causes_no_switch(transport):
         site.links[0].scope.cancel()
         await until(lambda: site.upstreams.ready not in (None, current))
         assert (await site.put(transport), site.upstreams.cluster_generation) == ("old", 0)
+
+
+@pytest.mark.parametrize(
+    ("backends", "served"),
+    [
+        (["new", "down", "old"], "old"),
+        (["new", *["down"] * DIALS, "old"], "old"),
+        (["new", "new", "down"], "new"),
+    ],
+    ids=["stray", "stray and short outage", "restored"],
+)
+async def test_a_backend_that_is_down_neither_causes_nor_prevents_a_switch(backends, served):
+    async with running("old") as site:
+        site.backends = deque(backends)
+        site.upstreams.ready.abort()
+        await site.put("grpc")  # This fails if its round ends at a backend that is down.
+        assert (await site.put("grpc"), site.upstreams.cluster_generation) == (served, int(served == "new"))
 
 
 async def test_a_connection_that_a_login_could_not_check_is_checked_by_the_next_request():
