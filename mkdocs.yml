@@ -53,7 +53,7 @@ nav:
               - recover/membership.md
               - recover/settings.md
               - recover/backup-check.md
-      - Set-ups: [proxy.md, patroni.md, control-plane.md, libraries.md, python-other-clients.md, two-sites.md]
+      - Set-ups: [proxy.md, patroni.md, control-plane.md, libraries.md, two-sites.md]
       - Interfaces: [configuration.md, ctl.md, api.md, json.md, python-api.md, status-page.md, metrics.md]
       - Behaviour: [security.md, limits.md, failover.md, self-repair.md, storage.md, backup-format.md, benchmarks.md]
       - Versions: [migrating.md, differences.md, upgrading.md, repository/CHANGELOG.md]
