@@ -80,13 +80,17 @@ class ResumableCall:
         renew: Renew | None = None,
         has_one_request: bool = False,
         before_move: Callable[[], Awaitable[object]] | None = None,
+        after_move: Callable[[], Awaitable[object]] | None = None,
         new_call: Callable[[UpstreamConnection], ClientStream] = ClientStream,
     ) -> None:
         """Start the call on `connection`, or as after a lost member if that cannot open a stream.
 
-        `before_move` is awaited before the call leaves a connection that is retired but still served.
+        `before_move` is awaited before the call leaves a connection that is retired but still served. `after_move`
+        runs beside each reopened stream, and is cancelled when that ends.
         """
         self._before_move = before_move
+        self._after_move = after_move
+        self._has_moved = False
         self._new_call = new_call
         self._has_one_request = has_one_request
         self._upstreams = upstreams
@@ -188,6 +192,8 @@ class ResumableCall:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._write)
             nursery.start_soon(self._leave, nursery.cancel_scope)
+            if self._has_moved and self._after_move is not None:
+                nursery.start_soon(self._after_move)
             try:
                 while (message := await self._call.receive()) is not None:
                     self._lost_at = math.inf
@@ -267,6 +273,7 @@ class ResumableCall:
                 self._capacity.set()
                 self.connection = connection
                 self._call = self._begin(connection)
+                self._has_moved = True
                 self._owner.on_reconnect()
                 return True
         return False

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final
 
@@ -44,6 +44,7 @@ class SharedStream:
         connection: UpstreamConnection,
         identity: Identity,
         renew: Renew | None,
+        after_move: Callable[[], Awaitable[None]],
         on_end: Callable[[], None],
         on_message: Callable[[etcdserverpb.WatchResponse], None] | None,
         gathered: Account,
@@ -66,6 +67,7 @@ class SharedStream:
             self,
             renew=renew,
             before_move=self.until_movable,
+            after_move=after_move,
             new_call=partial(WatchCall, self.watches.responses, self.watches.relays, gathered),
         )
         self._on_end = on_end

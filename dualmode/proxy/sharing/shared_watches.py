@@ -71,6 +71,7 @@ class SharedWatches:
         #: These operations are delegated unchanged.
         self.open, self.close = self._subscriptions.open, self._subscriptions.close
         self.interrupt, self.resend = self._subscriptions.interrupt, self._subscriptions.resend
+        self.end_stream = self._subscriptions.end_stream
         self.note_progress = self._subscriptions.note_progress
         self.on_response = self.responses.on_response
 
@@ -92,6 +93,11 @@ class SharedWatches:
             for stream in self._subscriptions.streams
             for watch in stream.watches.values()
         )
+
+    @property
+    def clients(self) -> list[DownstreamWatches]:
+        """A copy of the list of client streams."""
+        return list(self._subscriptions.streams)
 
     @property
     def is_empty(self) -> bool:

@@ -19,6 +19,7 @@ from dualmode.api import etcdserverpb
 from dualmode.errors import Code, LimitReached, RpcError
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.forwarding.grpc_messages import MessageForward
+from dualmode.proxy.forwarding.retry_rule import is_stale_token
 from dualmode.proxy.sharing.identities import Identity, Renew, metadata_of, token_in
 from dualmode.proxy.workers.worker import Worker
 from dualmode.rpc.calls import Kind, Metadata, Method, UnaryCall
@@ -121,6 +122,12 @@ class TokenUsers:
     def renewal_of(self, identity: Identity) -> Renew | None:
         """Return the function that replaces the caller's token if the proxy logged in for the caller, else None."""
         return self._renewals.get(token_in(identity))
+
+    async def is_stale(self, identity: Identity) -> bool:
+        """Return whether a member rejects the caller's token now. Raises RpcError if no member responds."""
+        self._accepted_at.pop(token_in(identity), None)
+        refusal = await self.refusal(identity)
+        return refusal is not None and is_stale_token(refusal.message)
 
     async def refusal(self, identity: Identity, attempts: int = _RATE_LIMITED_ATTEMPTS) -> RpcError | None:
         """Return the error with which a member refuses the caller's token, or None if it accepts it.

@@ -15,10 +15,10 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 from dualmode import limits
 from dualmode.api import etcdserverpb
 from dualmode.client.connection import UpstreamConnection
-from dualmode.errors import RpcError
+from dualmode.errors import INVALID_AUTH_TOKEN, Code, RpcError
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.endpoints.internal_calls import ready_connection
-from dualmode.proxy.limits import SHARED_REQUEST_BYTES
+from dualmode.proxy.limits import RETRY_SECONDS, SHARED_REQUEST_BYTES
 from dualmode.proxy.observability.containment import contained
 from dualmode.proxy.sharing.identities import (
     Identity,
@@ -273,6 +273,33 @@ class SharedWatchService:
             if stream.watches.is_empty:
                 stream.end()
 
+    async def _end_stale_logins(self, shared: SharedStream) -> None:
+        """End the client streams that could not have resumed with their own token.
+
+        The member has checked only the token with which `shared` was reopened. Some clients, such as Patroni 3.0.2,
+        replace a token that a restart has lost only when their watch ends.
+        """
+        unchecked: dict[Identity, list[DownstreamWatches]] = {}
+        for client in shared.watches.clients:
+            attachment = self._attachments.get(client)
+            if attachment is not None and attachment.renew is None and attachment.identity != shared.identity:
+                unchecked.setdefault(attachment.identity, []).append(client)
+        for identity, clients in unchecked.items():
+            if not await self._is_stale(identity):
+                continue
+            error = RpcError(Code.UNAVAILABLE, f"the endpoint was lost: {INVALID_AUTH_TOKEN.message}")
+            for client in clients:
+                if not client.is_gone:
+                    self._attachments[client].shared.watches.end_stream(client, error)
+
+    async def _is_stale(self, identity: Identity) -> bool:
+        """Check a token until a member responds. If none does, the end of the upstream stream cancels the check."""
+        while True:
+            try:
+                return await self._users.is_stale(identity)
+            except RpcError:
+                await trio.sleep(RETRY_SECONDS)
+
     async def _for(self, identity: Identity, *, is_isolated: bool = False) -> SharedStream:
         if is_isolated or not self._shares:
             return self._open_private(identity, await ready_connection(self._upstreams))
@@ -314,6 +341,7 @@ class SharedWatchService:
             connection,
             identity,
             self._users.renewal_of(identity),
+            lambda: self._end_stale_logins(stream),
             lambda: self._forget(stream),
             rewrite,
             self._gathered,

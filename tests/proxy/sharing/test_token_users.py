@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
@@ -126,6 +127,28 @@ async def test_watches_outlive_their_token_and_a_newer_token_gets_its_own_stream
         for response in (first, second):
             received = [pb.WatchResponse.FromString(message) for message in response.messages]
             assert [(watch.created, len(watch.events)) for watch in received] == [(True, 0), (False, 1)]
+
+
+@pytest.mark.parametrize("first", [b"lost", b"kept"])
+async def test_a_failover_ends_only_the_streams_whose_own_token_is_rejected(first, autojump_clock):
+    """Patroni 3.0.2 logs in again only when its watch ends, so another login of its user must not keep that open."""
+    async with sharing_proxy() as proxy:
+        tokens = [first, b"lost", b"kept", b"newest"]
+        for token in tokens[1:]:
+            await log_in(proxy, "alice", token.decode())
+        responses = []
+        for token in tokens:
+            responses.append(await watch(proxy, token))
+            await respond_to_token_checks(proxy)
+        (before,) = calls_to(proxy, WATCH)
+        await confirm_watches(before)
+
+        before.lose(may_have_left=True)
+        await proxy.wait_for_calls(WATCH, 2)
+        await confirm_watches(calls_to(proxy, WATCH)[1])
+        await respond_to_token_checks(proxy, lost=INVALID)
+        assert [response.is_ended for response in responses] == [token == b"lost" for token in tokens]
+        assert responses[1].grpc_status[0] == errors.Code.UNAVAILABLE
 
 
 async def test_recently_verified_tokens_are_checked_again_after_a_new_login() -> None:
