@@ -30,7 +30,7 @@ from dualmode.member.watch.encoding import Commit, LookBack, previous_record
 from dualmode.member.watch.index import WatchIndex
 from dualmode.member.watch.large_revision import LargeRevision, RevisionReader
 from dualmode.member.watch.large_sender import LargeSender
-from dualmode.member.watch.watcher import DEFAULT_BOUNDS, WatchBounds, Watcher, WatchStream
+from dualmode.member.watch.watcher import DEFAULT_BOUNDS, WatchBounds, Watcher, WatcherState, WatchStream
 from dualmode.storage.mvcc.changes import LargeCommit
 
 #: The amount of history that one slice reads, including previous records. A slow client's stream accepts only one
@@ -117,6 +117,7 @@ class CatchUp:
         else:
             group = CatchUpGroup(wanted)
             self._groups.insert(position, group)
+        watcher.state = WatcherState.CATCHING_UP
         group.index.add(watcher)
 
     def add_paused(self, stream: WatchStream) -> None:

@@ -4,6 +4,8 @@ One hub serves all watch streams of a member. The replica calls `publish` after 
 calls the rest. Everything runs on the event loop without waiting, so a stream's messages are produced in order:
 the creation precedes events, events are in revision order, and progress follows the events that it covers. A
 large revision keeps its place in that order while it is streamed (`backlog.py`).
+
+`watcher.py` has the states that a watcher passes through.
 """
 
 from __future__ import annotations
@@ -20,7 +22,7 @@ from dualmode.member.watch.delivery import Delivery
 from dualmode.member.watch.encoding import Commit
 from dualmode.member.watch.index import WatchIndex
 from dualmode.member.watch.large_sender import LargeSender
-from dualmode.member.watch.watcher import DEFAULT_BOUNDS, WatchBounds, Watcher, WatchStream
+from dualmode.member.watch.watcher import DEFAULT_BOUNDS, WatchBounds, Watcher, WatcherState, WatchStream
 from dualmode.rpc.calls import ClientCall, ServerStream
 from dualmode.runtime import conditions
 from dualmode.runtime.conditions import Problem
@@ -72,11 +74,13 @@ class WatchHub:
         self._bounds = bounds
         #: The last published revision, which has been sent or queued for all synced watchers.
         self.revision = history.revision
+        #: Exactly the watchers that are SYNCED, including those that start at a future revision.
         self.synced = WatchIndex()
         self._delivery = Delivery(header_field, self._pause, fragment_bytes, bounds.response_bytes)
         self._large = LargeSender(history, self._delivery, bounds, self._on_room, self._end_stream)
         self._catch_up = CatchUp(history, self._delivery, self._large, self._on_caught_up, self._end_compacted, bounds)
         self._interval_seconds = interval_seconds
+        #: The streams that are not closed, oldest first.
         self._streams: dict[WatchStream, None] = {}
         #: Hashes of the host, key and revision of the last watches that were already compacted at their creation.
         self._compacted_starts: deque[int] = deque(maxlen=64)
@@ -84,7 +88,7 @@ class WatchHub:
         self.wake: Callable[[], None] = lambda: None
         #: Returns the user of a call. Set by `WatchRevoker`.
         self.user_of: Callable[[ClientCall], str] | None = None
-        # For the metrics.
+        #: For the metrics: the sums of `len(stream.watchers)` and of `stream.lagging` over the open streams.
         self.watchers = 0
         self.slow_watchers = 0
 
@@ -221,6 +225,7 @@ class WatchHub:
             # The first watcher that requests notifications starts the stream's timer.
             stream.progress_due = min(stream.progress_due, now + self._interval_seconds())
         if start_revision > self.revision:
+            watcher.state = WatcherState.SYNCED
             self.synced.add(watcher)
             return
         self._lag(watcher)
@@ -232,7 +237,8 @@ class WatchHub:
 
     def _report_if_retried(self, stream: WatchStream, key: bytes, start_revision: int) -> None:
         """Report a client that retries a compacted revision. One that recovers asks for it only once."""
-        attempt = hash((stream.call.peer.address.rpartition(":")[0], key, start_revision))
+        host = stream.call.peer.address.rpartition(":")[0]
+        attempt = hash((host, key, start_revision))
         if attempt in self._compacted_starts:
             evidence = (
                 f"{stream.call.peer.address} keeps watching from revision {start_revision}, but the history is "
@@ -273,7 +279,7 @@ class WatchHub:
         self._large.tick(now)
         for stream in list(self._streams):
             stream.release_memory()  # in case the watcher that waited for it has been cancelled
-            if stream.paused or stream.output is not stream.stream:
+            if stream.paused or stream.has_backlog:
                 self.drained(stream)
             if stream.progress_due <= now:
                 stream.progress_due = now + self._progress_seconds()
@@ -284,7 +290,7 @@ class WatchHub:
         header_field = self._header_field(self.revision)
         for watcher in stream.watchers.values():
             if watcher.has_progress_notify:
-                if watcher.is_quiet and watcher.index is self.synced and not self._is_future(watcher):
+                if watcher.is_quiet and watcher.state is WatcherState.SYNCED and not self._is_future(watcher):
                     stream.send(header_field + watcher.id_field)
                 watcher.is_quiet = True
 
@@ -292,7 +298,7 @@ class WatchHub:
         if not stream.is_progress_requested or stream.lagging:
             return
         stream.is_progress_requested = False
-        present = [watcher for watcher in stream.watchers.values() if not watcher.is_ended]
+        present = [watcher for watcher in stream.watchers.values() if watcher.state is not WatcherState.ENDED]
         if present and not any(map(self._is_future, present)):
             stream.send(self._header_field(self.revision) + encoding.watch_id_field(encoding.NO_WATCH))
 
@@ -332,11 +338,12 @@ class WatchHub:
         """Pause a watcher whose stream is full and that has missed everything from `next_revision` on."""
         stream, index = watcher.stream, watcher.index
         if stream.is_closed or index is None:
-            return
-        if index is self.synced:
+            return  # it was cancelled or paused earlier in this delivery
+        if watcher.state is WatcherState.SYNCED:
             self._lag(watcher)
         index.remove(watcher)
         watcher.from_revision = max(watcher.from_revision, next_revision)
+        watcher.state = WatcherState.PAUSED
         stream.paused[watcher] = None
         # A stream that only reached its limit for this iteration will not report that it has drained.
         self.drained(stream)
@@ -345,6 +352,7 @@ class WatchHub:
         """Move a watcher that has caught up to the synced index."""
         self._cease_lagging(watcher)
         watcher.from_revision = max(watcher.from_revision, self.revision + 1)
+        watcher.state = WatcherState.SYNCED
         self.synced.add(watcher)
         self._send_progress_if_synced(watcher.stream)
 
@@ -354,23 +362,24 @@ class WatchHub:
         As in etcd, the revision in the header is 0.
         """
         self._cease_lagging(watcher)
-        watcher.is_ended = True
+        watcher.state = WatcherState.ENDED
         watcher.stream.send(
             encoding.compacted(self._header_field(0), watcher.id_field, self._history.compacted),
         )
 
     def _forget(self, watcher: Watcher) -> None:
+        """Remove a watcher in any state, without notifying its client."""
         stream = watcher.stream
         del stream.watchers[watcher.watch_id]
         self.watchers -= 1
         if stream.account is not None:
             stream.account.standing.change(-watcher.size_bytes)
-        if watcher.is_ended:
+        state, index = watcher.state, watcher.index
+        if state is WatcherState.ENDED:
             return
-        index = watcher.index
-        if index is not self.synced:
+        if state is not WatcherState.SYNCED:
             self._cease_lagging(watcher)
-        if index is not None:
-            index.remove(watcher)
-        else:
+        if state is WatcherState.PAUSED:
             stream.paused.pop(watcher, None)
+        elif index is not None:
+            index.remove(watcher)

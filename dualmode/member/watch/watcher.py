@@ -1,11 +1,14 @@
 """The state of a watcher and of a watch stream.
 
-A watcher is in one of four states:
+    state        the watcher is in                 it receives                          it can become
+    NEW          no index                          the response to its creation         SYNCED, CATCHING_UP, ENDED
+    SYNCED       the hub's index                   each change after its apply batch    CATCHING_UP, PAUSED
+    CATCHING_UP  a group's index (`catchup.py`)    changes from the store               SYNCED, PAUSED, ENDED
+    PAUSED       `stream.paused`                   nothing until its stream drains      CATCHING_UP, ENDED
+    ENDED        no index                          no more events
 
-    synced       in the hub's index; receives each change after the apply batch that made it
-    catching up  in the index of a group (see `catchup`); receives changes from the store
-    paused       in `stream.paused` because its stream is full; costs nothing until the stream drains
-    ended        its next revision was compacted; as in etcd, its ID stays in use until the client cancels it
+A watcher is PAUSED when its stream is full, and ENDED when its next revision has been compacted. As in etcd, its ID
+then stays in use until the client cancels it.
 """
 
 from __future__ import annotations
@@ -13,6 +16,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 from dataclasses import dataclass
+from enum import Enum
 from typing import TYPE_CHECKING, Final, Protocol
 
 from dualmode import limits
@@ -98,6 +102,16 @@ class WatcherCollection:
         raise NotImplementedError
 
 
+class WatcherState(Enum):
+    """The states of a watcher, as in the module's table."""
+
+    NEW = 0
+    SYNCED = 1
+    CATCHING_UP = 2
+    PAUSED = 3
+    ENDED = 4
+
+
 class Watcher:
     """One watch: its interval, its options and its next revision."""
 
@@ -107,9 +121,9 @@ class Watcher:
         "high",
         "id_field",
         "index",
-        "is_ended",
         "is_quiet",
         "low",
+        "state",
         "stream",
         "wants",
         "wants_fragments",
@@ -128,13 +142,21 @@ class Watcher:
         #: The option bits from `encoding`: previous records and filters.
         self.wants = wants
         self.wants_fragments = False
-        #: No event below this revision is sent.
+        #: No event below this revision is sent. It never decreases, and deliveries do not advance it.
         self.from_revision = from_revision
         self.has_progress_notify = False
         #: Whether it has received no event since the last progress notification was due.
         self.is_quiet = True
-        self.is_ended = False
+        #: Meaningful only while the watcher is in `stream.watchers`. A cancelled watcher keeps its last state.
+        self.state = WatcherState.NEW
+        #: The index that holds it while it is SYNCED or CATCHING_UP. None while it moves between two indexes, and
+        #: after its cancellation. Only the indexes set this.
         self.index: WatcherCollection | None = None
+
+    @property
+    def is_ended(self) -> bool:
+        """Whether the watcher receives no more events because its next revision was compacted."""
+        return self.state is WatcherState.ENDED
 
     @property
     def size_bytes(self) -> int:
@@ -195,9 +217,12 @@ class WatchStream:
         self.user = ""
         self.auth_revision = 0
         self._bounds = bounds
+        #: The transport. Sending on it directly overtakes whatever waits in a backlog.
         self.stream = stream
+        #: Where new messages go: a `Backlog` while a large revision is queued, and otherwise `stream`.
         #: Naming the usual class lets compiled code call its methods directly.
         self.output: GrpcStream | Output = stream
+        #: The watchers in every state, by ID. Each is charged to `account` for as long as it is here.
         self.watchers: dict[int, Watcher] = {}
         self.next_watch_id = 0
         #: Framed messages from the current delivery, to be sent together, and their number.
@@ -205,19 +230,28 @@ class WatchStream:
         self.outgoing_count = 0
         #: Bytes that may be sent before `is_full` must be called again. Counting down is cheaper than checking.
         self.capacity = 0
+        #: The capacity that `is_full` last computed, so `_allowed - capacity` bytes have been sent since.
         self._allowed = 0
+        #: The iteration in which `is_full` was last called, and the bytes that it has counted for that iteration.
         self._turn = 0
         self._turn_bytes = 0
+        #: Exactly the watchers that are PAUSED, in the order in which they resume.
         self.paused: dict[Watcher, None] = {}
-        #: Whether its paused watchers are being resumed.
+        #: Whether its paused watchers are being resumed, which is while the stream is in the queue of `CatchUp`.
         self.is_draining = False
-        #: The number of watchers that are paused or catching up.
+        #: The number of watchers that are PAUSED or CATCHING_UP.
         self.lagging = 0
         #: Whether a progress request is waiting for the lagging watchers.
         self.is_progress_requested = False
         #: When the next progress notification is due. Infinite until a watcher requests notifications.
         self.progress_due = math.inf
+        #: Whether the hub has removed the stream and its watchers. A closed stream never reopens.
         self.is_closed = False
+
+    @property
+    def has_backlog(self) -> bool:
+        """Whether a large revision is queued, so that new messages wait behind it."""
+        return self.output is not self.stream
 
     @property
     def is_stalled(self) -> bool:

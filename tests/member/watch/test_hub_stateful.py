@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from dualmode.member.watch.hub import interval_of
-from dualmode.member.watch.watcher import WatchBounds
+from dualmode.member.watch.watcher import WatchBounds, WatcherState
 from dualmode.storage.mvcc.changes import LargeCommit
 from dualmode.storage.mvcc.interval import contains
 from tests.member.watch.fakes import WatchHarness
@@ -183,6 +183,7 @@ class WatchMachine(RuleBasedStateMachine):
                     for watcher in stream.watchers.values()
                 )
             self.check_counters()
+            self.check_states()
 
     def check(self, response: Any, models: dict[int, Model], fragmented: dict[int, int]) -> None:
         revision = response.header.revision
@@ -235,6 +236,19 @@ class WatchMachine(RuleBasedStateMachine):
             assert event.prev_kv.SerializeToString() == before[-1]
         else:
             assert event.kv.mod_revision <= self.watches.history.compacted
+
+    def check_states(self) -> None:
+        """Check that each watcher is where its state says."""
+        synced = self.watches.hub.synced
+        for _, stream in self.streams:
+            for watcher in stream.watchers.values():
+                if watcher.index is synced:
+                    assert watcher.state is WatcherState.SYNCED
+                elif watcher.index is not None:
+                    assert watcher.state is WatcherState.CATCHING_UP
+                else:
+                    assert watcher.state in (WatcherState.PAUSED, WatcherState.ENDED)
+            assert set(stream.paused) == {one for one in stream.watchers.values() if one.state is WatcherState.PAUSED}
 
     def check_counters(self) -> None:
         hub = self.watches.hub
