@@ -11,6 +11,15 @@ read meanwhile. An unexpected exception in any of a connection's work aborts tha
 Large output stays in the engine's queues, where streams can share it, and is written in slices as the socket takes
 them (`edge/output_memory.py`).
 
+A connection stops watching its socket for one of these waits at a time:
+
+    it waits for                                        the wait ends in
+    its turn for a step of the TLS handshake            `_resume_handshake`
+    DNS to confirm the names in a peer's certificate    `_check_names`
+    the end of every `_PauseReason`                     `_pause`
+    the memory for one read                             `_read_with_memory`
+    its last output to be sent, after end of file       `_send_rest`
+
 There is no timer per connection or per read. The server calls `tick` every second or two instead, and
 `edge/lifetime.py` has the states that a connection passes through.
 """
@@ -18,6 +27,7 @@ There is no timer per connection or per read. The server calls `tick` every seco
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from enum import Enum
 from functools import partial
 from time import perf_counter
 from typing import TYPE_CHECKING, Any, Final, Protocol
@@ -82,6 +92,18 @@ _BULK_INPUT_BYTES: Final = 8 * 1024
 _log = log.get("edge", __name__)
 
 
+class _PauseReason(Enum):
+    """The earlier work that keeps a connection from reading more input."""
+
+    #: The peer is not reading its responses. This lasts until the socket's send queue has shrunk.
+    UNREAD_OUTPUT = 0
+    #: Earlier input waits in the server's backlog. This lasts until `_resume_input` has handled all of it.
+    BACKLOG = 1
+    #: The HTTP/1.1 engine takes no input: a body waits for memory or its route, pipelined requests have piled up, or
+    #: the peer has half-closed. Pausing is the only flow control that HTTP/1.1 has.
+    HTTP1_ENGINE = 2
+
+
 class Connection(FlusherMember):
     """An accepted connection, and the `Link` that routes respond on. It is open from `begin` to `Host.forget`."""
 
@@ -97,14 +119,14 @@ class Connection(FlusherMember):
         "_is_in_backlog",
         "_is_write_deferred",
         "_lifetime",
+        "_max_unsent_bytes",
+        "_may_resume",
         "_output",
         "_polling",
         "_read_claim",
         "_server",
         "_socket_stream",
         "_streams",
-        "_unsent_bytes",
-        "_wanted",
         "peer",
     )
 
@@ -116,28 +138,37 @@ class Connection(FlusherMember):
         self._flusher = server.flusher
         self._polling = server.polling
         self._socket_stream = SocketStream(sock, server.start_task, self._sent_all)
+        #: None once the protocol is known, when `_http` takes over.
         self._handshake: Handshake | None = Handshake(
             self._socket_stream, address, server.options.tls, server.now, allows_plain, allows_tls
         )
+        #: None during the handshake, and never replaced afterwards, so a route always finds an engine.
         #: Naming the usual engines lets compiled code call their methods directly.
         self._http: Http2ServerConnection | Http1ServerConnection | HttpServerConnection | None = None
-        #: The same engine if it is HTTP/1.1, which needs extra handling in `_pause` and `flush`.
+        #: The same engine if it is HTTP/1.1, and otherwise None. That protocol lacks four things that HTTP/2 has:
+        #: - Concurrent streams. Pipelined requests wait in the engine until a `flush` serves them.
+        #: - Flow control. The connection pauses instead.
+        #: - Stream resets. Only the socket shows that a client has left, and one that half-closes may still be waiting.
+        #: - GOAWAY. A graceful close has no frames to time.
         self._http1: Http1ServerConnection | None = None
-        self._wanted = Signal()
+        #: Wakes `_pause` and `_read_with_memory`, which then check again whether they must wait.
+        self._may_resume = Signal()
         self._account = Account(server.budget, address)
         self._output = OutputMemory(self._account, self._socket_stream)
         #: Set once the connection is open, if its requests and its engine's queues are charged.
         self._intake: Intake | None = None
         #: The memory for the next read, while the connection waits for it.
         self._read_claim: Claim | None = None
+        #: Whether `_write_deferred` is in the server's queue of writes. It is there at most once.
         self._is_write_deferred = False
         self._chunk_bytes = server.options.chunk_bytes
+        #: Whether `_resume_input` is in the server's backlog. It is there at most once.
         self._is_in_backlog = False
-        #: The input that waits in the server's backlog.
+        #: The input that waits for `_resume_input`. Empty unless `_is_in_backlog`.
         self._deferred = b""
         self._streams = Streams(self._account, server.options.on_reset)
         #: Reading pauses while more than this is unsent.
-        self._unsent_bytes = server.options.unsent_bytes
+        self._max_unsent_bytes = server.options.unsent_bytes
         self._lifetime = Lifetime(server.options, now)
         self.peer: PeerIdentity = self._handshake.peer
 
@@ -297,13 +328,14 @@ class Connection(FlusherMember):
 
     def _read(self) -> None:
         """Read once and respond to every request that can be served immediately. Never raises."""
-        lifetime = self._lifetime
+        lifetime, http1 = self._lifetime, self._http1
         try:
-            if self._http1 is not None and self._http1.has_more:
-                self._resume_requests()  # The peer may have made room for their responses since they were held back.
-            if self._http1 is not None and not self._wants_input and not lifetime.is_ending:
-                self._wait_in_task(self._pause)  # earlier requests come before new input and before end of file
-                return
+            if http1 is not None:  # Earlier requests come before new input and before end of file.
+                if http1.has_more:
+                    self._resume_requests()  # the peer may have made room for their responses
+                if self._pause_reason() is not None and not lifetime.is_ending:
+                    self._wait_in_task(self._pause)
+                    return
             if self._account.arrivals.pool.is_full and self._must_wait_for_memory():
                 self._wait_in_task(self._read_with_memory)
                 return
@@ -318,7 +350,7 @@ class Connection(FlusherMember):
                     self._take_in(data, self._polling.now)
             if lifetime.is_ending:
                 self._linger()
-            elif not self._wants_input:
+            elif self._pause_reason() is not None:
                 self._wait_in_task(self._pause)
         except PeerError as error:
             if self._handshake is not None:
@@ -368,28 +400,33 @@ class Connection(FlusherMember):
 
     def _take_in(self, data: bytes | None, now: float) -> None:
         """Handle every event in `data` and write the responses together. None means that the peer has half-closed."""
-        http, flusher = self._http, self._flusher
+        http, http1, flusher = self._http, self._http1, self._flusher
         assert http is not None
-        # Ending the connection and pausing HTTP/1.1 input both depend on what a flush has done.
-        if data is None or self._http1 is not None:
-            with flusher:
-                self._streams.handle(self, http.receive(data or b"", now))
-                if self._http1 is not None and self._polling.has_peer_ended:
+        if http1 is not None:
+            with flusher:  # whether to pause or end depends on what the flush has done
+                self._streams.handle(self, http1.receive(data or b"", now))
+                if self._polling.has_peer_ended:
                     self._server.options.on_reset()  # the client may be gone, so queued work should check first
                 flusher.mark(self)
+            if data is None and http1.is_finished:
+                self._end()
+        elif data is None:
+            with flusher:  # the last output must be written before the connection ends
+                self._streams.handle(self, http.receive(b"", now))
+                flusher.mark(self)
+            self._end()
         else:
             with flusher.one_read:
                 self._streams.handle(self, http.receive(data, now))
                 flusher.mark(self)
-        if data is None and (self._http1 is None or self._http1.is_finished):
-            self._end()
 
     def _take_in_chunks(self, data: bytes, seconds: float) -> None:
         """Handle `data` in chunks for about `seconds`, and leave the rest in the server's backlog."""
         now, until = self._server.now(), perf_counter() + seconds
         start = 0
         while start < len(data) and not self.is_ending:
-            if (start or not seconds) and (self._is_in_backlog or perf_counter() >= until):
+            may_defer = start > 0 or not seconds  # any time at all is enough for the first chunk
+            if may_defer and (self._is_in_backlog or perf_counter() >= until):
                 self._defer(data[start:])
                 return
             end = self._bulk_end(data, start) + self._chunk_bytes
@@ -398,10 +435,12 @@ class Connection(FlusherMember):
 
     def _bulk_end(self, data: bytes, start: int) -> int:
         """Return the position up to which `data[start:]` only continues a frame or a body, and so costs little."""
-        http = self._http
+        http, http1 = self._http, self._http1
         if isinstance(http, Http2ServerConnection):
             return http.bulk_end(data, start)
-        return start if self._http1 is None else start + self._http1.body_bytes_due
+        if http1 is not None:
+            return start + http1.body_bytes_due
+        return start
 
     def _defer(self, data: bytes) -> None:
         """Stop reading until the server's backlog has handled `data` and any pipelined requests."""
@@ -419,14 +458,18 @@ class Connection(FlusherMember):
             self._resume_requests()
         except Exception:
             self._fail()
-        self._wanted.set()
+        self._may_resume.set()
 
-    @property
-    def _wants_input(self) -> bool:
-        """Whether to keep reading. A peer that does not read its responses is not read from."""
-        if self._is_in_backlog or (self._http1 is not None and not self._http1.wants_input):
-            return False
-        return self._has_capacity
+    def _pause_reason(self) -> _PauseReason | None:
+        """Return the first reason to stop reading, or None to continue."""
+        if not self._has_capacity:
+            return _PauseReason.UNREAD_OUTPUT
+        if self._is_in_backlog:
+            return _PauseReason.BACKLOG
+        http1 = self._http1
+        if http1 is not None and not http1.wants_input:
+            return _PauseReason.HTTP1_ENGINE
+        return None
 
     def _wait_in_task(self, wait: Callable[[], Awaitable[None]]) -> None:
         """Stop reading and run `wait` in a task, which resumes reading or closes the connection."""
@@ -441,16 +484,16 @@ class Connection(FlusherMember):
             self._on_readable()
 
     async def _pause(self) -> None:
-        """Wait until the peer reads its responses, then resume reading.
-
-        HTTP/1.1 has no other flow control, so this also waits while a request body or pipelined requests pile up.
-        """
-        while not self._wants_input and not self.is_ending:
-            if not self._has_capacity:
+        """Wait until no reason for a pause is left or the connection is ending, then resume reading."""
+        while not self.is_ending:
+            reason = self._pause_reason()
+            if reason is None:
+                break
+            if reason is _PauseReason.UNREAD_OUTPUT:
                 await self._socket_stream.wait_for_capacity()
                 self._resume_requests()
             else:
-                await self._wanted.wait()
+                await self._may_resume.wait()
         if not self._socket_stream.is_closed:
             self.begin()
 
@@ -471,7 +514,7 @@ class Connection(FlusherMember):
 
     def _on_admitted(self) -> None:
         self._flusher.mark(self)
-        self._wanted.set()
+        self._may_resume.set()
 
     def _must_wait_for_memory(self) -> bool:
         """Return whether to leave the input in the socket. A connection that owes admitted bytes is always read."""
@@ -486,10 +529,10 @@ class Connection(FlusherMember):
         """Resume reading once there is memory for one read, or one of the connection's bodies has been admitted."""
         account, intake = self._account, self._intake
         assert intake is not None
-        claim = self._read_claim = account.arrivals.claim(limits.RECEIVE_BYTES, self._wanted.set)
+        claim = self._read_claim = account.arrivals.claim(limits.RECEIVE_BYTES, self._may_resume.set)
         try:
             while not (claim.is_granted or intake.due_bytes or self.is_ending):
-                await self._wanted.wait()
+                await self._may_resume.wait()
             if not self._socket_stream.is_closed and self.begin():
                 self._read()
         finally:
@@ -558,11 +601,11 @@ class Connection(FlusherMember):
     def flush(self) -> None:
         """Write the engine's output, serve pipelined requests, and close if finished. The flusher calls this."""
         self.is_dirty = False
-        http = self._http
+        http, http1 = self._http, self._http1
         assert http is not None
         try:
-            if self._http1 is not None:
-                self._advance(self._http1)
+            if http1 is not None:
+                self._serve_pipelined(http1)
             if http.can_write:
                 self._schedule_write()
             self.send_now()
@@ -576,18 +619,18 @@ class Connection(FlusherMember):
         except Exception:
             self._fail()
 
-    def _advance(self, http1: Http1ServerConnection) -> None:
+    def _serve_pipelined(self, http1: Http1ServerConnection) -> None:
         """Serve the pipelined requests that an earlier response has unblocked."""
         if http1.has_more and not self._is_in_backlog:
             streams, socket_stream, clock = self._streams, self._socket_stream, self._server.now
-            if not serve_pipelined(http1, self, streams, socket_stream, self._unsent_bytes, self.send_now, clock):
+            if not serve_pipelined(http1, self, streams, socket_stream, self._max_unsent_bytes, self.send_now, clock):
                 self._defer(b"")
-        self._wanted.set()
+        self._may_resume.set()
 
     @property
     def _has_capacity(self) -> bool:
         """Whether the peer is reading its responses. While it is not, its pipelined requests wait."""
-        return self._socket_stream.unsent_bytes <= self._unsent_bytes
+        return self._socket_stream.unsent_bytes <= self._max_unsent_bytes
 
     @property
     def is_urgent(self) -> bool:
@@ -615,7 +658,10 @@ class Connection(FlusherMember):
             else:
                 http1.retire()
         if self._read_claim is None:  # A client that is not being read cannot meet the engine's deadlines.
-            self._streams.handle(self, http.tick(now) if http1 is None else http1.tick(now, self._has_capacity))
+            if http1 is None:
+                self._streams.handle(self, http.tick(now))
+            else:
+                self._streams.handle(self, http1.tick(now, self._has_capacity))
         if self._output.must_drop_unread(http, now):
             self._drop_unread_output(http)
         self._flusher.mark(self)
@@ -667,7 +713,7 @@ class Connection(FlusherMember):
             return
         self._lifetime.close()
         self.is_dirty = True  # staying dirty keeps it out of the flusher
-        self._wanted.set()
+        self._may_resume.set()
         self._polling.forget(self._socket_stream.sock, is_closing=True)
         self._socket_stream.abort()
         if self._http is not None and not self._streams.are_over:

@@ -218,7 +218,7 @@ async def test_a_half_closed_probe_gets_its_response() -> None:
         stream = await dial(address)
         await stream.send_all(b"GET /later HTTP/1.1\r\nhost: a\r\n\r\n")
         await stream.send_eof()
-        await until(lambda: any(not connection._wants_input for connection in server.connections))
+        await until(lambda: any(connection._pause_reason() is not None for connection in server.connections))
         may_respond.set()
         assert (await read_all(stream)).endswith(b"healthy")
         await until(lambda: not server.connections)
