@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import datetime
+import io
+import os
+from contextlib import redirect_stdout
 from pathlib import Path
 
 import pytest
@@ -200,3 +203,15 @@ def test_show_names_the_file_in_a_library_warning(tmp_path, capsys) -> None:
     (tmp_path / "usa.pem").write_bytes(with_three_letter_country())
     assert main(["show", str(tmp_path / "usa.pem")]) == 0
     assert capsys.readouterr().err.startswith(f"warning: a certificate in {tmp_path / 'usa.pem'} is not standard")
+
+
+def test_a_closed_pipe_is_left_to_the_program_after_all_files_are_created(directory: Path, capsys) -> None:
+    reader, writer = os.pipe()
+    os.close(reader)
+    with (
+        io.TextIOWrapper(io.FileIO(writer, "w"), write_through=True) as pipe,
+        redirect_stdout(pipe),
+        pytest.raises(BrokenPipeError),
+    ):
+        _create(directory)
+    assert (len(_contents(directory)), capsys.readouterr().err) == (10, "")
