@@ -1,8 +1,9 @@
 """The proxy's Election.Observe handler, which resumes at another member if its member is lost.
 
-A new member starts with the current leader, so responses that are not newer than the last one are dropped. They are
-ordered by creation revision first: a later leader's key was created later, but may have been modified before the
-previous leader's last proclamation. As at a member, an observer may miss a leader but always receives the latest.
+A new member starts with the current leader, which is dropped if the client has it. Members read it linearizably, so any
+other response that is not newer means that the cluster has lost writes, and ends the stream. Responses are ordered by
+creation revision first: a later leader's key was created later, but may have been modified before the previous leader's
+last proclamation. As at a member, an observer may miss a leader but always receives the latest.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from dualmode import limits
-from dualmode.api import v3electionpb
+from dualmode.api import mvccpb, v3electionpb
 from dualmode.errors import Code, LimitReached, RpcError, copy_of
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.endpoints.internal_calls import ready_connection
@@ -87,8 +88,8 @@ class _Observer:
         self._stream = stream
         self._request = request
         self._outward = outward
-        #: The creation and modification revisions of the last leader key that was sent.
-        self._last_sent = (0, 0)
+        #: The last leader key that was sent.
+        self._last_sent = mvccpb.KeyValue()
         self._is_resuming = False
         self.error: RpcError | None = None
 
@@ -97,12 +98,14 @@ class _Observer:
             kv = v3electionpb.LeaderResponse.FromString(message).kv
         except DecodeError as cause:
             raise RpcError(Code.INTERNAL, f"the endpoint sent a malformed leader response: {cause}") from None
-        newest = kv.create_revision, kv.mod_revision
-        if newest > self._last_sent:
-            self._last_sent = newest
-            self._stream.send_now(self._outward(message))
-            if self._stream.unsent_bytes > limits.STREAM_UNSENT_BYTES:
-                self.call.pause(self._stream.peer)
+        last, self._last_sent = self._last_sent, kv
+        if kv == last:
+            return
+        if (kv.create_revision, kv.mod_revision) <= (last.create_revision, last.mod_revision):
+            raise RpcError(Code.UNAVAILABLE, "dualmode: the cluster has returned to an older revision")
+        self._stream.send_now(self._outward(message))
+        if self._stream.unsent_bytes > limits.STREAM_UNSENT_BYTES:
+            self.call.pause(self._stream.peer)
 
     def on_drained(self) -> None:
         """Let the member continue if the client has caught up."""

@@ -152,7 +152,7 @@ async def test_an_election_observer_receives_each_leader_once_across_a_failover(
         proxy.member.send(leader_response(5))
         await proxy.lose_member()
         assert v3electionpb.LeaderRequest.FromString(proxy.member.messages[0]).name == b"e"
-        for revision in (4, 5, 7):  # the new member lags
+        for revision in (5, 7):
             proxy.member.send(leader_response(revision))
         await wait_all_tasks_blocked()
         assert response.messages == [leader_response(5), leader_response(7)]
@@ -170,9 +170,26 @@ async def test_an_observer_receives_a_new_leader_whose_key_is_older() -> None:
         for message in leaders:
             proxy.member.send(message)
         await proxy.lose_member()
-        proxy.member.send(leader_response(9))  # the new member lags
+        proxy.member.send(leaders[-1])
         await wait_all_tasks_blocked()
-        assert response.messages == leaders
+        assert (response.messages, response.is_ended) == (leaders, False)
+
+
+@pytest.mark.parametrize(
+    "leader",
+    [leader_response(4), leader_response(9, create_revision=2), leader_response(5).replace(b"e/1", b"e/2")],
+    ids=["older value", "older leader", "reused revisions"],
+)
+async def test_an_observer_does_not_resume_in_a_cluster_that_has_lost_writes(leader: bytes) -> None:
+    async with sharing_proxy() as proxy:
+        _, response = proxy.open(OBSERVE, v3electionpb.LeaderRequest(name=b"e"))
+        await wait_all_tasks_blocked()
+        proxy.member.send(leader_response(5))
+        await proxy.lose_member()
+        proxy.member.send(leader)
+        await wait_all_tasks_blocked()
+        assert response.is_ended
+        assert (response.messages, response.grpc_status[0]) == ([leader_response(5)], 14)
 
 
 async def test_a_watch_resumes_after_the_last_delivered_revision() -> None:
