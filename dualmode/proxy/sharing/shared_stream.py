@@ -31,7 +31,7 @@ _PATH: Final = b"/etcdserverpb.Watch/Watch"
 _PROGRESS_SECONDS: Final = 1.0
 #: How long a move waits. Progress takes this long only while another watch on the stream is catching up.
 _MOVE_SECONDS: Final = 30.0
-#: How long the check for a rollback waits for a quorum.
+#: How long the check for a rollback waits for a quorum before it ends the stream.
 _ROLLBACK_CHECK_SECONDS: Final = 60.0
 
 
@@ -130,19 +130,27 @@ class SharedStream:
         if self._is_checking_for_rollback:
             return
         self._is_checking_for_rollback = True
-        seen_revision = self.watches.responses.seen_revision
-        request = etcdserverpb.RangeRequest(key=key or b"\0", count_only=True).SerializeToString()
+        problem = "the endpoint is at an older revision, and no quorum has ruled out a rollback"
         with contained(), trio.move_on_after(_ROLLBACK_CHECK_SECONDS):
-            while not self.call.is_over:
-                try:
-                    response = await probe_token(self._upstreams, self.identity, request)
-                except RpcError:
-                    await trio.sleep(RETRY_SECONDS)
-                    continue
-                if etcdserverpb.RangeResponse.FromString(response).header.revision < seen_revision:
-                    self.call.end(RpcError(Code.UNAVAILABLE, "dualmode: the cluster has returned to an older revision"))
-                break
+            problem = "the cluster has returned to an older revision" if await self._is_rolled_back(key) else ""
         self._is_checking_for_rollback = False
+        if problem:
+            self.call.end(RpcError(Code.UNAVAILABLE, f"dualmode: {problem}"))
+
+    async def _is_rolled_back(self, key: bytes) -> bool:
+        request = etcdserverpb.RangeRequest(key=key or b"\0", count_only=True).SerializeToString()
+        cluster_revision = 0
+        # A read proves nothing about a revision that was inherited while it was in flight.
+        while cluster_revision < (inherited := self.watches.responses.inherited_revision) and not self.call.is_over:
+            try:
+                response = await probe_token(self._upstreams, self.identity, request)
+            except RpcError:
+                await trio.sleep(RETRY_SECONDS)
+                continue
+            cluster_revision = etcdserverpb.RangeResponse.FromString(response).header.revision
+            if cluster_revision < inherited:
+                return True
+        return False
 
     def leave(self, client: DownstreamWatches) -> None:
         """Remove a client, and end the stream if it was the last."""

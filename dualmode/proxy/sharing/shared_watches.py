@@ -70,8 +70,8 @@ class SharedWatches:
         self.relays = Relays(self._subscriptions, self.responses, refusals or Refusals())
         #: These operations are delegated unchanged.
         self.open, self.close = self._subscriptions.open, self._subscriptions.close
-        self.interrupt, self.resend = self._subscriptions.interrupt, self._subscriptions.resend
         self.end_stream = self._subscriptions.end_stream
+        self.interrupt = self._subscriptions.interrupt
         self.note_progress = self._subscriptions.note_progress
         self.on_response = self.responses.on_response
 
@@ -129,11 +129,17 @@ class SharedWatches:
             if upstream is not None and upstream.is_created and start > max(watch.floor, upstream.made_at + 1):
                 self._subscriptions.pause(watch)
 
+    def resend(self) -> None:
+        """Recreate all watches and pending requests after the member was lost."""
+        self.responses.inherit(self.responses)
+        self._subscriptions.resend()
+
     def take_over(self, other: SharedWatches, stream: DownstreamWatches) -> None:
         """Move a client from `other` to this stream, with its watches and pending responses."""
         if other.relays.client is stream.client:
             other.relays.interrupt(RpcError(Code.UNAVAILABLE, "dualmode: the stream had to move within a response"))
             return
+        self.responses.inherit(other.responses)
         other._subscriptions.release(stream)
         self._subscriptions.take_over_responses(other._subscriptions, stream)
         self._subscriptions.adopt(stream)

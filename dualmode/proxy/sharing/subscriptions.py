@@ -170,6 +170,9 @@ class Subscriptions:
         for upstream in before.ending.values():
             self._confirm_cancel(upstream)
         for stream in self.streams:
+            if stream.paused and not self.upstream.creating:
+                # Only a confirmation reveals a rollback, which new writes may hide before the client reads again.
+                self.request_header(stream, next(iter(stream.paused)).request, _ignore_header)
             self.progress.repeat_requests(stream)
 
     def take_over_responses(self, other: Subscriptions, stream: DownstreamWatches) -> None:
@@ -191,4 +194,4 @@ class Subscriptions:
 
 
 def _ignore_header(head: bytes) -> None:
-    """Discard a header that another stream now provides."""
+    """Discard a header that no client needs from this stream."""

@@ -108,7 +108,10 @@ class UpstreamResponses:
         self.on_future: Callable[[DownstreamWatches], None] | None = None
         #: The highest revision that any member has reported on this stream.
         self.seen_revision = 0
-        #: Called with the key of a watch that has resumed at a member below that revision.
+        #: The highest revision of the upstream calls that carried these clients before. Every position that a watch has
+        #: brought along is valid only in a cluster that has reached it.
+        self.inherited_revision = 0
+        #: Called with the key of any watch that the member confirms below `inherited_revision`.
         self.on_behind: Callable[[bytes], None] = lambda key: None
 
     @property
@@ -116,6 +119,10 @@ class UpstreamResponses:
         """The size of the fragments that are held for the response that is arriving."""
         upstream = self._subscriptions.upstream.fragmented
         return 0 if upstream is None else upstream.fragment_bytes
+
+    def inherit(self, earlier: UpstreamResponses) -> None:
+        """Record that watches continue here from the positions that they reached on `earlier`."""
+        self.inherited_revision = max(self.inherited_revision, earlier.inherited_revision, earlier.seen_revision)
 
     def take_fragments(self, upstream: UpstreamWatch) -> list[ParsedResponse]:
         """Remove and return the fragments that are held for a watch."""
@@ -161,6 +168,8 @@ class UpstreamResponses:
             return
         if not message.canceled:
             self._subscriptions.upstream.confirmed_revision = response.revision
+            if response.revision < self.inherited_revision:
+                self.on_behind(upstream.request.key)
         if upstream.on_head is not None:
             self._subscriptions.upstream.forget(upstream)
             upstream.on_head(response.head)
@@ -168,12 +177,9 @@ class UpstreamResponses:
         upstream.made_at = response.revision
         upstream.earlier_progress_requests = self._subscriptions.progress.requests_sent
         watch = next(iter(upstream.members), None)
-        is_recreated = upstream.is_resumed or (watch is not None and watch.is_silent)
-        if is_recreated and not message.canceled and response.revision < self.seen_revision:
-            self.on_behind(upstream.request.key)
         if message.canceled:
             self._subscriptions.upstream.forget(upstream)
-            if is_recreated:
+            if upstream.is_resumed or (watch is not None and watch.is_silent):
                 # The token may have expired. Clients can obtain a new one and recreate their watches.
                 for stream in {watch.stream for watch in upstream.members}:
                     self._subscriptions.end_stream(

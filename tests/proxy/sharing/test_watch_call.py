@@ -9,6 +9,7 @@ from trio.testing import wait_all_tasks_blocked
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import Code
+from dualmode.proxy.limits import SHARED_REQUEST_BYTES
 from dualmode.proxy.namespace.key_space import KeySpace
 from dualmode.proxy.namespace.service import NamespacedWatches
 from dualmode.proxy.sharing.metered_input import READ_AHEAD_BYTES
@@ -264,4 +265,65 @@ async def test_a_paused_watch_does_not_resume_in_a_cluster_that_has_lost_writes(
             await proxy.wait_for_calls(RANGE, 1)
         proxy.member.respond(pb.RangeResponse(header={"revision": 40}).SerializeToString())
         await wait_all_tasks_blocked()
+        assert output.is_ended
+
+
+async def answer_rollback_check(proxy, revision):
+    """Respond to the newest call, which must be a linearizable read."""
+    await wait_all_tasks_blocked()
+    assert proxy.member.messages == [pb.RangeRequest(key=b"k", count_only=True).SerializeToString()]
+    proxy.member.respond(pb.RangeResponse(header={"revision": revision}).SerializeToString())
+    await wait_all_tasks_blocked()
+
+
+@pytest.mark.parametrize(("cluster_revision", "is_ended"), [(49, True), (50, False)], ids=["rolled back", "lagging"])
+async def test_a_watch_does_not_move_to_a_cluster_that_has_lost_writes(cluster_revision, is_ended, autojump_clock):
+    async with limited_proxy() as proxy:
+        sink, output = await watch(proxy)
+        await watch(proxy)
+        await feed(proxy.member, framed(response(events([50]))))
+        await proxy.lose_member()
+        sink.on_data(framed(pb.WatchRequest(create_request={"key": bytes(SHARED_REQUEST_BYTES)})), 0)
+        await proxy.wait_for_calls(RANGE, 1)
+        proxy.member.fail(Code.OUT_OF_RANGE, b"etcdserver: mvcc: required revision is a future revision")
+        await proxy.wait_for_calls(WATCH, 3)
+        proxy.member.send(response(revision=40, created=True).SerializeToString())
+        await answer_rollback_check(proxy, cluster_revision)
+        assert output.is_ended == is_ended
+
+
+async def test_a_rollback_is_found_while_the_only_watch_stays_paused(autojump_clock):
+    """By the time that its client reads again, new writes could have hidden the rollback."""
+    async with limited_proxy() as proxy:
+        _, output = await watch(proxy)
+        proxy.link.unsent = 1 << 30
+        await feed(proxy.member, framed(response(events([50], 1))))
+        await proxy.lose_member()
+        assert not (await confirm(proxy.member, revision=40)).start_revision
+        await answer_rollback_check(proxy, 40)
+        assert output.is_ended
+
+
+async def test_a_stream_ends_if_a_rollback_cannot_be_ruled_out(autojump_clock):
+    async with limited_proxy() as proxy:
+        _, output = await watch(proxy)
+        await proxy.lose_member()
+        await confirm(proxy.member, revision=CREATED_AT - 1)
+        await trio.sleep(61)
+        assert output.is_ended
+
+
+async def test_a_second_loss_during_the_check_for_a_rollback_is_checked_too(autojump_clock):
+    async with limited_proxy() as proxy:
+        _, output = await watch(proxy)
+        await proxy.lose_member()
+        lagging = proxy.member
+        await confirm(lagging, revision=CREATED_AT - 1)
+        first_check = proxy.member
+        await feed(lagging, framed(response(events([50]))))
+        lagging.fail(Code.UNAVAILABLE, b"etcdserver: no leader")
+        await proxy.wait_for_calls(WATCH, 3)
+        await confirm(proxy.member, revision=40)
+        first_check.respond(pb.RangeResponse(header={"revision": 40}).SerializeToString())
+        await answer_rollback_check(proxy, 40)
         assert output.is_ended
