@@ -34,8 +34,13 @@ class Site:
             for chain in chains:
                 chain.upload()
 
-    def take(self, health=SourceHealth.SOUND, keep_changes_seconds=math.inf):
+    def take(self, health=SourceHealth.SOUND, keep_changes_seconds=math.inf, recipients=()):
         """Take a backup, and return its path. With `keep_changes_seconds`, all else is pruned."""
+        keep = KeepRule() if keep_changes_seconds == math.inf else KeepRule(1)
+        return self.take_with(BackupPlan(Directory(self.directory), "", keep, recipients, keep_changes_seconds), health)
+
+    def take_with(self, plan, health=SourceHealth.SOUND):
+        """Take a backup according to `plan`, and return its path."""
 
         def save(path):
             path.write_bytes(self.cluster.snapshot())
@@ -43,10 +48,7 @@ class Site:
 
         self.now += 2
         self.directory.mkdir(exist_ok=True)
-        keep = KeepRule() if keep_changes_seconds == math.inf else KeepRule(1)
-        return (
-            self.directory / take(BackupPlan(Directory(self.directory), "", keep, (), keep_changes_seconds), save).name
-        )
+        return self.directory / take(plan, save).name
 
     def begin_chain(self):
         return ScriptedChain(self, self.take())

@@ -72,7 +72,8 @@ def expired_chains(histories: Histories, name: str, before: float, now: float) -
     """Return the chains that ended before the Unix time `before`, now that the backup `name` has been stored.
 
     The evidence is a `Coverage`, and a sound backup in the chain's history that has its last revision. So the last
-    chain of a lost cluster stays. A chain without its backup needs no `Coverage`.
+    chain of a lost cluster stays. In its own history, only `name` counts, because no other is known to be intact.
+    A chain without its backup needs no `Coverage`.
     A clock that is far ahead can only shorten the period to which a restore can return.
     """
     own = histories.history_of(name)
@@ -83,7 +84,8 @@ def expired_chains(histories: Histories, name: str, before: float, now: float) -
         if chain.base and not histories.is_continued(chain):
             return False
         history = histories.by_name[chain.base.record.history] if chain.base else own
-        is_replaced = any(one.health is SourceHealth.SOUND and one.revision >= chain.last for _, one in history.entries)
+        proofs = (record for backup, record in history.entries if history is not own or backup.name == name)
+        is_replaced = any(one.health is SourceHealth.SOUND and one.revision >= chain.last for one in proofs)
         return is_replaced and max(chain.until, chain.base.backup.taken_at if chain.base else 0) < before
 
     return list(filter(is_expired, histories.chains))

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Callable, Iterator
+from pathlib import Path
 from typing import Final
 
 from dualmode.backups.catalogue import read_histories, tidy
 from dualmode.backups.errors import DamagedBackupError, DiskFullError, LocationError
-from dualmode.backups.format.verification import check_not_truncated, verify_backup
+from dualmode.backups.format.listing import Backup
+from dualmode.backups.format.names import SourceHealth
+from dualmode.backups.format.verification import verify_backup
 from dualmode.backups.locations.interface import Location
 from dualmode.backups.planning.chains import Chain
 from dualmode.backups.planning.pruning import Deletions, deletions
@@ -52,32 +56,74 @@ def delete_expired(location: Location, expired: Deletions, now: float, is_hurrie
     return error_text
 
 
+class KeylessVerifier:
+    """A job's means to verify backups in a directory: the plain ones, and the last one that it has encrypted."""
+
+    def __init__(self) -> None:
+        self._name, self._digest = "", b""
+
+    def remember(self, name: str, digest: bytes) -> None:
+        """Note the `digest_of` the encrypted backup `name`, whose plaintext has been verified."""
+        self._name, self._digest = name, digest
+
+    def can_verify(self, backup: Backup) -> bool:
+        """Return whether `verify` accepts `backup` if it is intact."""
+        return not backup.is_encrypted or backup.name == self._name
+
+    def verify(self, backup: Backup, file: Path) -> None:
+        """Read all of `backup` from `file`. Raises DamagedBackupError, LocationError and OSError."""
+        if not backup.is_encrypted:
+            verify_backup(backup, file)
+        elif digest_of(file) != self._digest:
+            raise DamagedBackupError(f"{backup} is damaged (it has changed since it was stored)")
+
+
+def digest_of(file: Path) -> bytes:
+    """Return the SHA-256 of a file. Raises OSError."""
+    with open(file, "rb") as opened:
+        return hashlib.file_digest(opened, "sha256").digest()
+
+
 def make_space(
-    location: Location, shortage: DiskFullError, keep: KeepRule, keep_changes_seconds: float, now: float
-) -> bool:
-    """Prune without a new backup if that ends `shortage`, and return whether it did. Raises LocationError.
+    location: Location,
+    shortage: DiskFullError,
+    verifier: KeylessVerifier,
+    keep: KeepRule,
+    keep_changes_seconds: float,
+    now: float,
+) -> None:
+    """Prune without a new backup if that ends `shortage`. Raises LocationError.
 
-    Otherwise nothing is deleted, so that a job which cannot take backups does not age out the remaining ones.
-
-    The evidence is that of any pruning, with the newest stored backup in the place of a new one. It is verified
-    again. If it is encrypted, only its size can be, so damage since it was stored could go unnoticed.
+    Otherwise it raises DiskFullError and deletes nothing, so that a job which cannot take backups does not age out the
+    remaining ones. The evidence is that of any pruning, with the newest backup that can be verified again in the place
+    of a new one.
     """
     if location.path is None or location.path.stat().st_dev != shortage.device:
-        return False
+        raise shortage
     histories = read_histories(location)
     if len(histories.current) != 1:
-        return False
-    newest = histories.current[0].tip.backup
-    expired = deletions(histories, newest.name, keep, keep_changes_seconds, now)
-    freed_bytes = sum(backup.size_bytes for backup in expired.backups)
-    for chain in expired.chains:
-        freed_bytes += sum(location.size_of(segment.path) or 0 for segment in chain.segments)
-    if freed_bytes < shortage.missing_bytes:
-        return False
+        raise shortage
+    entries = sorted(histories.current[0].entries, key=histories.rank, reverse=True)
+    sound = [backup for backup, record in entries if record.health is SourceHealth.SOUND]
+    proof = next(filter(verifier.can_verify, sound), None)
+    expired = deletions(histories, proof.name, keep, keep_changes_seconds, now) if proof else Deletions([], [])
+    if proof is None or _size_bytes(location, expired) < shortage.missing_bytes:
+        if sound and proof != sound[0]:
+            raise _not_pruned(shortage, f"this job cannot verify the encrypted {sound[0].name}, so free space first")
+        raise shortage
     try:
-        check_not_truncated(newest)
-        if not newest.is_encrypted:
-            verify_backup(newest, location.path / newest.name)
-    except DamagedBackupError:
-        return False
-    return not delete_expired(location, expired, now, lambda: False)
+        verifier.verify(proof, location.path / proof.name)
+    except DamagedBackupError as error:
+        raise _not_pruned(shortage, str(error)) from None
+    if delete_expired(location, expired, now, lambda: False):
+        raise shortage
+
+
+def _size_bytes(location: Location, expired: Deletions) -> int:
+    segments = (segment for chain in expired.chains for segment in chain.segments)
+    changes_bytes = sum(location.size_of(segment.path) or 0 for segment in segments)
+    return changes_bytes + sum(backup.size_bytes for backup in expired.backups)
+
+
+def _not_pruned(shortage: DiskFullError, cause: str) -> DiskFullError:
+    return DiskFullError(f"{shortage}. Nothing was pruned: {cause}", shortage.device, shortage.missing_bytes)

@@ -14,7 +14,7 @@ import tempfile
 import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -34,7 +34,7 @@ from dualmode.backups.planning.pruning import Deletions, deletions, is_replaced
 from dualmode.backups.planning.relations import Origin
 from dualmode.backups.planning.reporting import describe_doubt, problems_of
 from dualmode.backups.planning.retention import KeepRule
-from dualmode.backups.recording.deleting import delete_expired, make_space
+from dualmode.backups.recording.deleting import KeylessVerifier, delete_expired, digest_of, make_space
 from dualmode.errors import StorageError
 
 #: Saves a snapshot of a running member to the given path, and describes that member.
@@ -53,6 +53,8 @@ class BackupPlan:
     recipients: Sequence[Any] = ()
     #: How long the chains of continuous backups, and with them their backups, are kept.
     keep_changes_seconds: float = math.inf
+    #: Shared by all backups of one job, because pruning on a full disk relies on an earlier one.
+    verifier: KeylessVerifier = field(default_factory=KeylessVerifier, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,8 +88,9 @@ def take(
     try:
         stored = _store(plan, save, progress, announce)
     except DiskFullError as shortage:
-        if location is None or not make_space(location, shortage, plan.keep, plan.keep_changes_seconds, time.time()):
+        if location is None:
             raise
+        make_space(location, shortage, plan.verifier, plan.keep, plan.keep_changes_seconds, time.time())
         stored = _store(plan, save, progress, announce)
     on_stored()
     pruning_error, problems = "", list[str]()
@@ -150,7 +153,10 @@ def _store(
             for count, marker in enumerate(placement.markers):
                 progress("records written", count)
                 write_marker(location, marker)
+            digest = digest_of(snapshot) if plan.recipients and directory else None
             publish(location, snapshot, name, progress)
+            if digest and origin.health is SourceHealth.SOUND:
+                plan.verifier.remember(name, digest)
     return _Stored(name, revision, size_bytes, origin.health, placement)
 
 
