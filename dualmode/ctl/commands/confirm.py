@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
-import tempfile
 from hashlib import sha256
 from pathlib import Path
 from typing import Final
 
-from dualmode.api import mvccpb
+from dualmode.api import etcdserverpb, mvccpb
 from dualmode.api.key_range import TO_THE_END
+from dualmode.api.snapshot_epochs import EPOCH_REQUEST, epochs_in
 from dualmode.backups.format.listing import RecordedBackup
 from dualmode.backups.format.names import MINIMUM_BUMP
 from dualmode.backups.planning.points import format_time
 from dualmode.backups.planning.routes import PastState
 from dualmode.backups.restoring.past import Past
+from dualmode.client.core.cluster import Cluster
 from dualmode.ctl.backup_source import IDENTITY, only_argument, open_past
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.errors import CommandError
@@ -46,7 +47,7 @@ async def _confirm(session: Session, words: tuple[str, ...], identity: Path | No
             expected.add(mvccpb.KeyValue.FromString(value))
     for endpoint in session.endpoints:
         with with_remedies(f"read the keys of {endpoint}", "read", "run this again"):
-            await _check_endpoint(session, endpoint, entry, expected)
+            await _check_endpoint(session, endpoint, entry, expected, is_file=bool(past.file_name))
     when = f", prepared at {format_time(entry.backup.taken_at)}" if entry.record.is_prepared else ""
     print(f"The cluster has the state of {entry.backup.name}: {counted(expected.count, 'key')}{when}.")
 
@@ -58,10 +59,17 @@ def _chosen(past: Past) -> RecordedBackup:
     return max(entries, key=lambda entry: entry.record.revision)
 
 
-async def _check_endpoint(session: Session, endpoint: str, entry: RecordedBackup, expected: _Keys) -> None:
-    """Compare the oldest state of a member, which is the restored one until the next compaction."""
+async def _check_endpoint(
+    session: Session, endpoint: str, entry: RecordedBackup, expected: _Keys, is_file: bool
+) -> None:
+    """Raise CommandError unless a member began with the backup that was last prepared, or has its keys now.
+
+    That it began with the same keys is not enough, because an earlier restore may have chosen them too. Only the
+    revision is new with each `prepare`. A file may have been restored any number of times.
+    """
     backup, record = entry
-    history = RangeHistory(session.cluster(BLOCKING_LINK, endpoint), b"\0", TO_THE_END)
+    cluster = session.cluster(BLOCKING_LINK, endpoint)
+    history = RangeHistory(cluster, b"\0", TO_THE_END)
     oldest = await history.oldest_revision()
     least = record.revision if record.is_prepared else record.revision + MINIMUM_BUMP
     if oldest < least:
@@ -69,25 +77,29 @@ async def _check_endpoint(session: Session, endpoint: str, entry: RecordedBackup
             f"{endpoint} was not restored from {backup}: its history begins at revision {oldest}, not at {least} or "
             f"later. {_REMEDY}"
         )
+    if not is_file and oldest == record.revision:
+        revision, cause = oldest, ""
+    elif not is_file and await _restored_revision(cluster) == record.revision:
+        return
+    else:
+        revision = await history.current_revision()
+        cause = "If you are sure that it was just restored, later writes are the cause. Otherwise: "
     found, progress = _Keys(), ProgressPrinter()
-    async for page in history.pages(oldest):
+    async for page in history.pages(revision):
         for kv in page:
             found.add(kv)
         progress("keys compared", found.count)
-    if found.digest != expected.digest and not (record.is_prepared and _began_at(session, endpoint, record.revision)):
+    if found.digest != expected.digest:
         raise CommandError(
-            f"{endpoint} does not have the state of {backup}: its {counted(found.count, 'key')} at revision {oldest} "
-            f"differ from the {expected.count:,} in that backup. If it has been compacted since the restore, that may "
-            f"be the cause. Otherwise: {_REMEDY}"
+            f"{endpoint} does not have the state of {backup}: its {counted(found.count, 'key')} at revision {revision} "
+            f"differ from the {expected.count:,} in that backup. {cause}{_REMEDY}"
         )
 
 
-def _began_at(session: Session, endpoint: str, revision: int) -> bool:
-    """Return whether a member says that it was restored from a backup with `revision`. etcd does not say."""
-    from dualmode.ctl.snapshot_save import save  # slow to import
-
-    with clean_up_on_signal(), tempfile.TemporaryDirectory(prefix="dualmode-") as directory:
-        return save(session.options, Path(directory, "snapshot"), endpoint).epochs.restored_revision == revision
+async def _restored_revision(cluster: Cluster) -> int:
+    """Return the revision of the backup from which a member's cluster was restored, or 0. etcd does not report it."""
+    path, request = "/etcdserverpb.Maintenance/Status", etcdserverpb.StatusRequest.FromString(EPOCH_REQUEST)
+    return epochs_in(await cluster.call(path, request, etcdserverpb.StatusResponse, repeatable=True)).restored_revision
 
 
 CONFIRM: Final = Command(
@@ -96,6 +108,7 @@ CONFIRM: Final = Command(
     "LOCATION|FILE",
     roles=["input"],
     help="Fail unless every endpoint was restored from the backup that was last prepared in LOCATION, or from FILE. "
-    "Writes since the restore do not matter.",
+    "With LOCATION, writes since the restore do not matter. With FILE, the keys must be unchanged, because an earlier "
+    "restore may have used it too.",
     flags=[IDENTITY],
 )

@@ -111,7 +111,8 @@ class MaintenanceService:
             ),
         )
         if message == EPOCH_REQUEST and (epoch := self._epoch()):
-            response.MergeFromString(SnapshotEpochs((epoch.id,)).encode())
+            restored_revision = epoch.fork.last_index if epoch.is_restore else 0
+            response.MergeFromString(SnapshotEpochs((epoch.id,), restored_revision).encode())
         self._respond(call, response)
 
     def alarm(self, call: UnaryCall, message: bytes) -> None:

@@ -190,3 +190,16 @@ def test_the_exit_status_of_undo_for_a_missing_key_or_location(site, member, cap
     site.write("b", chain)
     assert undo() == 1
     assert capsys.readouterr().err.count("specify it with --identity") == 3
+
+
+@pytest.mark.slow
+def test_an_earlier_restore_of_the_same_file_is_not_confirmed(member, tmp_path, capsys):
+    file, first, second = tmp_path / "saved", tmp_path / "first", tmp_path / "second"
+    assert main(["ctl", "--endpoints", member.url, "snapshot", "save", str(file)], {}) == 0
+    assert run_backup("prepare", first, "--from", file) == 0
+    with dualmode.Member(**UNATTENDED, restore_from=str(first)) as earlier, earlier.client() as etcd:
+        etcd.put("a", "a mistake")
+        assert run_backup("prepare", second, "--from", file) == 0
+        sources = (first, second, file, *first.glob("*.db"))
+        assert [run_backup("confirm", source, "--endpoints", earlier.url) for source in sources] == [0, 1, 1, 1]
+    assert capsys.readouterr().err.count("does not have the state") == 3
