@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Collection
+from typing import Final
 
 from dualmode.backups.errors import AmbiguousBackupsError, DamagedBackupError, NoBackupsError
 from dualmode.backups.format.listing import Backup, time_order
 from dualmode.backups.format.names import SourceHealth
 from dualmode.backups.planning.histories import Histories, History
 from dualmode.backups.planning.reporting import describe, describe_end, stranded_hints
+
+#: A chain that ends this long before a backup may still be running: without writes, a job uploads once per minute.
+_IDLE_CHAIN_SECONDS: Final = 90.0
 
 
 def select_newest(histories: Histories, candidate: str = "", bridged: Collection[str] = ()) -> Backup:
@@ -51,6 +55,21 @@ def searched_histories(histories: Histories, candidate: str) -> list[History]:
     if not histories.entries:
         select_newest(histories)
     return [histories.history_of(candidate)] if candidate else list(histories.by_name.values())
+
+
+def optional_encrypted(histories: Histories) -> set[str]:
+    """Return the names of the encrypted backups that were taken during a plain chain which has their writes."""
+    plain = [chain for chain in histories.chains if chain.base and not chain.base.backup.is_encrypted]
+    bases = {chain.stem for chain in histories.chains}
+    return {
+        backup.name
+        for backup, record in histories.entries
+        if backup.is_encrypted and backup.stem not in bases
+        for chain in plain
+        if chain.is_in(record.history)
+        and chain.start <= record.revision <= chain.last
+        and backup.taken_at <= chain.until + _IDLE_CHAIN_SECONDS
+    }
 
 
 def _candidates(histories: Histories) -> dict[Backup, str]:

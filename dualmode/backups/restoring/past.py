@@ -17,6 +17,7 @@ from dualmode.backups.planning.histories import Histories
 from dualmode.backups.planning.plan import Plan
 from dualmode.backups.planning.points import Point
 from dualmode.backups.planning.routes import Join, PastState
+from dualmode.backups.planning.selection import optional_encrypted
 from dualmode.backups.restoring.comparing import Comparer
 from dualmode.backups.restoring.finding import Finder
 from dualmode.backups.restoring.reading import UNUSABLE, Reader
@@ -50,6 +51,7 @@ class Past:
             self.histories = Histories(listing_of_file(location, file_name, self.reader))
         else:
             self.histories = read_histories(location)
+        self.reader.optional = optional_encrypted(self.histories)
         self.chains = self.histories.chains
         self._comparer = Comparer(self.histories, self.reader)
         self._plan = Plan(self.histories, {})

@@ -37,6 +37,8 @@ class Reader:
         self._verifies = verifies
         #: The error of each file that has turned out to be unusable, by its name in the location.
         self.failures: dict[str, DamagedBackupError | WrongKeyError] = {}
+        #: The encrypted backups that count as unusable without a key, because plain files have their writes.
+        self.optional: set[str] = set()
         self._files = ExitStack()
         #: Only one backup is open at a time, to bound the disk space.
         self._opened: tuple[str, MappedFile] | None = None
@@ -116,6 +118,6 @@ class Reader:
             yield
         except UNUSABLE as error:
             # Without any key, a command only describes the location, and the restore will have one.
-            if self._identity or isinstance(error, DamagedBackupError):
+            if self._identity or name in self.optional or isinstance(error, DamagedBackupError):
                 self.failures[name] = error
             raise

@@ -18,6 +18,7 @@ from dualmode.backups.locations.directory import Directory, give_to_owner
 from dualmode.backups.locations.opening import open_source
 from dualmode.backups.planning.explaining import describe_loss, describe_replaced
 from dualmode.backups.planning.points import Point
+from dualmode.backups.planning.selection import optional_encrypted
 from dualmode.backups.restoring.choosing import Choice, choose
 from dualmode.backups.restoring.past import Past
 from dualmode.backups.restoring.preparing import prepare
@@ -80,7 +81,9 @@ def _prepare(
         if not output and (is_new or pasts[0].file_name):
             locations.insert(0, read_histories(_create(Path(target)) if is_new else location))
         location = locations[0].listing.location
-        is_encrypted = any(entry.backup.is_encrypted for entry in (state.entry, *locations[0].entries[-1:]))
+        optional = optional_encrypted(locations[0])
+        regular = [entry for entry in locations[0].entries if entry.backup.name not in optional]
+        is_encrypted = any(entry.backup.is_encrypted for entry in (state.entry, *regular[-1:]))
         if is_encrypted and not (recipients or output):
             if identity is None:
                 raise bad_arguments(f"{location} has encrypted backups: specify --encrypt-for or --identity")
