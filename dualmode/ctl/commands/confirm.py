@@ -62,10 +62,11 @@ def _chosen(past: Past) -> RecordedBackup:
 async def _check_endpoint(
     session: Session, endpoint: str, entry: RecordedBackup, expected: _Keys, is_file: bool
 ) -> None:
-    """Raise CommandError unless a member began with the backup that was last prepared, or has its keys now.
+    """Raise CommandError unless a member began with the backup that was last prepared.
 
     That it began with the same keys is not enough, because an earlier restore may have chosen them too. Only the
-    revision is new with each `prepare`. A file may have been restored any number of times.
+    revision is new with each `prepare`. A file may have been restored any number of times, so for a file, and for a
+    member that does not report that revision, the current keys must be those of the backup.
     """
     backup, record = entry
     cluster = session.cluster(BLOCKING_LINK, endpoint)
@@ -79,8 +80,13 @@ async def _check_endpoint(
         )
     if not is_file and oldest == record.revision:
         revision, cause = oldest, ""
-    elif not is_file and await _restored_revision(cluster) == record.revision:
-        return
+    elif not is_file and (restored := await _restored_revision(cluster)):
+        if restored == record.revision:
+            return
+        raise CommandError(
+            f"{endpoint} does not have the state of {backup}: it was restored from another backup, with revision "
+            f"{restored}. {_REMEDY}"
+        )
     else:
         revision = await history.current_revision()
         cause = "If you are sure that it was just restored, later writes are the cause. Otherwise: "

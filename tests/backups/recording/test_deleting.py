@@ -6,7 +6,9 @@ import os
 
 import pytest
 
-pyrage = pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'")
+pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'")
+
+import pyrage
 
 from dualmode.backups.errors import DiskFullError
 from dualmode.backups.format.names import SourceHealth

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-pyrage = pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'")
+pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'")
+
+import pyrage
 
 from dualmode.backups.planning.points import AtRevision
 from dualmode.main import main
