@@ -233,7 +233,7 @@ FORMER_BUGS: Final = (
     Bug(
         "range-stream-reports-its-last-revision",
         "member/kv/large_responses.py",
-        "# one is held back",
+        "# The next chunk is read before any other task runs.",
         "; response.header_field = self._header_field(self._store.revision)",
     ),
     Bug(
