@@ -233,8 +233,8 @@ FORMER_BUGS: Final = (
     Bug(
         "range-stream-reports-its-last-revision",
         "member/kv/large_responses.py",
-        "# The next chunk is read before any other task runs.",
-        "; response.header_field = self._header_field(self._store.revision)",
+        "# one is held back\n            await self._scheduler.step(party)",
+        "; await self._scheduler.step(party); response.header_field = self._header_field(self._store.revision)",
     ),
     Bug(
         "count-in-a-large-transaction-returns-keys",
