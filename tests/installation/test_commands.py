@@ -22,6 +22,7 @@ with dualmode.Member() as member:
     subprocess.run(["dualmode", "link-etcd", "--shadow"], check=True)
     subprocess.run(["etcdctl", "--endpoints", member.url, "put", "hello", "world"], check=True)
     assert member.client().get("hello").text == "world"
+assert b"quorum" in subprocess.check_output(["dualmode", "help", "no-leader"])
 """
 #: A program that uses what each command has installed. Commands in one group run in the same environment.
 GROUPS = {
@@ -30,7 +31,10 @@ GROUPS = {
         "pip install '.[backup]'": "import pyrage",
         "pip install '.[object-storage]'": "import obstore",
     },
-    "git": {"pip install git+REPOSITORY_URL": USE_A_MEMBER},
+    "git": {
+        "pip install git+REPOSITORY_URL": USE_A_MEMBER,
+        "pip install 'dualmode[backup] @ git+REPOSITORY_URL'": "import pyrage",
+    },
     "client": {"pip install ./packages/client": "import dualmode; dualmode.Client('127.0.0.1:1').close()"},
 }
 #: The commands that `make image` and `make release` run instead.
@@ -39,7 +43,7 @@ TESTED_ELSEWHERE = {"DUALMODE_COMPILED=1 pip install .", "pip install dist/PACKA
 
 def test_each_install_command_of_the_manual_has_a_test():
     text = "\n".join(page.read_text() for page in (ROOT / "README.md", *(ROOT / "docs").glob("*.md")))
-    commands = set(re.findall(r"(?:^    |`)((?:\w+=\w+ )?pip install [^\s`]+)", text, re.MULTILINE))
+    commands = set(re.findall(r"(?:^    |`)((?:\w+=\w+ )?pip install (?:'.*?'|[^\s`]+))", text, re.MULTILINE))
     assert commands == {command for group in GROUPS.values() for command in group} | TESTED_ELSEWHERE
 
 
@@ -70,7 +74,7 @@ def test_pip_installs_a_working_package(group, clone, tmp_path):
     variables = new_users_environment() | {"PATH": f"{tmp_path}/venv/bin:{os.environ['PATH']}"}
     options = {"env": variables, "check": True, "timeout": TIMEOUT_SECONDS}
     for command, program in GROUPS[group].items():
-        subprocess.run(command.replace("REPOSITORY_URL", clone.as_uri()), shell=True, cwd=clone, **options)
+        subprocess.run(command.replace("REPOSITORY_URL", f"file://localhost{clone}"), shell=True, cwd=clone, **options)
         away = clone.rename(tmp_path / "away")
         subprocess.run(["python", "-c", program], cwd=tmp_path, **options)
         away.rename(clone)
