@@ -28,7 +28,8 @@ print("used")
 
 WITHOUT_PIDFD = """
 import os, signal
-del os.pidfd_open, signal.pidfd_send_signal
+vars(os).pop("pidfd_open", None)
+vars(signal).pop("pidfd_send_signal", None)
 """
 
 MANY_OPEN_FILES = """
