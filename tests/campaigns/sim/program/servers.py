@@ -21,7 +21,7 @@ _USED_BY_FLAG: Final = {
     "--resolver-prefix": "Announcements UpstreamConnection._sinks",
     "--cache-bytes": """
         CachedRangeRoute ResponseCache SharedWatchService._shared Subscriptions UpstreamConnection._sinks
-        UpstreamTable.by_id UpstreamTable.groups UpstreamWatch.members
+        UpstreamTable.by_id UpstreamTable.groups UpstreamTable.ungrouped UpstreamWatch.members
         DownstreamWatches.capacity MeteredInput._credit_bytes Stream.unacknowledged""",
 }
 
