@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 import pytest
 
+from tests.campaigns.sim.planted.__main__ import KNOWN_SEEDS
 from tests.campaigns.sim.planted.bugs import BUGS, INVENTED_BUGS
 from tests.campaigns.sim.planted.planting import ROOT, Bug, SourceCopy
 
@@ -18,6 +20,10 @@ def test_every_bug_can_be_planted() -> None:
         for path, source in bug.planted_in(ROOT / "dualmode").items():
             assert source != path.read_text(), bug.name
     assert len({bug.name for bug in BUGS}) == len(BUGS)
+
+
+def test_each_known_seed_belongs_to_a_bug() -> None:
+    assert json.loads(KNOWN_SEEDS.read_text()).keys() <= {bug.name for bug in BUGS}
 
 
 @pytest.mark.full
