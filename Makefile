@@ -30,7 +30,7 @@ PYTEST = -m pytest -q -n $(JOBS) --dist worksteal
 # pytest recompiles the whole package of each plugin that it finds by itself, in every worker of a first run.
 NAMED_PLUGINS = --disable-plugin-autoload -p xdist.plugin -p pytest_timeout -p pytest_trio.plugin -p hypothesispytest -p dualmode.testing.plugin
 
-.PHONY: member cluster proxy wheel image release ci-wheel compile-if-possible test test-slow test-full test-all test-compiled test-image test-platforms test-platforms-long test-python test-new-user test-released test-lowest docs lint lint-workflows guard sim sim-planted comparison-programs compare judge fuzz bench bench-workloads bench-proxies bench-networks bench-large bench-sustained bench-all protos clean help
+.PHONY: member cluster proxy wheel image release ci-wheel compile-if-possible test test-slow test-incidents test-full test-all test-compiled test-image test-platforms test-platforms-long test-python test-new-user test-released test-lowest docs lint lint-workflows guard sim sim-planted comparison-programs compare judge fuzz bench bench-workloads bench-proxies bench-networks bench-large bench-sustained bench-all protos clean help
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 21
@@ -90,6 +90,9 @@ test: $(READY_DEV) ## run the fast tests (ARGS="tests/http -k head" selects some
 
 test-slow: $(READY_DEV) ## run the slow tests of CI's first tier
 	$(BIN)/python $(PYTEST) $(NAMED_PLUGINS) -m "slow and not full" $(ARGS)
+
+test-incidents: $(READY_DEV) ## run only the simulated incidents among them, on one core
+	$(BIN)/python -m pytest -q $(NAMED_PLUGINS) tests/campaigns/sim/program/test_incidents.py
 
 # These keep a core busy each, and more of them at a time would starve their members.
 test-full: JOBS = $(CORES)

@@ -75,7 +75,23 @@ def test_the_pages_for_failed_members(reader):
     recover(reader, "no-leader", {"Symptom": "lose m2 m3", "1. Force the survivor that the remedy names": "stop m1"})
 
 
+def restore_all(reader, choice=""):
+    before = {
+        "1. Choose the point": f"dualmode backup take backups; choice=({choice})",
+        "2. Stop the members and the backup job": "lose m1",
+    }
+    reader.follow("recover/everything-lost", before)
+
+
 @pytest.mark.slow
+def test_the_restore_page_brings_back_deleted_keys(reader):
+    start_cluster(reader)
+    reader.run(DELETE_KEYS)
+    restore_all(reader, "--to $((deleted - 1))")
+    reader.run("dualmode ctl get app/users/ben", "... app/users/ben 2")
+
+
+@pytest.mark.full
 def test_the_pages_for_lost_data(reader):
     start_cluster(reader)
     recover(reader, "lost-writes", {"Symptom": LOSE_A_WRITE})
@@ -84,12 +100,8 @@ def test_the_pages_for_lost_data(reader):
         dualmode backup take backups; dualmode ctl compaction $((deleted + 3))"""
     before = {"Undoing the change": DELETE_KEYS, "If the revision has been compacted": compact}
     recover(reader, "keys-deleted", before, replaced=revisions)
-    for choice in ("", "--to $((deleted - 1))"):
-        before = {
-            "1. Choose the point": f"dualmode backup take backups; choice=({choice})",
-            "2. Stop the members and the backup job": "lose m1",
-        }
-        reader.follow("recover/everything-lost", before)
+    restore_all(reader)
+    restore_all(reader, "--to $((deleted - 1))")
     reader.run("dualmode ctl get app/users/ben", "... app/users/ben 2")
     wipe = "lose m1 m2 m3; start m1; start m2; start m3; healthy; dualmode backup take backups || true"
     restore = """lose m1 m2 m3; last=$(ls backups | grep db$ | tail -n 2 | head -n 1)

@@ -22,6 +22,7 @@ from tests.harness.servers import (
 from tests.interop.ctl import CtlRunner, InProcessRunner, ServerGroup, server_group_of
 from tests.interop.server_pool import ServerPool, open_pair
 from tests.interop.shell import Shell
+from tests.tiers import full_except
 
 
 @pytest.fixture(scope="session")
@@ -41,29 +42,25 @@ def dualmode_ctl(server_pool: ServerPool, tmp_path_factory: pytest.TempPathFacto
         yield InProcessRunner(program, server, client, "ctl")
 
 
-@pytest.fixture(scope="session", params=["etcdctl-3.5", pytest.param("etcdctl-3.4", marks=pytest.mark.full)])
+@pytest.fixture(scope="session", params=full_except(["etcdctl-3.5", "tls-and-proxy", "etcdctl-3.4"], "etcdctl-3.5"))
 def shared_server_group(request: pytest.FixtureRequest, server_pool: ServerPool) -> Iterator[ServerGroup]:
     if request.param == "etcdctl-3.4":
         with open_pair(server_pool, request.param) as pair:
             yield pair
         return
-    group = server_group_of(
-        ETCDCTL,
-        etcd=server_pool.etcd(),
-        tested=server_pool.tested(),
-        with_tls=server_pool.tested(tls=True),
-        proxy=server_pool.proxy(),
-    )
-    yield ServerGroup(*group.runners, request.getfixturevalue("dualmode_ctl"))
+    if request.param == "tls-and-proxy":
+        servers = {"with_tls": server_pool.tested(tls=True), "proxy": server_pool.proxy()}
+        group = server_group_of(ETCDCTL, etcd=server_pool.etcd(), **servers)
+        yield group
+    else:
+        group = server_group_of(ETCDCTL, etcd=server_pool.etcd(), tested=server_pool.tested())
+        yield ServerGroup(*group.runners, request.getfixturevalue("dualmode_ctl"))
     group.close()
 
 
 @pytest.fixture
 def server_group(shared_server_group: ServerGroup) -> ServerGroup:
-    """Empty servers to compare: etcd, the server under test with and without TLS, a proxy, and etcd via `dualmode ctl`.
-
-    With etcdctl 3.4, there are only the first two.
-    """
+    """Empty servers to compare, of which the first is etcd."""
     shared_server_group.reset()
     return shared_server_group
 

@@ -33,6 +33,7 @@ from tests.harness.servers import (
     start_member,
 )
 from tests.interop.snapshots import NAME, restore_flags, run, save_snapshot, visible_state, write_history
+from tests.tiers import full_except
 
 pytestmark = pytest.mark.interop
 
@@ -68,6 +69,7 @@ def assert_status_is_the_same(file: Path) -> None:
         assert without_version(output_format, run(*DUALMODE, *arguments)) == run(ETCDUTL, *arguments)
 
 
+@pytest.mark.full
 def test_a_snapshot_moves_from_dualmode_to_etcd_and_back_without_loss(tmp_path: Path, stack: ExitStack) -> None:
     member = stack.enter_context(start_dualmode(tmp_path, name=NAME))
     with connect(member) as client:
@@ -154,7 +156,7 @@ def test_a_restore_with_bump_revision_keeps_the_data_and_carries_over_to_etcd(tm
     assert visible_state(restored_by_etcd(tmp_path / "bumped.db", tmp_path / "back", stack)) == after
 
 
-@pytest.mark.parametrize("page_size", pages.PAGE_SIZES[1:])
+@pytest.mark.parametrize("page_size", full_except(pages.PAGE_SIZES[1:], 4096))
 def test_etcd_reads_dualmode_files_of_any_page_size(tmp_path: Path, page_size: int) -> None:
     """bbolt creates files with the system's page size, so dualmode's writer produces the other sizes."""
     file = io.BytesIO()
@@ -215,6 +217,7 @@ def test_the_data_dir_of_a_running_etcd_is_not_imported(tmp_path: Path, stack: E
     assert not (tmp_path / "new").exists()
 
 
+@pytest.mark.full
 def test_etcdutl_and_dualmode_refuse_the_same_invalid_snapshot_commands(tmp_path: Path) -> None:
     """The error messages match wherever both tools report the same cause."""
     no_file = tmp_path / "nothing.db"

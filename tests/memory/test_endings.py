@@ -22,6 +22,7 @@ from dualmode.storage.view import View
 from tests.budgets import is_unused
 from tests.edge.peers import dial
 from tests.memory.site import PATIENCE_SECONDS, TARGETS, running_site
+from tests.tiers import full_except
 
 pytestmark = pytest.mark.slow
 
@@ -137,7 +138,7 @@ async def settles(condition):
     return False
 
 
-@pytest.mark.parametrize("target", TARGETS)
+@pytest.mark.parametrize("target", full_except(TARGETS, "member", "namespace"))
 async def test_a_call_that_ends_early_leaves_nothing_behind(tmp_path, target):
     async with running_site(tmp_path) as site:
         server, writer = site[target], await site["member"].connect()

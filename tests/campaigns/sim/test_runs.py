@@ -24,6 +24,7 @@ from tests.campaigns.sim.node import MemberProcess
 from tests.campaigns.sim.run import run_plan, run_seed
 from tests.campaigns.sim.scenarios import SEEDS, frequent_faults_plan, in_every_member, is_detected, single_fault_plan
 from tests.campaigns.sim.world import World
+from tests.tiers import full_except
 
 #: The simulation replaces methods of the members' classes, which compiled code does not allow.
 pytestmark = pytest.mark.plain
@@ -91,7 +92,7 @@ def test_a_seed_gives_the_same_run_in_every_process(seed: int) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", full_except(range(3), 0))
 def test_a_flapping_link_does_not_depose_the_leader(seed: int) -> None:
     """In a simulated cluster with a link that keeps failing and recovering, all heartbeats carry the same Raft term."""
     terms: set[int] = set()

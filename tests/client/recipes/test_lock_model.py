@@ -22,6 +22,7 @@ import trio
 import dualmode
 from dualmode.client.core.link import finish
 from tests.client.programs import OpenClient, blocking, on_every_driver, run_concurrently, sleep, until
+from tests.tiers import full_except
 
 SEEDS = int(os.environ.get("DUALMODE_LOCK_SEEDS", "3"))
 STEPS = 30
@@ -206,7 +207,7 @@ class Model:
 
 @pytest.mark.slow
 @on_every_driver
-@pytest.mark.parametrize("kind", LIMITS)
+@pytest.mark.parametrize("kind", full_except(LIMITS, "lock", "semaphore"))
 def test_each_worker_sees_only_its_own_acquisition(run, kind: str, shared_member: dualmode.Member) -> None:
     """Four workers randomly acquire, lose, cancel and release one lock object, and `Model` checks every step."""
 

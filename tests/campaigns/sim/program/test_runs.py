@@ -42,6 +42,7 @@ def test_a_seed_of_each_focus_violates_no_invariant(seed: int) -> None:
     assert outcome.violation is None, describe_failure(outcome, "program")
 
 
+@pytest.mark.full
 def test_a_run_with_crashes_and_a_proxy_replays_identically_in_another_process() -> None:
     changes = SHORT | {
         "is_unattended": False,
