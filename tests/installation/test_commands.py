@@ -16,23 +16,28 @@ from tests.harness.processes import environment, free_port, is_http_ok, is_liste
 
 ROOT = Path(__file__).parents[2]
 TIMEOUT_SECONDS = 600
-USE_A_MEMBER = """
-import dualmode, subprocess
+USE_BOTH_MODES = """
+import dualmode, subprocess, sys
 with dualmode.Member() as member:
     subprocess.run(["dualmode", "link-etcd", "--shadow"], check=True)
     subprocess.run(["etcdctl", "--endpoints", member.url, "put", "hello", "world"], check=True)
-    assert member.client().get("hello").text == "world"
+    url = f"http://127.0.0.1:{sys.argv[1]}"
+    with subprocess.Popen(["dualmode", "proxy", "--endpoints", member.url, "--listen-client-urls", url]) as proxy:
+        try:
+            assert dualmode.Client(url, timeout=60).get("hello").text == "world"
+        finally:
+            proxy.terminate()
 assert b"quorum" in subprocess.check_output(["dualmode", "help", "no-leader"])
 """
 #: A program that uses what each command has installed. Commands in one group run in the same environment.
 GROUPS = {
     "checkout": {
-        "pip install .": USE_A_MEMBER,
+        "pip install .": USE_BOTH_MODES,
         "pip install '.[backup]'": "import pyrage",
         "pip install '.[object-storage]'": "import obstore",
     },
     "git": {
-        "pip install git+REPOSITORY_URL": USE_A_MEMBER,
+        "pip install git+REPOSITORY_URL": USE_BOTH_MODES,
         "pip install 'dualmode[backup] @ git+REPOSITORY_URL'": "import pyrage",
     },
     "client": {"pip install ./packages/client": "import dualmode; dualmode.Client('127.0.0.1:1').close()"},
@@ -76,7 +81,7 @@ def test_pip_installs_a_working_package(group, clone, tmp_path):
     for command, program in GROUPS[group].items():
         subprocess.run(command.replace("REPOSITORY_URL", f"file://localhost{clone}"), shell=True, cwd=clone, **options)
         away = clone.rename(tmp_path / "away")
-        subprocess.run(["python", "-c", program], cwd=tmp_path, **options)
+        subprocess.run(["python", "-c", program, str(free_port())], cwd=tmp_path, **options)
         away.rename(clone)
 
 
