@@ -19,6 +19,8 @@ def enter_and_wait(block, point, outcome):
     def interrupt(frame, event, argument):
         if event == "call" and frame.f_code is type(block).__exit__.__code__:
             return  # No Python code can handle an interrupt before its own first instruction.
+        if event == "c_return" and argument.__name__ == "__enter__":
+            return  # Only Python 3.14 runs handlers here, which leaks even its own locks (python/cpython#148874).
         if event in ("call", "c_return") and next(points) == point:
             raise KeyboardInterrupt
 
