@@ -16,6 +16,7 @@
     thresholds.py    small values for the size thresholds of the proxy and the client
     witnesses.py     the invariants of a member that returns with its data
     connections.py   the check that an idle proxy closes its additional connections
+    relays.py        the partly sent watch responses, which a proxy cannot resume
     budgets.py       the check that the memory budget is refunded
     servers.py       the memory limits of members and proxies, and the check that they come to rest
     liveness.py      the checks that the cluster recovers

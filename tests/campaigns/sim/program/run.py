@@ -20,6 +20,7 @@ from tests.campaigns.sim.program.incidents import Incidents
 from tests.campaigns.sim.program.liveness import check_quorum_serves
 from tests.campaigns.sim.program.plan import make_plan
 from tests.campaigns.sim.program.procedures import Operator
+from tests.campaigns.sim.program.relays import noting_interrupted_relays
 from tests.campaigns.sim.program.servers import Servers, memory_limits, used_by_proxy
 from tests.campaigns.sim.program.system.install import seed_system
 from tests.campaigns.sim.program.system.kernel import KERNEL
@@ -68,6 +69,7 @@ async def _run(world: World) -> None:
         connections.observed(),
         budgets.observed(),
         servers.observed(),
+        noting_interrupted_relays(world.trace),
     ):
         operator, faults = Operator(world), Faults(world)
         if world.plan.uses_whole_api:

@@ -14,6 +14,7 @@ from dualmode import AsyncClient, errors
 from dualmode.client.status import CallError
 from tests.campaigns.sim.program.certificates import common_name
 from tests.campaigns.sim.program.history import History
+from tests.campaigns.sim.program.relays import claim_interrupted_relay
 from tests.campaigns.sim.program.system.kernel import KERNEL
 from tests.campaigns.sim.program.world import World
 from tests.campaigns.sim.trace import Violation
@@ -77,6 +78,8 @@ class Application:
 
     def check_break(self, what: str, error: CallError) -> None:
         """Raise Violation if a stream that has had a response failed, although the proxy had to resume it."""
+        if what == "a watch" and error.code is errors.Code.UNAVAILABLE and claim_interrupted_relay(self.world.trace):
+            return
         is_token_rejected = self.world.has_auth and errors.INVALID_AUTH_TOKEN.message in error.message
         if self.world.plan.spares_proxy and not is_token_rejected:
             raise Violation(f"{self.name}: the proxy did not resume {what}: {error.message}")

@@ -1,0 +1,33 @@
+"""The large watch responses that the proxy had begun to relay when it lost their member."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from unittest.mock import patch
+
+from dualmode.errors import RpcError
+from dualmode.proxy.sharing.shared_stream import SharedStream
+from tests.campaigns.sim.trace import Trace
+
+
+@contextmanager
+def noting_interrupted_relays(trace: Trace) -> Iterator[None]:
+    """Note each response that the loss of a member interrupts during the block."""
+    on_loss = SharedStream.on_loss
+
+    def note_loss(stream: SharedStream, error: RpcError) -> None:
+        if stream.watches.relays.is_active:
+            trace.note("interrupted relay", error.message)
+        on_loss(stream, error)
+
+    with patch.object(SharedStream, "on_loss", note_loss):
+        yield
+
+
+def claim_interrupted_relay(trace: Trace) -> bool:
+    """Return whether an interrupted response explains a failed watch stream. Each explains only one."""
+    if trace.counts["claimed relay"] == trace.counts["interrupted relay"]:
+        return False
+    trace.note("claimed relay")
+    return True
