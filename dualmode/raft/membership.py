@@ -10,6 +10,7 @@ from dualmode.raft.core import Core
 from dualmode.raft.errors import ConfChangeRefused, ProposalDropped
 from dualmode.raft.progress import Progress
 from dualmode.raft.proposals import propose
+from dualmode.raft.read_index import release_confirmed
 from dualmode.raft.replication import broadcast_append, maybe_commit, send_append
 from dualmode.raft.tracker import Configuration, ProgressMap, Tracker
 from dualmode.raft.types import NONE, ConfState, Entry, EntryType, StateType
@@ -76,6 +77,7 @@ def activate(core: Core) -> ConfState:
     else:
         for peer in tracker.others(core.id):
             send_append(core, peer, empty_wanted=False)
+    release_confirmed(core)  # A leader that remains alone receives no heartbeat response that would do this.
     if core.transferee != NONE and core.transferee not in tracker.configuration.voters():
         core.transferee = NONE
     return state

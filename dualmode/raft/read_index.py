@@ -66,6 +66,11 @@ def confirm(core: Core, response: Message) -> None:
     if core.config.read_only != ReadOnlyOption.SAFE or not response.context:
         return
     core.reads.acknowledge(response.sender, response.context)
+    release_confirmed(core)
+
+
+def release_confirmed(core: Core) -> None:
+    """Respond to the requests that a quorum of the current configuration has confirmed."""
     configuration = core.tracker.configuration
     position = quorum.joint_committed(configuration.incoming, configuration.outgoing, core.reads.acknowledged)
     for index, request in core.reads.release(position):

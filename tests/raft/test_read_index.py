@@ -134,3 +134,20 @@ def test_a_removed_leader_does_not_count_as_the_single_voter() -> None:
     harness.node.apply_conf_change(ConfChange(ConfChangeType.REMOVE_NODE, 1))
     harness.node.read_index(b"r")
     assert not any(ready.read_states for ready in harness.settle())
+
+
+@pytest.mark.parametrize(
+    ("voters", "confirming", "is_served"),
+    [((1, 2), (), True), ((1, 2, 3), (), False), ((1, 2, 3, 4), (3,), True), ((1, 2, 3, 4), (2,), False)],
+)
+def test_a_removal_serves_the_reads_that_a_quorum_of_the_remaining_voters_has_confirmed(voters, confirming, is_served):
+    """Voter 2 is removed. A leader that remains alone receives no further heartbeat response."""
+    harness = leader(voters)
+    harness.node.read_index(b"r")
+    (context,) = _contexts(harness.messages())
+    for voter in confirming:
+        heartbeat_response(harness, voter, context)
+    assert not any(ready.read_states for ready in harness.settle())
+    harness.node.apply_conf_change(ConfChange(ConfChangeType.REMOVE_NODE, 2))
+    served = [state for ready in harness.settle() for state in ready.read_states]
+    assert served == ([ReadState(11, b"r")] if is_served else [])
