@@ -59,15 +59,20 @@ class KeyCount:
 async def finish_count(counts: Counts, pending: CountIncompleteError, turn: Turn) -> None:
     """Finish an incomplete count, awaiting `turn` between steps.
 
-    The caller then repeats its query. Keys written in the meantime may require another count.
+    The caller then repeats its query. Keys written in the meantime may require another count. A count of an old
+    revision cannot be resumed after a cancellation.
 
     Raises `ReadTooLargeError` if its progress is lost meanwhile. The caller must then count in a view of the store,
     because a series of large revisions would restart this count indefinitely.
     """
     began, setbacks = time.perf_counter(), counts.setbacks
-    while not counts.advance(pending):
-        if time.perf_counter() - began > counts.bounds.step_seconds:
-            await turn()
-            if counts.setbacks != setbacks and pending.past is None:  # A count of an old revision has its own view.
-                raise ReadTooLargeError
-            began = time.perf_counter()
+    try:
+        while not counts.advance(pending):
+            if time.perf_counter() - began > counts.bounds.step_seconds:
+                await turn()
+                if counts.setbacks != setbacks and pending.past is None:  # A count of an old revision has its own view.
+                    raise ReadTooLargeError
+                began = time.perf_counter()
+    finally:
+        if pending.past is not None:
+            pending.past.close()

@@ -2,13 +2,14 @@
 
 They are found in the source, so a new one is checked without being listed: a counter is an attribute that starts at 0
 and is decremented somewhere, and a queue is a container that starts empty and from which its module removes items.
-`LASTING` names those that rightly keep something.
+`LASTING` names those that rightly keep something. Every view of a store must be closed too.
 """
 
 from __future__ import annotations
 
 import gc
 import re
+import sys
 from collections import deque
 from collections.abc import Callable, Iterator
 from functools import cache, partial
@@ -19,6 +20,7 @@ from typing import Final
 import trio
 
 import dualmode
+from dualmode.storage.backend import Backend
 from tests.campaigns.sim.trace import Violation
 
 #: An abandoned request is kept until its outcome, which takes a request timeout at the most.
@@ -101,6 +103,16 @@ def _parts(root: object) -> Iterator[object]:
                 waiting.append(referent)
 
 
+def _not_at_rest(part: object, lasting: frozenset[str]) -> Iterator[str]:
+    """Yield the names of what `part` still holds."""
+    for owner, name in _checked(type(part), lasting):
+        if getattr(part, name, None):
+            yield f"{owner}.{name}"
+    # Each open view refers to `_usage`, besides the store itself and the argument of `getrefcount`.
+    if isinstance(part, Backend) and part._usage is not None and sys.getrefcount(part._usage) > 2:
+        yield "a view of the store"
+
+
 async def check_at_rest(servers: Callable[[], dict[str, object]], in_use: str = "") -> None:
     """Raise Violation if a counter or queue of the running `servers` does not return to zero at any time.
 
@@ -110,11 +122,10 @@ async def check_at_rest(servers: Callable[[], dict[str, object]], in_use: str = 
 
     def restless() -> set[tuple[str, int]]:
         return {
-            (f"{owner}.{name} on {server}", id(part))
+            (f"{name} on {server}", id(part))
             for server, root in servers().items()
             for part in _parts(root)
-            for owner, name in _checked(type(part), lasting)
-            if getattr(part, name, None)
+            for name in _not_at_rest(part, lasting)
         }
 
     deadline, pause_seconds = trio.current_time() + _SETTLING_SECONDS, _POLL_SECONDS

@@ -11,6 +11,7 @@ import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
+from functools import partial
 from itertools import count
 from pathlib import Path
 from types import SimpleNamespace
@@ -23,6 +24,7 @@ import trio
 from dualmode.member.auth import assembly, passwords
 from dualmode.member.cluster import autopilot
 from dualmode.member.concurrency import local_client
+from dualmode.member.kv import read_caches
 from tests.campaigns.sim import loop
 from tests.campaigns.sim.agreement import force_if_needed, outlast_faults, wait_for_convergence
 from tests.campaigns.sim.autopilot import INTERVAL_SECONDS
@@ -144,6 +146,7 @@ def run_plan(
             # The calls that a member makes for locks would otherwise have tasks that outlive its crash.
             patch.object(local_client, "LocalCall", UnaryCall),
             patch.object(autopilot, "AUTOPILOT_SECONDS", INTERVAL_SECONDS),
+            patch.object(read_caches, "PinnedViews", partial(read_caches.PinnedViews, clock=trio.current_time)),
             failing_on_tracebacks(echo),
             shrunk_for_a_large_store() if plan.has_large_store else shrunk(plan.seed, plan.shrunk_share),
         ):

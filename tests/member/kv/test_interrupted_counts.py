@@ -1,4 +1,4 @@
-"""A range that needs a count completes although large revisions keep discarding the blocks counted meanwhile."""
+"""Counts that are interrupted by large revisions, which discard the counted blocks, or by a client that leaves."""
 
 from pathlib import Path
 
@@ -6,11 +6,15 @@ import pytest
 import trio
 
 from dualmode.api import etcdserverpb as pb
-from dualmode.member.state.kv.counts import CountBounds, KeyBlocks
+from dualmode.member.kv.key_count import finish_count
+from dualmode.member.state.kv.counts import CountBounds, CountIncompleteError, KeyBlocks
 from dualmode.rpc.local_calls import AwaitableReply
+from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.budget import ApplyBudget
+from dualmode.storage.mvcc.store import Store
 from tests.member.harness import QUICK_DISK, running_member, submit
 from tests.member.kv.test_range_stream import merged, read_chunks
+from tests.member.state.kv.counting_store import CountingStore, write
 from tests.rpc.calling import call_unary
 
 LEASES, LEASE_KEYS, OTHER_KEYS = 20, 3, 200
@@ -56,3 +60,20 @@ async def test_a_count_does_not_wait_until_large_revisions_stop(tmp_path: Path, 
         first = member.store.select(b"k", b"l", before + revoked)[: fields.get("limit", 0)]
         assert [kv.SerializeToString() for kv in response.kvs] == first
         assert response.more == ("limit" in fields)
+
+
+async def test_a_cancelled_count_of_an_old_revision_releases_the_store(tmp_path: Path) -> None:
+    """The error outlives the count, as it does in a member until the garbage collector finds its traceback's cycle."""
+    backend = Backend.open(tmp_path / "store")
+    store = CountingStore(Store(backend))
+    for number in range(20):
+        write(store, b"k%02d" % number)
+    counts = store.counts(deltas=0, past_rows=2, step_seconds=-1)
+    with pytest.raises(CountIncompleteError) as caught:
+        counts.total(store, b"k", b"l", 15)
+    with trio.move_on_after(0) as scope:
+        await finish_count(counts, caught.value, trio.lowlevel.checkpoint)
+    assert scope.cancelled_caught
+    backend.close()
+    assert not backend.is_in_use
+    Backend.open(tmp_path / "store").close()  # An open cursor would still hold RocksDB's lock.

@@ -15,7 +15,7 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_left, bisect_right, insort
 from collections import OrderedDict, deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import accumulate, chain
 from operator import itemgetter
@@ -304,23 +304,33 @@ HISTORY_COUNT_STEP_ROWS: Final = 2048
 class HistoryCount:
     """An incremental count of an interval at an older revision, from the history rows.
 
-    `view` must have been opened before that revision was compacted. It is closed when the count is complete.
+    `view` must have been opened before that revision was compacted. It is closed when the count is complete, or by
+    `close`.
     """
 
     def __init__(self, view: View, key: bytes, range_end: bytes, revision: int, step_rows: int) -> None:
         self.page = (key, range_end, revision)  # what is being counted
         self.total = 0
         self._view = view
-        self._versions = history.versions_at(view, *interval(key, range_end), revision, step_rows)
+        #: The scan, which has cursors of its own. None once the count is closed.
+        self._versions: Iterator[history.Version] | None = history.versions_at(
+            view, *interval(key, range_end), revision, step_rows
+        )
 
     def step(self) -> bool:
         """Scan some rows and return whether `total` is final."""
+        assert self._versions is not None, "a closed count cannot continue"
         for version in self._versions:
             if version == history.PAUSE:
                 return False
             self.total += 1
-        self._view.close()
+        self.close()
         return True
+
+    def close(self) -> None:
+        """Release the view, which keeps old data in memory and on disk."""
+        self._versions = None
+        self._view.close()
 
 
 #: Cached counts of the keys that remain after a page. Each takes about 200 bytes.
