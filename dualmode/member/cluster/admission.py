@@ -168,7 +168,8 @@ class Admissions:
         with cluster.counting_decision("addition" if former is None else "replacement"):
             if former is not None:
                 _log.warning("replacing a member that has lost its data", name=former.name, member_id=f"{former.id:x}")
-                await cluster.remove_member(former.id)
+                await cluster.remove_member(former.id, replica.node.term)
+            # Any leader may add the learner, which changes no quorum, so that a replacement does not stop halfway.
             await cluster.add_member(learner)
         return learner
 

@@ -103,14 +103,14 @@ class AutopilotTask:
             if isinstance(decision, Promotion):
                 _log.info("promoting a learner that has caught up", member_id=f"{decision.member_id:x}")
                 with self._cluster.counting_decision("promotion"):
-                    await self._cluster.promote_as_leader(decision.member_id)
+                    await self._cluster.promote_as_leader(decision.member_id, node.term)
             else:
                 _log.warning(
                     "removing a member that has been unreachable for longer than --autopilot-remove-after",
                     member_id=f"{decision.member_id:x}",
                 )
                 with self._cluster.counting_decision("removal"):
-                    await self._cluster.remove_member(decision.member_id)
+                    await self._cluster.remove_member(decision.member_id, node.term)
         except RpcError as error:
             _log.warning(
                 "failed to promote or remove a member; retrying",

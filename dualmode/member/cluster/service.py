@@ -42,7 +42,11 @@ class LeaderClient(Protocol):
 
 
 class ClusterService:
-    """The handlers of `etcdserverpb.Cluster`."""
+    """The handlers of `etcdserverpb.Cluster`.
+
+    A leader that decides on a change by itself passes the `term` of that decision. The change then fails with
+    LEADER_CHANGED or times out, instead of being forwarded to a later leader.
+    """
 
     def __init__(
         self,
@@ -179,11 +183,11 @@ class ClusterService:
         self._check(lambda roster: roster.check_removal(member_id))
         call.spawn(self._remove, call, member_id)
 
-    async def remove_member(self, member_id: int) -> list[Member]:
+    async def remove_member(self, member_id: int, term: int = 0) -> list[Member]:
         """Remove a member, and return the members after that change. Raises `RpcError` if it is refused."""
         if self._replica.applier.membership.is_only_voter(member_id):  # The entry would crash etcd learners.
             raise errors.NOT_ENOUGH_STARTED
-        members = await self._change(conf_changes.remove_change(self._next_change_id(), member_id))
+        members = await self._change(conf_changes.remove_change(self._next_change_id(), member_id), term)
         _log.info("removed member", member_id=f"{member_id:x}")
         return members
 
@@ -199,9 +203,9 @@ class ClusterService:
         request = decode(etcdserverpb.MemberUpdateRequest, message)
         call.spawn(self._update, call, self._moved(request.ID, request.peerURLs))
 
-    async def update_member(self, member_id: int, urls: Sequence[str]) -> None:
+    async def update_member(self, member_id: int, urls: Sequence[str], term: int = 0) -> None:
         """Change a member's peer URLs and wait until that is applied. Raises the errors of `member_update`."""
-        await self._change(conf_changes.update_change(self._next_change_id(), self._moved(member_id, urls)))
+        await self._change(conf_changes.update_change(self._next_change_id(), self._moved(member_id, urls)), term)
 
     def _moved(self, member_id: int, urls: Sequence[str]) -> Member:
         known = self._replica.applier.membership.get(member_id)
@@ -253,13 +257,13 @@ class ClusterService:
                 _log.warning("cannot forward a promotion to the leader; retrying", url=url, error=str(error))
         return None
 
-    async def promote_as_leader(self, member_id: int) -> list[Member]:
+    async def promote_as_leader(self, member_id: int, term: int = 0) -> list[Member]:
         """Promote a learner on the leader. Raises NOT_LEADER or the errors of `member_promote`."""
         try:
             self._check_is_ready(member_id)
             if self._is_strict:
                 self.roster.check_promotion(member_id)
-            members = await self._change(conf_changes.promote_change(self._next_change_id(), member_id))
+            members = await self._change(conf_changes.promote_change(self._next_change_id(), member_id), term)
         except RpcError as error:
             reason = (error.message,)
             self.promotions_refused[reason] = self.promotions_refused.get(reason, 0) + 1
@@ -286,10 +290,10 @@ class ClusterService:
     def _own_id(self) -> int:
         return self._replica.node.id
 
-    async def _change(self, change: ConfChange) -> list[Member]:
+    async def _change(self, change: ConfChange, term: int = 0) -> list[Member]:
         """Return the members as `change` left them. Later changes may have been applied in the same batch."""
         outcome = AwaitableReply()
-        self._replica.pending.propose_change(change, outcome)
+        self._replica.pending.propose_change(change, outcome, term)
         return decode_members(await outcome.result())
 
 

@@ -174,14 +174,15 @@ class PendingRequests:
             self._wake()
         incoming.append(Proposal(data, request, reply, self._deadlines.deadline, caller, request_id, term))
 
-    def propose_change(self, change: ConfChange, reply: Reply) -> None:
+    def propose_change(self, change: ConfChange, reply: Reply, term: int = 0) -> None:
         """Propose a membership change. Raises `RpcError` if it is rejected immediately.
 
-        `reply` receives the members as the change left them (`encode_members`), or the error that rejected it.
+        `reply` receives the members as the change left them (`encode_members`), or the error that rejected it. A
+        change with a `term` fails with LEADER_CHANGED unless this member appends it as the leader of that term.
         """
         if self._is_stopped:
             raise errors.STOPPED
-        self.changes.add(change, reply, self._deadlines.deadline)
+        self.changes.add(change, reply, self._deadlines.deadline, term)
         self._wake()
 
     def when_readable(self, respond: Callable[[], None], reply: Reply) -> None:

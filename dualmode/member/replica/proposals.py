@@ -16,8 +16,9 @@ own. A forwarded proposal is looked up by the request ID in its entry. Both tabl
 Either kind can only be appended in one term. Once an entry of a later term has been applied, a proposal that has not
 appeared never will. Only then may it fail before its timeout, or be proposed again.
 
-A decision that a leader made by its own clock, such as a lease expiry, is valid only in its term. Such a proposal is
-dropped when the term ends, and is never forwarded to the next leader, which may know better.
+A decision that a leader made by its own clock or connections, such as a lease expiry or the removal of an unreachable
+member, is valid only in its term. It is dropped when the term ends, and is never forwarded to the next leader, which
+may know better.
 """
 
 from __future__ import annotations
@@ -299,14 +300,23 @@ class ProposedChange:
     reply: Reply
     #: In seconds on trio's clock.
     deadline: float
+    #: The only term in which this member may append it as the leader, or 0 if any leader may.
+    term: int
+
+    @property
+    def may_be_repeated(self) -> bool:
+        """Whether it is proposed again if its entry does not appear.
+
+        An update of URLs could undo a later one. A leader's own entry is lost only with its term.
+        """
+        return self.change.type != ConfChangeType.UPDATE_NODE and not self.term
 
 
 class ProposedChanges:
     """The membership changes in flight on this member.
 
     Raft accepts one change at a time, and a leader silently replaces a forwarded one that comes too early. A change is
-    therefore proposed again if its entry does not appear. Repeating a change is harmless, except for an update of URLs,
-    which could undo a later one and is proposed only once.
+    therefore proposed again if its entry does not appear.
     """
 
     def __init__(self, retry_seconds: float = MEMBER_CHANGE_RETRY_SECONDS) -> None:
@@ -315,14 +325,20 @@ class ProposedChanges:
         #: The proposed changes by ID, each with the time at which to propose it again.
         self._in_log: dict[int, tuple[float, ProposedChange]] = {}
 
-    def add(self, change: ConfChange, reply: Reply, deadline: float) -> None:
+    def add(self, change: ConfChange, reply: Reply, deadline: float, term: int = 0) -> None:
         """Queue a change."""
-        self._incoming.append(ProposedChange(change, reply, deadline))
+        self._incoming.append(ProposedChange(change, reply, deadline, term))
 
     @property
     def are_waiting_to_enter(self) -> bool:
         """Whether a change is waiting to be proposed."""
         return bool(self._incoming)
+
+    def take_outdated(self, term: int) -> list[ProposedChange]:
+        """Remove and return the queued changes bound to a term other than `term`, which is -1 on a non-leader."""
+        outdated = [one for one in self._incoming if one.term not in (0, term)]
+        self._incoming = [one for one in self._incoming if one.term in (0, term)]
+        return outdated
 
     def enter(self, propose: Callable[[ConfChange], None], now: float) -> None:
         """Propose the oldest change, unless it was cancelled. If `propose` raises, the change stays queued."""
@@ -344,9 +360,7 @@ class ProposedChanges:
 
     def retry(self, now: float) -> bool:
         """Requeue the changes whose entries are overdue, and return whether there were any."""
-        overdue = [
-            one for at, one in self._in_log.values() if at <= now and one.change.type != ConfChangeType.UPDATE_NODE
-        ]
+        overdue = [one for at, one in self._in_log.values() if at <= now and one.may_be_repeated]
         for one in overdue:
             del self._in_log[one.change.id]
         self._incoming += overdue

@@ -443,8 +443,7 @@ class Replica:
             return
         node, pending = self.node, self.pending
         if pending.incoming.has_bound:
-            term = node.term if node.state is StateType.LEADER else -1
-            pending.fail(pending.incoming.take_outdated(term), errors.LEADER_CHANGED())
+            pending.fail(pending.incoming.take_outdated(self._led_term), errors.LEADER_CHANGED())
         batch = pending.incoming.take_batch()
         if pending.incoming.may_be_given_up:
             batch = pending.without_given_up(batch)
@@ -621,11 +620,19 @@ class Replica:
     def _may_change_members(self) -> bool:
         return self.pending.changes.are_waiting_to_enter and self.node.takes_changes
 
+    @property
+    def _led_term(self) -> int:
+        """The current term if this member is the leader, and otherwise -1."""
+        return self.node.term if self.node.state is StateType.LEADER else -1
+
     def _propose_change(self) -> None:
-        if not self.leadership.takes_proposals:
+        changes = self.pending.changes
+        for outdated in changes.take_outdated(self._led_term):
+            outdated.reply.fail(errors.LEADER_CHANGED())
+        if not changes.are_waiting_to_enter or not self.leadership.takes_proposals:
             return
         try:
-            self.pending.changes.enter(self.node.propose_conf_change, self.pending.now)
+            changes.enter(self.node.propose_conf_change, self.pending.now)
         except ProposalDropped:
             self.leadership.refused()
 

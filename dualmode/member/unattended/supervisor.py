@@ -274,7 +274,7 @@ class Supervisor:
 
     async def _keep_up(self, peering: Peering, own: Report, survey: Survey) -> bool:
         """Make the next change as the leader, and return whether there was one."""
-        cluster, now = self._member.cluster, trio.current_time()
+        cluster, term, now = self._member.cluster, self._member.replica.node.term, trio.current_time()
         change = next_change(own, survey, {one: now - since for one, since in self._absent_since.items()})
         try:
             for member_id in own.removed.intersection(self._corrupt_ids()):
@@ -285,14 +285,14 @@ class Supervisor:
             if isinstance(change, Move):
                 _log.info("updating the peer URLs of a member", name=name, peer_urls=list(change.peer_urls))
                 with cluster.counting_decision("update"):
-                    await cluster.update_member(change.member_id, change.peer_urls)
+                    await cluster.update_member(change.member_id, change.peer_urls, term)
             elif change.member_id == own.member_id:
                 await peering.hand_over()
                 return False
             else:
                 _log.warning("removing a surplus member", name=name, member_id=f"{change.member_id:x}")
                 with cluster.counting_decision("removal"):
-                    await cluster.remove_member(change.member_id)
+                    await cluster.remove_member(change.member_id, term)
         except RpcError as error:
             _log.warning("failed to change the member list; retrying", error=error.message)
             return False

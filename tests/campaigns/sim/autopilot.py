@@ -41,13 +41,13 @@ class AutopilotCheck:
         cluster: Any = process.member.cluster
         remove, promote = cluster.remove_member, cluster.promote_as_leader
 
-        def checked_removal(member_id: int) -> Any:
+        def checked_removal(member_id: int, term: int = 0) -> Any:
             self._check(process, "removes", member_id, False, AUTOPILOT.remove_after_seconds)
-            return remove(member_id)
+            return remove(member_id, term)
 
-        def checked_promotion(member_id: int) -> Any:
+        def checked_promotion(member_id: int, term: int = 0) -> Any:
             self._check(process, "promotes", member_id, True, AUTOPILOT.promote_after_seconds)
-            return promote(member_id)
+            return promote(member_id, term)
 
         cluster.remove_member, cluster.promote_as_leader = checked_removal, checked_promotion
 

@@ -1,13 +1,15 @@
 """The membership changes that the autopilot chooses, and those it avoids."""
 
 import pytest
+import trio
 from hypothesis import given
 from hypothesis import strategies as st
 
 from dualmode.config.settings import AutopilotSettings
-from dualmode.member.cluster.autopilot import Autopilot, Promotion, Removal
+from dualmode.member.cluster.autopilot import Autopilot, AutopilotTask, Promotion, Removal
 from dualmode.member.cluster.reconfiguration import Roster
 from dualmode.peer.member import Member
+from tests.member.cluster.group import running_group
 
 SETTINGS = AutopilotSettings(promote_after_seconds=10.0, remove_after_seconds=100.0)
 
@@ -130,3 +132,28 @@ def test_the_cluster_tolerates_one_failure_after_a_removal(count: int, dead: set
         remaining = count - 1
         alive = remaining - len(dead - {decision.member_id})
         assert alive - 1 >= remaining // 2 + 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_appended", [False, True], ids=["during a transfer", "in a partition"])
+async def test_a_removal_is_not_passed_on_to_the_next_leader(tmp_path, is_appended) -> None:
+    """The learner may be unreachable only for the old leader, or may have returned and been promoted since."""
+    async with running_group(tmp_path) as group:
+        leader, follower = await group.leader(), await group.follower()
+        await leader.cluster.add_member(members("L")[0])
+        await group.assert_converged()
+        leader.cluster.connected_since = lambda member_id: None if member_id == 1 else -1e9
+        task = AutopilotTask(AutopilotSettings(remove_after_seconds=1e-9), leader.replica, leader.cluster)
+        await task.evaluate()  # It notices that the learner is unreachable.
+        async with trio.open_nursery() as nursery:
+            if is_appended:
+                group.isolate(leader)
+                nursery.start_soon(task.evaluate)
+                await group.leader(excluding=leader)
+                group.heal()
+            else:
+                leader.replica.transfer_leadership(follower.replica.node.id)
+                await task.evaluate()
+        await group.assert_converged()
+        assert leader.cluster.autopilot_decisions == {("removal", "refused"): 1}
+        assert 1 in {member.id for member in follower.cluster.members}
