@@ -86,6 +86,13 @@ FORMER_BUGS: Final = (
         "",
         missed="no seed makes the request IDs of two members collide",
     ),
+    Bug(
+        "automatic-change-outlives-its-term",
+        "member/cluster/service.py",
+        "(change, outcome, term)",
+        "(change, outcome)",
+    ),
+    Bug("last-voter-keeps-its-reads-waiting", "raft/membership.py", "    release_confirmed(core)", "    pass"),
     Bug("only-voter-ignores-its-learner", _REPLICA, " and not self._batches.conf_state.learners", ""),
     Bug("last-member-reads-before-catching-up", _REPLICA, " and is_caught_up", "", missed=_RARE),
     Bug("only-member-reads-before-its-first-entry", _REPLICA, "term == node.term and is_only_member", "is_only_member"),
@@ -248,6 +255,7 @@ FORMER_BUGS: Final = (
         "while pending is not None:",
         "if pending:",
     ),
+    Bug("cancelled-count-keeps-its-view", "member/kv/key_count.py", "pending.past.close()", "pass"),
     Bug(
         "overtaken-compaction-leaves-a-deletion",
         "storage/mvcc/store.py",
