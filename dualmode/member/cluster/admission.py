@@ -165,11 +165,11 @@ class Admissions:
         name = applicant.name if applicant.size else ""
         member_id = identity.member_id(applicant.peer_urls, secrets.token_hex())
         learner = Member(member_id, applicant.peer_urls, name, is_learner=True)
+        # These changes are not bound to the term: the applicant has requested them, and any leader may complete them.
         with cluster.counting_decision("addition" if former is None else "replacement"):
             if former is not None:
                 _log.warning("replacing a member that has lost its data", name=former.name, member_id=f"{former.id:x}")
-                await cluster.remove_member(former.id, replica.node.term)
-            # Any leader may add the learner, which changes no quorum, so that a replacement does not stop halfway.
+                await cluster.remove_member(former.id)
             await cluster.add_member(learner)
         return learner
 

@@ -121,7 +121,8 @@ class LostMemberReplacer:
                     raise StartError(
                         f"member {lost.id:x} cannot be replaced automatically: authentication is enabled and this "
                         f"member has no root credentials ({error.message}). As root (--user), run "
-                        f"{manual_replacement(lost.name, lost)}"
+                        f"{manual_replacement(lost.name, lost)}. A dualmode leader with mutual TLS on its peer port "
+                        "needs no credentials, so if one has just failed, start this member again instead"
                     ) from None
                 problems.append(f"{member.client_urls[0]}: {error}")
                 continue

@@ -12,6 +12,7 @@ import trio
 
 from dualmode.member.cluster.admission import Admissions, Applicant, former_identity, refusal_of
 from dualmode.member.cluster.reconfiguration import Roster
+from tests.member.cluster.group import URLS, running_group, until
 from tests.member.unattended.reports import members
 
 THREE_VOTERS = members(3)
@@ -108,3 +109,27 @@ async def test_only_a_member_that_was_configured_for_the_cluster_is_considered(
     }
     admissions = Admissions(replica, cluster, True, own_token, is_configured, own_hosts)
     assert (await admissions.handle(None, json.dumps(request).encode()))[0] == (403 if is_refused else 409)
+
+
+@pytest.mark.slow
+async def test_a_replacement_is_completed_although_the_leadership_moves(tmp_path) -> None:
+    """A member with --replace-lost-member asks only once, and exits if it is refused."""
+    async with running_group(tmp_path) as group:
+        leader, successor = await group.leader(), await group.follower()
+        [lost] = (member for member in group.members.values() if member not in (leader, successor))
+        name, lost_id = group.name_of(lost), lost.replica.node.id
+        await until(lambda: all(member.name for member in leader.cluster.members))
+        await group.stop(name)
+        leader.cluster.connected_since = lambda member_id: None if member_id == lost_id else -1e9
+        remove = leader.cluster.remove_member
+
+        async def transfer_and_remove(*arguments):
+            leader.replica.transfer_leadership(successor.replica.node.id)
+            return await remove(*arguments)
+
+        leader.cluster.remove_member = transfer_and_remove
+        request = {"name": name, "peerURLs": URLS[name], "clusterID": leader.headers.cluster_id, "size": 0}
+        admissions = Admissions(leader.replica, leader.cluster, True, "token", is_configured=None)
+        status, body, _ = await admissions.handle(None, json.dumps(request).encode())
+        assert status == 200, body
+        assert [member.is_learner for member in leader.cluster.members if member.peer_urls == URLS[name]] == [True]
