@@ -90,8 +90,6 @@ class StagedRevision:
         self._changes: list[Change] = []
         self._number = varint(revision + 1)
         self._page_rows = min(_PAGE_ROWS, budget.keys)
-        #: Whether any key was attached to a lease before this revision.
-        self._had_leases = bool(backend.rows(rows.ATTACHMENT, rows.BUCKET, 1))
         self._unwritten = backend.new_batch()
         self._has_unwritten = False
         #: The head rows that were put, with their keys in order, and the intervals of head rows that were deleted.
@@ -222,11 +220,10 @@ class StagedRevision:
             if len(first_rows) < self._page_rows:
                 first_rows += [row for row, _ in page]
             for keys, heads in self._summarized([row[1:] for row, _ in page], [head for _, head in page]):
-                if self._had_leases or self.attached:
-                    for deleted, head in zip(keys, heads, strict=True):
-                        lease = large_records.lease_of(head)
-                        if lease:
-                            self._detach(lease, deleted, high, detached)
+                for deleted, head in zip(keys, heads, strict=True):
+                    lease = large_records.lease_of(head)
+                    if lease:
+                        self._detach(lease, deleted, high, detached)
                 self._write_deletions(keys, heads)
                 yield None
         if len(first_rows) < self._page_rows:

@@ -142,3 +142,17 @@ def test_the_rows_of_an_unpublished_revision_are_removed(tmp_path: Path) -> None
     assert store.backend.count(rows.revision_row(store.revision + 1, 0), rows.REVISION_END) == staged.count
     assert remove_rows_above(store.backend, store.revision) == staged.count
     assert all_rows(store) == before
+
+
+def test_a_deletion_does_not_scan_what_the_leases_of_other_keys_have_left(tmp_path: Path) -> None:
+    store = filled_store(tmp_path)
+    store.begin_batch()
+    for number in range(3000):
+        store.put(b"session%04d" % number, b"v", 7)
+    store.end_batch(61, 1)
+    store.begin_batch()
+    store.delete_range(b"s", b"t")
+    store.end_batch(62, 1)
+    staged = stage(store)
+    run(staged, staged.delete_range(b"k", b"l"))
+    assert (staged.count, store.backend.flushing.tombstones.steps) == (52, 0)
