@@ -88,10 +88,10 @@ README_RATIOS = {
 
 def test_the_readmes_ratios_come_from_the_benchmarks_of_the_version_that_it_names() -> None:
     readme, benchmarks = ((ROOT / name).read_text(encoding="utf-8") for name in ("README.md", "docs/benchmarks.md"))
-    [versions] = re.findall(r"measured with (dualmode \S+), and the rest with (dualmode \S+)\.", readme)
+    [version] = re.findall(r"speed ratios of (dualmode \S+) on", readme)
     sections = "".join(
         text
-        for section, version in zip(("reference", "real-networks"), versions, strict=True)
+        for section in ("reference", "real-networks")
         for text in re.findall(rf"(?s){section}: begin -->.*?: end -->", benchmarks)
         if version in text
     )
