@@ -199,7 +199,7 @@ def _ctl(arguments: Sequence[str], name: str, usage_code: int | None = None) -> 
 
 
 def _load_data_dirs() -> DataDirs:
-    from dualmode.member import offline
+    from dualmode.member.offline import data_dirs as offline
     from dualmode.runtime import log
 
     log.configure("warn", "auto")

@@ -23,6 +23,9 @@ from dualmode.member.concurrency.election import ElectionService
 from dualmode.member.concurrency.local_client import LocalClient, Services
 from dualmode.member.concurrency.lock import LockService
 from dualmode.member.concurrency.waiters import Waiters
+from dualmode.member.directory.log_snapshot import LogSnapshot
+from dualmode.member.directory.open_member import OpenMember
+from dualmode.member.directory.raft_node import make_node
 from dualmode.member.kv.range_limit import RangeLimit
 from dualmode.member.kv.service import KvService
 from dualmode.member.lease.cluster_leader import ClusterLeader
@@ -41,11 +44,8 @@ from dualmode.member.replica.environment import Environment
 from dualmode.member.replica.free_space import FreeSpace, reserve_of
 from dualmode.member.replica.leader_streams import LeaderStreams
 from dualmode.member.replica.log_compaction import LogCompactor
-from dualmode.member.replica.log_snapshot import LogSnapshot
 from dualmode.member.replica.log_writer import LogWriter
-from dualmode.member.replica.open_member import OpenMember
 from dualmode.member.replica.peers import NoPeers, Peers
-from dualmode.member.replica.raft_node import make_node
 from dualmode.member.replica.replica import Replica, ReplicaHooks
 from dualmode.member.replica.wanted_snapshots import WantedSnapshots
 from dualmode.member.snapshots.file import SnapshotFiles

@@ -19,8 +19,6 @@ from dualmode.edge.flusher import Flusher
 from dualmode.edge.tls import ClientTls
 from dualmode.http.routing import Mux
 from dualmode.member.cluster.admission import JOIN_PATH, Admissions
-from dualmode.member.cluster.data_dir_tracker import DataDirTracker
-from dualmode.member.cluster.opening import Opened
 from dualmode.member.cluster.peer_urls import warn_if_not_listening
 from dualmode.member.diagnosis.leaks import Leaks
 from dualmode.member.diagnosis.monitor import Monitor
@@ -28,14 +26,16 @@ from dualmode.member.diagnosis.observer import Observer
 from dualmode.member.diagnosis.options import report_ineffective
 from dualmode.member.diagnosis.pages import respond_while_waiting
 from dualmode.member.maintenance.scrub import Scrubber
-from dualmode.member.manual_starter import ManualStarter
+from dualmode.member.manual.starter import ManualStarter
 from dualmode.member.peering import Peering
 from dualmode.member.replica.free_space import segment_bytes
 from dualmode.member.routes import MemberRoutes
 from dualmode.member.server import MemberServer
-from dualmode.member.starter_interface import Addresses, Starter, Supervision
-from dualmode.member.unattended.reporter import report_route
-from dualmode.member.unattended.reports import REPORT_PATH
+from dualmode.member.startup.data_dir_tracker import DataDirTracker
+from dualmode.member.startup.opening import Opened
+from dualmode.member.startup.reporter import report_route
+from dualmode.member.startup.reports import REPORT_PATH
+from dualmode.member.startup.starter_interface import Addresses, Starter, Supervision
 from dualmode.member.watch.revocation import WatchRevoker
 from dualmode.peer.client import PeerClient
 from dualmode.peer.dial import Dialer, local_address, peer_client_tls

@@ -304,7 +304,7 @@ def test_a_signal_leaves_no_decrypted_or_partial_files(member, tmp_path, signal_
     program = f"""
 import os, signal, sys
 from dualmode.backups.format import verification
-from dualmode.member.snapshots import restoring
+from dualmode.member.offline import restoring
 from dualmode.main import console
 
 signal.signal({int(signal_number)}, signal.SIG_DFL)  # the tests may run under `nohup`

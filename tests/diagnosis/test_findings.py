@@ -8,10 +8,10 @@ from dualmode.diagnosis.checks import diagnose
 from dualmode.diagnosis.comparison import combine
 from dualmode.diagnosis.findings import Diagnosis, RemedyKind
 from dualmode.diagnosis.observation import Observation, ObservedPeer
+from dualmode.member.startup.reports import State
+from dualmode.member.startup.survey import Survey
 from dualmode.member.unattended import advice
-from dualmode.member.unattended.reports import State
-from dualmode.member.unattended.survey import Survey
-from tests.member.unattended.reports import empty_report, restarting_report
+from tests.member.startup.reports import empty_report, restarting_report
 
 FORCE = (
     "Start m2 and m3, or restore the network: they may be running without this member. Only if their data is lost for "

@@ -16,7 +16,7 @@ import httpx
 from dualmode import Client
 from dualmode.client.status import CallError
 from dualmode.embed.member import wait_until
-from dualmode.member.replica.epoch_record import read_epoch
+from dualmode.member.directory.epoch_record import read_epoch
 from dualmode.peer.epoch import Epoch
 from tests.harness.cluster import Cluster
 from tests.harness.processes import is_http_ok

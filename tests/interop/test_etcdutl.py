@@ -12,7 +12,7 @@ from structlog.testing import capture_logs
 
 from dualmode.ctl.etcdutl import UTL
 from dualmode.ctl.program import main
-from dualmode.member import offline
+from dualmode.member.offline import data_dirs as offline
 from dualmode.storage.backend import Backend
 from dualmode.storage.bbolt.dump import dump
 from dualmode.storage.bbolt.writer import Writer

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from dualmode.member.replica.epoch_record import read_epoch
-from dualmode.member.snapshots.restoring import RestorePlan, restore_snapshot
+from dualmode.member.directory.epoch_record import read_epoch
+from dualmode.member.offline.restoring import RestorePlan, restore_snapshot
 from tests.harness.cluster import Cluster, ClusterMember, eventually
 from tests.harness.processes import free_port
 from tests.harness.servers import ETCDUTL

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from dualmode.member.snapshots.importing import import_data_dir
+from dualmode.member.offline.importing import import_data_dir
 from tests.harness.cluster import Cluster, ClusterMember, eventually
 from tests.harness.grpc_client import Client
 from tests.member.snapshots.etcd_dir import EtcdDir

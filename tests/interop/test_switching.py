@@ -12,7 +12,7 @@ import httpx
 import pytest
 
 from dualmode.main import main
-from dualmode.member.snapshots.restoring import RestorePlan, restore_snapshot
+from dualmode.member.offline.restoring import RestorePlan, restore_snapshot
 from dualmode.storage.backend import Backend
 from dualmode.storage.bbolt.files import open_mapped
 from dualmode.storage.bbolt.summary import hash_history

@@ -13,9 +13,9 @@ import trio
 from dualmode import limits
 from dualmode.config.settings import CoreSettings
 from dualmode.edge.flusher import Flusher
+from dualmode.member.directory.open_member import Bootstrap, open_member
 from dualmode.member.replica.disk_sync import DiskSync
 from dualmode.member.replica.environment import Environment
-from dualmode.member.replica.open_member import Bootstrap, open_member
 from dualmode.member.replica.peers import NoPeers, Peers
 from dualmode.member.server import MemberServer
 from dualmode.member.watch.watcher import DEFAULT_BOUNDS, WatchBounds

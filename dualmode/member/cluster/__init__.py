@@ -1,1 +1,1 @@
-"""Cluster membership: joining, discovery, reconfiguration, versions and corruption checks."""
+"""The membership of a running cluster: reconfiguration, versions and corruption checks."""

@@ -19,7 +19,7 @@ from dualmode.http.interface import RequestHead
 from dualmode.member.cluster import peer_urls
 from dualmode.member.cluster.reconfiguration import Roster
 from dualmode.member.cluster.service import ClusterService
-from dualmode.member.replica.open_member import JoinedCluster
+from dualmode.member.directory.open_member import JoinedCluster
 from dualmode.member.replica.replica import Replica
 from dualmode.member.state import identity
 from dualmode.peer.client import PeerClient

@@ -15,8 +15,8 @@ import trio
 from dualmode import errors
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import NoSpaceError, RpcError
-from dualmode.member.replica import term_starts
-from dualmode.member.replica.log_snapshot import LogSnapshot
+from dualmode.member.directory import term_starts
+from dualmode.member.directory.log_snapshot import LogSnapshot
 from dualmode.member.replica.proposals import PROPOSALS_PER_BATCH, Proposal, ProposedChanges, WaitingProposals
 from dualmode.member.replica.reads import LinearizableReads
 from dualmode.member.replica.replica_counters import ReplicaCounters

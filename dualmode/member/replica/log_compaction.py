@@ -17,8 +17,8 @@ import trio
 
 from dualmode import limits
 from dualmode.errors import NoSpaceError
+from dualmode.member.directory.log_snapshot import LogSnapshot
 from dualmode.member.replica.environment import RunBlocking
-from dualmode.member.replica.log_snapshot import LogSnapshot
 from dualmode.member.replica.log_writer import LogWriter
 from dualmode.raft import Entry, MemoryStorage
 from dualmode.runtime import log

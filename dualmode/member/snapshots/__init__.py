@@ -1,1 +1,1 @@
-"""Snapshots of the store: sent to lagging followers and to clients, and restored, imported or exported offline."""
+"""Snapshots of a running member's store, which it exchanges with other members and sends to clients."""

@@ -22,9 +22,9 @@ import trio
 from google.protobuf.message import DecodeError
 
 from dualmode.errors import NoSpaceError, StorageError
-from dualmode.member.replica import store_directories, term_starts
+from dualmode.member.directory import store_directories, term_starts
+from dualmode.member.directory.log_snapshot import LogSnapshot
 from dualmode.member.replica.environment import RunBlocking
-from dualmode.member.replica.log_snapshot import LogSnapshot
 from dualmode.member.replica.log_writer import LogWriter
 from dualmode.member.replica.replica import Replica
 from dualmode.member.snapshots import v2_store

@@ -13,7 +13,7 @@ from typing import IO
 
 from dualmode import limits
 from dualmode.errors import RpcError, StorageError
-from dualmode.member.replica import term_starts
+from dualmode.member.directory import term_starts
 from dualmode.member.replica.environment import RunBlocking
 from dualmode.member.replica.replica import Replica
 from dualmode.member.replica.wanted_snapshots import WantedSnapshots

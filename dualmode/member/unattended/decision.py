@@ -18,13 +18,13 @@ from typing import Final
 from dualmode.diagnosis.findings import RemedyKind
 from dualmode.diagnosis.waits import WaitKind
 from dualmode.member.cluster.admission import name_order, rank_of
-from dualmode.member.replica.term_starts import excludes
+from dualmode.member.directory.term_starts import excludes
+from dualmode.member.directory.vote_floor import VoteFloor
+from dualmode.member.startup.relations import Relation, fork_of, relation, share_cluster
+from dualmode.member.startup.reports import Report, State
+from dualmode.member.startup.survey import Survey
 from dualmode.member.unattended import advice
 from dualmode.member.unattended.advice import Advice
-from dualmode.member.unattended.relations import Relation, fork_of, relation, share_cluster
-from dualmode.member.unattended.reports import Report, State
-from dualmode.member.unattended.survey import Survey
-from dualmode.member.unattended.vote_floor import VoteFloor
 from dualmode.peer.member import Member
 from dualmode.raft.log_end import LogEnd
 from dualmode.raft.quorum import quorum_of

@@ -13,9 +13,9 @@ from typing import Any, Final
 
 import trio
 
-from dualmode.member.replica.data_dir_record import has_valid_checksum, with_checksum
-from dualmode.member.unattended.reports import Report, State
-from dualmode.member.unattended.survey import Survey
+from dualmode.member.directory.data_dir_record import has_valid_checksum, with_checksum
+from dualmode.member.startup.reports import Report, State
+from dualmode.member.startup.survey import Survey
 from dualmode.peer.epoch import Epoch
 from dualmode.runtime import log
 from dualmode.runtime.directories import write_durably

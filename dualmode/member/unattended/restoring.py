@@ -22,8 +22,8 @@ from dualmode.backups.restoring.past import Past
 from dualmode.config.settings import MemberSettings, UnattendedSettings
 from dualmode.datadir import RESTORING
 from dualmode.errors import StartError
-from dualmode.member.replica.open_member import Bootstrap
-from dualmode.member.snapshots.restoring import RestorePlan, restore_snapshot
+from dualmode.member.directory.open_member import Bootstrap
+from dualmode.member.offline.restoring import RestorePlan, restore_snapshot
 from dualmode.member.unattended.repairs import move_files
 from dualmode.runtime import log
 from dualmode.runtime.directories import make_private_directory, sync_directory, write_durably

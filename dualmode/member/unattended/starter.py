@@ -28,13 +28,17 @@ from dualmode.errors import (
     reason_of,
 )
 from dualmode.member.cluster.admission import Applicant, request_admission
-from dualmode.member.cluster.opening import Opened, open_data
-from dualmode.member.replica.dropped_writes import save_dropped_writes
-from dualmode.member.replica.epoch_record import read_epoch
-from dualmode.member.replica.open_member import Bootstrap, JoinedCluster
-from dualmode.member.replica.start_checks import check_has_never_run
+from dualmode.member.directory.dropped_writes import save_dropped_writes
+from dualmode.member.directory.epoch_record import read_epoch
+from dualmode.member.directory.open_member import Bootstrap, JoinedCluster
+from dualmode.member.directory.start_checks import check_has_never_run
 from dualmode.member.server import MemberServer
-from dualmode.member.unattended import advice, forcing, repairs
+from dualmode.member.startup import forcing
+from dualmode.member.startup.opening import Opened, open_data
+from dualmode.member.startup.reporter import starting_report
+from dualmode.member.startup.reports import Report, State
+from dualmode.member.startup.survey import Survey
+from dualmode.member.unattended import advice, repairs
 from dualmode.member.unattended.advice import Advice
 from dualmode.member.unattended.decision import (
     Abandon,
@@ -52,10 +56,7 @@ from dualmode.member.unattended.decision import (
 from dualmode.member.unattended.overrides import Override
 from dualmode.member.unattended.process_state import ProcessState
 from dualmode.member.unattended.progress_record import ProgressRecord
-from dualmode.member.unattended.reporter import starting_report
-from dualmode.member.unattended.reports import Report, State
 from dualmode.member.unattended.supervisor import SupersededError, Supervisor
-from dualmode.member.unattended.survey import Survey
 from dualmode.member.unattended.surveyor import Surveyor
 from dualmode.peer.client import PeerClient
 from dualmode.raft.log_end import LogEnd

@@ -13,9 +13,13 @@ from dualmode.api import etcdserverpb
 from dualmode.config.settings import MemberSettings
 from dualmode.diagnosis.waits import WaitKind
 from dualmode.errors import OtherHistoryError, RpcError
-from dualmode.member.cluster.opening import Opened
+from dualmode.member.directory.vote_floor import is_election, unused_term
 from dualmode.member.peering import Peering
 from dualmode.member.server import MemberServer
+from dualmode.member.startup.opening import Opened
+from dualmode.member.startup.reporter import running_report
+from dualmode.member.startup.reports import Report, State
+from dualmode.member.startup.survey import Survey
 from dualmode.member.state.alarms import CORRUPT
 from dualmode.member.unattended import advice
 from dualmode.member.unattended.advice import Advice
@@ -31,12 +35,8 @@ from dualmode.member.unattended.decision import (
 from dualmode.member.unattended.overrides import Override
 from dualmode.member.unattended.process_state import ProcessState
 from dualmode.member.unattended.progress_record import ProgressRecord
-from dualmode.member.unattended.reporter import running_report
-from dualmode.member.unattended.reports import Report, State
-from dualmode.member.unattended.survey import Survey
 from dualmode.member.unattended.surveyor import Surveyor
 from dualmode.member.unattended.upkeep import Move, next_change
-from dualmode.member.unattended.vote_floor import is_election, unused_term
 from dualmode.raft import Message
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.runtime import log

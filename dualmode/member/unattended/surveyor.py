@@ -7,10 +7,10 @@ from collections.abc import Iterable
 import trio
 
 from dualmode.errors import ErrorResponseError, PeerError, TlsError
+from dualmode.member.startup.reporter import fetch_report
+from dualmode.member.startup.reports import Report, State
+from dualmode.member.startup.survey import Survey
 from dualmode.member.unattended.hosts import Hosts
-from dualmode.member.unattended.reporter import fetch_report
-from dualmode.member.unattended.reports import Report, State
-from dualmode.member.unattended.survey import Survey
 from dualmode.peer.client import PeerClient
 from dualmode.urls import Url
 

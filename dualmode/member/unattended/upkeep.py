@@ -16,8 +16,8 @@ from typing import Final
 from dualmode.member.cluster.admission import name_order, rank_of
 from dualmode.member.cluster.autopilot import Removal
 from dualmode.member.cluster.reconfiguration import Roster
-from dualmode.member.unattended.reports import Report, State
-from dualmode.member.unattended.survey import Survey
+from dualmode.member.startup.reports import Report, State
+from dualmode.member.startup.survey import Survey
 from dualmode.peer.member import Member
 from dualmode.runtime.frozen import frozen
 

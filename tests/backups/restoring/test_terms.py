@@ -8,7 +8,7 @@ import pytest
 
 import dualmode
 from dualmode.main import main
-from dualmode.member.replica.open_member import Bootstrap, open_member
+from dualmode.member.directory.open_member import Bootstrap, open_member
 from tests.backups.commands import run_backup
 
 BUMP = ("--bump-revision=1000", "--mark-compacted")

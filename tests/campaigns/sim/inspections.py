@@ -17,7 +17,7 @@ from typing import Any, Final
 
 import trio
 
-from dualmode.member.replica import store_directories
+from dualmode.member.directory import store_directories
 from dualmode.member.snapshots.conf_state import encode_conf_state
 from dualmode.member.snapshots.receiver import make_incoming
 from dualmode.storage.backend import Backend

@@ -21,7 +21,7 @@ from typing import Any
 
 import trio
 
-from dualmode.member.replica.open_member import OpenMember
+from dualmode.member.directory.open_member import OpenMember
 from dualmode.raft import EntryType, MemoryStorage, Message, MessageType, decode_change
 from dualmode.storage.mvcc.changes import LargeCommit
 from tests.campaigns.sim.moments import moment_of_message, moments_of_entries

@@ -10,8 +10,8 @@ import trio
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
-from dualmode.member.cluster.joining import JoinedCluster
-from dualmode.member.replica.open_member import Bootstrap
+from dualmode.member.directory.open_member import Bootstrap
+from dualmode.member.startup.joining import JoinedCluster
 from dualmode.peer.member import Member
 from tests.campaigns.sim.calls import call_member
 from tests.campaigns.sim.node import MemberProcess

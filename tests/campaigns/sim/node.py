@@ -18,9 +18,9 @@ from dualmode.config.settings import AuthSettings, AutopilotSettings, CoreSettin
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import NoSpaceError, StartError, StorageError
 from dualmode.member.cluster.peer_service import MemberPeerService
+from dualmode.member.directory.open_member import Bootstrap, OpenMember, open_member
 from dualmode.member.peering import Peering
 from dualmode.member.replica.environment import Environment
-from dualmode.member.replica.open_member import Bootstrap, OpenMember, open_member
 from dualmode.member.server import MemberServer
 from dualmode.member.state import identity
 from dualmode.peer.interface import MemberIdentity

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 import trio
 
-from dualmode.member.replica.open_member import Bootstrap, open_member
+from dualmode.member.directory.open_member import Bootstrap, open_member
 from dualmode.raft import Entry, HardState
 from tests.campaigns.sim import system_calls
 from tests.campaigns.sim.disk import Disk

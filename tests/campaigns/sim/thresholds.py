@@ -80,7 +80,7 @@ THRESHOLDS: Final[dict[str, dict[str, tuple[int, ...]]]] = {
     "member.replica.log_writer": {"MERGED_WRITE_BYTES": _BYTES, "BACKLOG_BYTES": _CACHE_BYTES},
     "member.replica.pending_requests": {"LARGE_WRITE_BYTES": _BYTES},
     "member.replica.proposals:IncomingProposals.__init__": {"per_batch": (1, 3), "bytes_per_batch": _BYTES},
-    "member.replica.raft_node": {"APPEND_BYTES": _BYTES, "APPEND_WINDOW_BYTES": (6000, 30_000)},
+    "member.directory.raft_node": {"APPEND_BYTES": _BYTES, "APPEND_WINDOW_BYTES": (6000, 30_000)},
     # The store, its compaction, hashes and snapshots.
     "member.cluster.corruption": {"ALWAYS_HASHED_BYTES": (0,)},
     "member.maintenance.compaction": {"_FIRST_ROWS": (1, 3, 7)},

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import trio
 
-from dualmode.member.replica.open_member import Bootstrap
+from dualmode.member.directory.open_member import Bootstrap
 from tests.campaigns.sim.disk import Disk
 from tests.campaigns.sim.ledger import Ledger
 from tests.campaigns.sim.loop import Clock

@@ -12,7 +12,7 @@ import trio
 from dualmode.config.settings import CoreSettings
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import DualmodeError, RpcError
-from dualmode.member.replica.open_member import Bootstrap, open_member
+from dualmode.member.directory.open_member import Bootstrap, open_member
 from dualmode.member.replica.peers import NoPeers
 from dualmode.member.server import MemberServer
 from dualmode.peer.interface import SnapshotSource

@@ -13,7 +13,7 @@ import trio
 from dualmode.member.cluster.admission import Admissions, Applicant, former_identity, refusal_of
 from dualmode.member.cluster.reconfiguration import Roster
 from tests.member.cluster.group import URLS, running_group, until
-from tests.member.unattended.reports import members
+from tests.member.startup.reports import members
 
 THREE_VOTERS = members(3)
 WITH_LEARNER = (*THREE_VOTERS, replace(members(4)[3], is_learner=True))

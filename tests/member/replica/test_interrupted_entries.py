@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from dualmode.api import etcdserverpb as pb
-from dualmode.member.replica.open_member import open_member
+from dualmode.member.directory.open_member import open_member
 from dualmode.member.state import requests
 from dualmode.raft import Entry, EntryType
 from tests.member.cluster.group import until

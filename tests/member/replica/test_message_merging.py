@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from dualmode.member.directory.raft_node import APPEND_BYTES
 from dualmode.member.replica.peer_messages import merged
-from dualmode.member.replica.raft_node import APPEND_BYTES
 from dualmode.raft import Entry, Message, MessageType
 
 

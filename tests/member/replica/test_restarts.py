@@ -13,9 +13,9 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.config.settings import CoreSettings
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import StartError, StorageError
-from dualmode.member.replica import store_directories
+from dualmode.member.directory import store_directories
+from dualmode.member.directory.open_member import Bootstrap, open_member
 from dualmode.member.replica.environment import Environment
-from dualmode.member.replica.open_member import Bootstrap, open_member
 from dualmode.member.server import MemberServer
 from dualmode.member.state import requests
 from dualmode.member.state.cluster.conf_changes import add_change

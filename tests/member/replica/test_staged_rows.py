@@ -9,8 +9,8 @@ import trio
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.member.concurrency.local_client import LocalWatch
+from dualmode.member.offline.exporting import export_member
 from dualmode.member.server import MemberServer
-from dualmode.member.snapshots.exporting import export_member
 from dualmode.member.state.kv.transaction import parse_transaction
 from dualmode.rpc.local_calls import AwaitableReply, LocalCall
 from dualmode.storage.bbolt.dump import dump

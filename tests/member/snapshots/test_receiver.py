@@ -10,7 +10,7 @@ import trio
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import StorageError
-from dualmode.member.replica import store_directories
+from dualmode.member.directory import store_directories
 from dualmode.member.replica.environment import Environment, run_in_thread
 from dualmode.member.replica.wanted_snapshots import WantedSnapshots
 from dualmode.member.server import MemberServer

@@ -2,10 +2,10 @@
 
 import pytest
 
+from dualmode.member.startup.reports import Report, State
+from dualmode.member.startup.survey import Survey
 from dualmode.member.unattended.decision import decide
-from dualmode.member.unattended.reports import Report, State
-from dualmode.member.unattended.survey import Survey
-from tests.member.unattended.reports import empty_report, restarting_report
+from tests.member.startup.reports import empty_report, restarting_report
 
 REJECTED = "https://m1:2380: [SSL: CERTIFICATE_VERIFY_FAILED] certificate verify failed"
 

@@ -7,6 +7,9 @@ from dataclasses import replace
 
 import pytest
 
+from dualmode.member.directory.vote_floor import VoteFloor
+from dualmode.member.startup.reports import Report, State
+from dualmode.member.startup.survey import Survey
 from dualmode.member.unattended.decision import (
     Abandon,
     Circumstances,
@@ -19,13 +22,10 @@ from dualmode.member.unattended.decision import (
     is_beyond_size,
     is_outvoted,
 )
-from dualmode.member.unattended.reports import Report, State
-from dualmode.member.unattended.survey import Survey
-from dualmode.member.unattended.vote_floor import VoteFloor
 from dualmode.peer.epoch import Epoch, restored_epoch
 from dualmode.raft.log_end import LogEnd
 from dualmode.urls import Url
-from tests.member.unattended.reports import empty_report, members, restarting_report, running_report
+from tests.member.startup.reports import empty_report, members, restarting_report, running_report
 
 LEADER = running_report(1, is_leader=True)
 

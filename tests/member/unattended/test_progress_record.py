@@ -9,14 +9,14 @@ from pathlib import Path
 import pytest
 
 from dualmode.errors import CorruptionError
-from dualmode.member.replica.data_dir_record import new_record, read_record, write_record
-from dualmode.member.replica.epoch_record import read_epoch, write_epoch
+from dualmode.member.directory.data_dir_record import new_record, read_record, write_record
+from dualmode.member.directory.epoch_record import read_epoch, write_epoch
+from dualmode.member.startup.reports import State
+from dualmode.member.startup.survey import Survey
 from dualmode.member.unattended.progress_record import ProgressRecord
-from dualmode.member.unattended.reports import State
-from dualmode.member.unattended.survey import Survey
 from dualmode.peer.epoch import Epoch
 from dualmode.raft.log_end import LogEnd
-from tests.member.unattended.reports import empty_report, running_report
+from tests.member.startup.reports import empty_report, running_report
 
 OWN = running_report(0)
 EPOCH = Epoch("abc", LogEnd(2, 40), None, 2, frozenset({1, 3}))

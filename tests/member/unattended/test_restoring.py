@@ -12,7 +12,7 @@ from dualmode.config.load import load
 from dualmode.config.option import Mode
 from dualmode.config.settings import MemberSettings
 from dualmode.errors import StartError
-from dualmode.member.replica.open_member import Bootstrap
+from dualmode.member.directory.open_member import Bootstrap
 from dualmode.member.unattended.restoring import Restorer
 
 

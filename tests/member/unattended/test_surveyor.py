@@ -7,13 +7,13 @@ from typing import Any
 import pytest
 
 from dualmode.errors import ErrorResponseError, PeerError
+from dualmode.member.startup.reports import Report, State
+from dualmode.member.startup.survey import Survey
 from dualmode.member.unattended.hosts import Hosts
-from dualmode.member.unattended.reports import Report, State
-from dualmode.member.unattended.survey import Survey
 from dualmode.member.unattended.surveyor import Surveyor
 from dualmode.peer.dial import DEFAULT_DIALER
 from dualmode.urls import Url
-from tests.member.unattended.reports import empty_report, running_report
+from tests.member.startup.reports import empty_report, running_report
 
 
 class FakeHosts:

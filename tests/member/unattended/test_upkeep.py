@@ -7,9 +7,9 @@ from dataclasses import replace
 import pytest
 
 from dualmode.member.cluster.autopilot import Removal
-from dualmode.member.unattended.survey import Survey
+from dualmode.member.startup.survey import Survey
 from dualmode.member.unattended.upkeep import Move, next_change
-from tests.member.unattended.reports import empty_report, members, running_report
+from tests.member.startup.reports import empty_report, members, running_report
 
 
 @pytest.mark.parametrize(

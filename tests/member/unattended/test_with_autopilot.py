@@ -11,10 +11,10 @@ from dualmode.config.settings import AutopilotSettings
 from dualmode.member.cluster.admission import Applicant, former_identity, refusal_of
 from dualmode.member.cluster.autopilot import Autopilot, Promotion
 from dualmode.member.cluster.reconfiguration import Roster
-from dualmode.member.unattended.survey import Survey
+from dualmode.member.startup.survey import Survey
 from dualmode.member.unattended.upkeep import next_change
 from dualmode.peer.member import Member
-from tests.member.unattended.reports import empty_report, members, running_report
+from tests.member.startup.reports import empty_report, members, running_report
 
 STEP_SECONDS = 5
 #: How long an admitted member takes to move its old data aside and connect. The autopilot waits less.

@@ -131,7 +131,7 @@ FORMER_BUGS: Final = (
     ),
     Bug(
         "restart-forgets-applied-membership",
-        "member/replica/raft_node.py",
+        "member/directory/raft_node.py",
         "storage.set_applied_conf_state(applied.conf_state)",
         "pass",
     ),
@@ -452,7 +452,7 @@ FORMER_BUGS: Final = (
     ),
     Bug(
         "interrupted-deletion-survives-recovery",
-        "member/replica/open_member.py",
+        "member/directory/open_member.py",
         "remove_rows_above(backend, store.revision)",
         "0",
         mode="program",
@@ -503,7 +503,7 @@ FORMER_BUGS: Final = (
     ),
     Bug(
         "interrupted-replacement-is-not-resumed",
-        "member/cluster/joining.py",
+        "member/startup/joining.py",
         "members.append(lost)",
         "pass",
         mode="program",
@@ -543,7 +543,7 @@ FORMER_BUGS: Final = (
     ),
     Bug(
         "forcing-discards-newer-survivor",
-        "member/unattended/forcing.py",
+        "member/startup/forcing.py",
         "if report.log_end > own.log_end or ",
         "if ",
         mode="program",
@@ -551,28 +551,28 @@ FORMER_BUGS: Final = (
     ),
     Bug(
         "only-the-forced-member-protects-a-longer-log",
-        "member/unattended/relations.py",
+        "member/startup/relations.py",
         "missed.fork if missed and not",
         "missed.fork if missed and missed.member_id == later.member_id and not",
         mode="program",
     ),
     Bug(
         "second-forcing-forgets-the-first",
-        "member/unattended/forcing.py",
+        "member/startup/forcing.py",
         "accepted), own.epoch,",
         "accepted), None,",
         mode="program",
     ),
     Bug(
         "longest-log-never-learns-the-term",
-        "member/unattended/vote_floor.py",
+        "member/directory/vote_floor.py",
         " or log_end_of(node) >= self.log_end\n            return message.term > self.term and is_safe",
         "\n            return message.term > self.term and is_safe",
         mode="program",
     ),
     Bug(
         "forked-member-catches-up-forever",
-        "member/replica/term_starts.py",
+        "member/directory/term_starts.py",
         "return any(0 < entry.term",
         "return False and any(0 < entry.term",
         mode="program",
@@ -600,7 +600,7 @@ FORMER_BUGS: Final = (
     ),
     Bug(
         "removed-member-stops-its-old-cluster",
-        "member/unattended/relations.py",
+        "member/startup/relations.py",
         "return is_removed and report.cluster_id",
         "return False and report.cluster_id",
         mode="program",

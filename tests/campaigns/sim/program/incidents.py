@@ -17,7 +17,7 @@ import httpx
 import trio
 
 from dualmode import EtcdError
-from dualmode.member.replica import dropped_writes
+from dualmode.member.directory import dropped_writes
 from tests.campaigns.sim.program.faults import Faults
 from tests.campaigns.sim.program.liveness import QUORUM_SECONDS, check_quorum_serves, keep_trying
 from tests.campaigns.sim.program.procedures import FORCE, Operator, log_end

@@ -17,8 +17,8 @@ import trio
 
 from dualmode import AsyncClient
 from dualmode.client.status import CallError
-from dualmode.member.replica import store_directories
-from dualmode.member.replica.start_checks import StoredState
+from dualmode.member.directory import store_directories
+from dualmode.member.directory.start_checks import StoredState
 from dualmode.member.state.paused_entry import PausedEntry
 from tests.campaigns.sim.files import Directory, File
 from tests.campaigns.sim.program.faults import Faults

@@ -1,0 +1,238 @@
+"""Start a member that an operator manages: its options name its cluster, and it exits if its data is unusable."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, nullcontext, suppress
+from functools import partial
+from typing import Final
+
+import trio
+
+from dualmode import datadir
+from dualmode.config.settings import MemberSettings
+from dualmode.edge.mux import MuxBuilder, text_route
+from dualmode.edge.tls import ClientTlsOptions
+from dualmode.errors import DualmodeError, PeerError, StartError
+from dualmode.http.interface import RequestHead
+from dualmode.member.directory.open_member import Bootstrap
+from dualmode.member.directory.start_checks import check_has_never_run
+from dualmode.member.manual.replacement_record import ReplacementRecord
+from dualmode.member.peering import Peering
+from dualmode.member.server import MemberServer
+from dualmode.member.startup import forcing
+from dualmode.member.startup.joining import Replacer, check_is_new, check_own_urls, join
+from dualmode.member.startup.opening import Opened, open_data
+from dualmode.member.startup.relations import Relation, has_admitted, relation, share_cluster
+from dualmode.member.startup.reporter import (
+    empty_report,
+    fetch_report,
+    report_route,
+    running_report,
+    starting_report,
+)
+from dualmode.member.startup.reports import REPORT_PATH, Report
+from dualmode.member.startup.survey import Survey
+from dualmode.member.state.identity import member_id
+from dualmode.peer.client import PeerClient
+from dualmode.peer.data_dir_identity import Conflict
+from dualmode.peer.failures import Failure, FailureKind
+from dualmode.peer.remote_peer import RemotePeer
+from dualmode.raft import Message
+from dualmode.raft.log_end import LogEnd
+from dualmode.runtime import log
+from dualmode.serving import Serving
+from dualmode.status.metrics import Bindings
+from dualmode.storage.directory_lock import DirectoryLock, lock_if_exists
+from dualmode.storage.wal.files import list_segments
+from dualmode.urls import Url
+
+_COMPARISON_PAUSE_SECONDS: Final = 1.0
+_REJOIN: Final = "move the data directory aside, run `member add`, and start with --initial-cluster-state existing"
+
+_log = log.get("member")
+
+
+class AnyAddresses:
+    """The `Addresses` of a member that, like etcd, uses whichever its member list has."""
+
+    async def check(self, url: Url) -> None:
+        """Allow every address."""
+
+    async def is_configured(self, url: Url) -> bool:
+        return True
+
+    def note_caller(self, head: RequestHead) -> None:
+        """Do nothing."""
+
+
+class Unsupervised:
+    """The `Supervision` of a manual member, which reports to its peers and keeps track of the epoch."""
+
+    def __init__(self, settings: MemberSettings, member: MemberServer, data: Opened) -> None:
+        self._replaces_lost_member = settings.cluster.replace_lost_member
+        self._empty = empty_report(settings)
+        self._member = member
+        self._data_dirs = data.data_dirs
+        self._tracker = data.tracker
+
+    def admits(self, message: Message) -> bool:
+        return True
+
+    def report(self) -> Report:
+        return running_report(self._empty, self._member, self._data_dirs)
+
+    def bindings(self) -> Bindings:
+        return {}
+
+    async def run(self, peering: Peering) -> None:
+        async with trio.open_nursery() as nursery:
+            if self._replaces_lost_member:
+                nursery.start_soon(peering.become_voter)
+            while not peering.removed.is_set():
+                await peering.met_stranger.wait()
+                await self._compare_epochs(peering)
+                await trio.sleep(_COMPARISON_PAUSE_SECONDS)
+
+    async def _compare_epochs(self, peering: Peering) -> None:
+        """Adopt the epoch in which this member was added, or stop if a new cluster was forced without it."""
+        reports: dict[RemotePeer, Report] = {}
+
+        async def query(peer: RemotePeer) -> None:
+            for url in peer.urls:
+                with suppress(PeerError):
+                    if report := await fetch_report(peering.client, url):
+                        reports[peer] = report
+                    break
+
+        peers = list(peering.transport.peers.values())
+        strangers = [one for one in peers if one.has_other_epoch or one.is_address_taken]
+        async with trio.open_nursery() as nursery:
+            for peer in peers if strangers else ():  # The others may know that a stranger was removed.
+                nursery.start_soon(query, peer)
+        survey = Survey(tuple(reports.values())).without_outcasts(self.report())
+        await self._tracker.set_epoch(survey.epoch_of(self.report()))
+        own = self.report()
+        for peer in filter(reports.__contains__, strangers):
+            report = reports[peer]
+            # A follower may simply not have applied this member's addition yet.
+            is_certain = own.member_id in report.removed or (report.is_leader and own.lists(own.member_id))
+            if is_certain and report in survey.successors_of(own) and relation(report, own) is Relation.LATER_EPOCH:
+                _log.error(f"a new cluster was forced without this member. To join it, {_REJOIN}", seen_at=report.name)
+                peering.on_removed()
+            elif (
+                peer.has_other_epoch
+                and report.epoch != own.epoch
+                and not (share_cluster(own, report) and has_admitted(own, report))
+            ):
+                peer.warn(Failure(Conflict.EPOCH.value, FailureKind.REJECTED))
+
+    async def until_ready(self) -> None:
+        """Return immediately."""
+
+
+class ManualStarter:
+    """The `Starter` of a member without --cluster-hosts."""
+
+    def __init__(self, settings: MemberSettings) -> None:
+        self.addresses = AnyAddresses()
+        self._settings = settings
+        self._lock: DirectoryLock | None = None
+
+    def explanation(self) -> None:
+        return None
+
+    async def run_process(self, run_once: Callable[[], Awaitable[None]]) -> None:
+        # The lock is taken before any decision is based on the directory's contents.
+        with lock_if_exists(self._settings.member_dir) as self._lock:
+            await run_once()
+
+    def serving_probes(self, serving: Serving) -> AbstractAsyncContextManager[None]:
+        return nullcontext()
+
+    async def prepare(self, serving: Serving, client: PeerClient) -> Opened:
+        settings = self._settings
+        bootstrap = await _bootstrap(settings, serving, client)
+        empty = empty_report(settings)
+        if list_segments(settings.wal_dir) and forcing.is_flag_pending(settings):
+            datadir.identify(datadir.read_listing(settings.data_dir, settings.wal_dir))
+            own = forcing.inspect_data(settings, empty)
+            await _responding(serving, partial(forcing.refuse_if_restored_together, settings, own, client), own)
+            if forcing.is_flag_pending(settings):
+                forcing.begin_epoch(settings, empty, LogEnd())
+        data = await open_data(settings, client, bootstrap, self._lock)
+        if data.data_dirs.epoch is not None:
+            own = starting_report(empty, data.member, data.data_dirs, settings.core.max_learners)
+            with trio.CancelScope(shield=True):  # Only the caller closes the data.
+                await data.tracker.set_epoch(forcing.begun_epoch(own))
+        return data
+
+    def supervise(self, member: MemberServer, data: Opened) -> Unsupervised:
+        return Unsupervised(self._settings, member, data)
+
+
+async def _bootstrap(settings: MemberSettings, serving: Serving, client: PeerClient) -> Bootstrap:
+    """Determine the cluster that a new member creates or joins. A member that has a log needs none."""
+    cluster = settings.cluster
+    if list_segments(settings.wal_dir):
+        return Bootstrap("", {}, "")
+    check_has_never_run(settings.member_dir, settings.wal_dir)  # before joining, which may replace a member
+    members = {name: tuple(map(str, urls)) for name, urls in cluster.initial_cluster.items()}
+    discovery, advertised = cluster.discovery, tuple(map(str, cluster.advertise_peer_urls))
+    if discovery.url:
+        raise StartError(
+            "--discovery needs etcd's v2 discovery service, which members do not support: use --discovery-endpoints "
+            "with --discovery-token (v3), --discovery-srv, or --initial-cluster"
+        )
+    if discovery.srv_domain:
+        from dualmode.member.manual.discovery import members_by_srv  # deferred: it imports the whole client
+
+        members = await members_by_srv(settings.name, cluster.advertise_peer_urls, discovery)
+    if discovery.endpoints and not cluster.is_existing:
+        from dualmode.member.manual.discovery import members_by_service
+
+        own_id = member_id(advertised, discovery.token)
+        members = await members_by_service(settings.name, own_id, advertised, discovery)
+        return Bootstrap(settings.name, members, discovery.token)
+    await check_own_urls(settings.name, members, advertised)
+    if cluster.is_existing:
+        record = ReplacementRecord(settings.data_dir)
+        replacer = _lost_member_replacer(settings, client, record) if cluster.replace_lost_member else None
+        joined = await join(settings.name, members, client, replacer=replacer)
+        record.delete()  # The member is listed, so any later removal is the operator's.
+        return Bootstrap(settings.name, members, cluster.token, joined)
+    if len(members) > 1:
+        await _responding(serving, partial(check_is_new, settings.name, members, cluster.token, client))
+    return Bootstrap(settings.name, members, cluster.token)
+
+
+async def _responding(serving: Serving, check: Callable[[], Awaitable[object]], own: Report | None = None) -> None:
+    """Run `check` while refusing the peers' requests, so that members that start together do not wait for each other.
+
+    etcd, too, takes any response other than a member list to mean that this member knows nothing. Only the
+    report `own` is served, if there is one.
+    """
+    builder = MuxBuilder().path(REPORT_PATH.encode(), report_route(lambda: own, lambda head: None))
+    mux = builder.fallback(text_route(503, "the member has not started yet\n")).build()
+    refusal: DualmodeError | None = None
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(serving.run_interim_peers, mux)
+        try:
+            await check()
+        except DualmodeError as error:  # The nursery would wrap it in a group.
+            refusal = error
+        nursery.cancel_scope.cancel()
+    if refusal is not None:
+        raise refusal
+
+
+def _lost_member_replacer(settings: MemberSettings, client: PeerClient, record: ReplacementRecord) -> Replacer:
+    from dualmode.member.manual.replacing import LostMemberReplacer  # deferred: it imports the whole client
+
+    tls = settings.serving.tls
+    client_tls = ClientTlsOptions(
+        trusted_ca_file=tls.trusted_ca_file,
+        cert_file=tls.client_cert_file or tls.cert_file,
+        key_file=tls.client_key_file or tls.key_file,
+    )
+    return LostMemberReplacer(client, client_tls, record)

@@ -1,0 +1,131 @@
+"""Export the data directory of a stopped member as an etcd snapshot.
+
+After a crash the store lags behind the write-ahead log, so the missing entries are applied to a temporary copy of the
+store first. The source is never modified.
+
+Every entry in the log is applied, as with --force-new-cluster. The commit index on disk can be lower than what the
+member acknowledged, so stopping there would lose writes.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import tempfile
+import time
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from dualmode.config.settings import AuthSettings
+from dualmode.errors import StartError, StorageError
+from dualmode.member.auth.assembly import make_management
+from dualmode.member.directory.open_member import OpenMember
+from dualmode.member.lease.lessor import AppliedLeases, Lessor, minimum_ttl_seconds
+from dualmode.member.offline.copying import open_copy
+from dualmode.member.offline.restoring import ProgressCallback, check_file
+from dualmode.member.snapshots.conf_state import encode_conf_state
+from dualmode.member.state import requests
+from dualmode.member.state.alarms import Alarms
+from dualmode.member.state.applier import Applier
+from dualmode.member.state.cluster.membership import Membership
+from dualmode.member.state.headers import ResponseHeaders
+from dualmode.raft import EntryType
+from dualmode.runtime import platform
+from dualmode.runtime.directories import sync_directory
+from dualmode.storage.bbolt.dump import Dump
+from dualmode.storage.bbolt.files import open_mapped
+from dualmode.storage.bbolt.writer import Writer
+from dualmode.storage.mvcc import rows
+
+#: Entries per apply batch.
+_BATCH_ENTRIES: Final = 1000
+#: The default. It determines the minimum TTL of the leases that the remaining entries grant.
+_ELECTION_TIMEOUT_SECONDS: Final = 1.0
+
+
+@dataclass(frozen=True, slots=True)
+class Exported:
+    """The result of an export."""
+
+    revision: int
+    records: int
+    #: Entries that were only in the write-ahead log.
+    replayed_entries: int
+    #: Those of them that a member of a larger cluster had not recorded as committed.
+    unconfirmed_entries: int
+
+
+def export_member(member_dir: Path, wal_dir: Path, target: Path, progress: ProgressCallback) -> Exported:
+    """Write the member's data to the snapshot file `target`, which appears only once it is complete.
+
+    The caller must hold the lock of `member_dir`. Raises StartError for an unusable `target`, and StorageError if the
+    data is damaged or the disk is full.
+    """
+    if target.is_dir() or any(
+        target.resolve().is_relative_to(directory.resolve()) for directory in (member_dir, wal_dir)
+    ):
+        raise StartError(f"cannot export to {target}: specify a file outside of {member_dir} and {wal_dir}")
+    try:
+        with tempfile.TemporaryDirectory(prefix=".export-", dir=target.parent) as scratch:
+            file = Path(scratch, "snapshot")
+            opened = open_copy(member_dir, wal_dir, Path(scratch), Path(scratch, "wal"), progress)
+            try:
+                applied, last = opened.store.applied_index, opened.raft_storage.last_index()
+                is_sole_voter = opened.conf_state.voters == (opened.member_id,)
+                committed = last if is_sole_voter else max(applied, opened.raft_storage.initial_state()[0].commit)
+                _apply_log(opened, progress)
+                _write_snapshot(opened, file, progress)
+                state = opened.store.state
+            finally:
+                opened.close()
+            file.replace(target)
+            sync_directory(target.parent)
+    except OSError as error:
+        raise StorageError(f"cannot export to {target}: {error.strerror}") from error
+    return Exported(state.revision, state.record_count, last - applied, last - committed)
+
+
+def _apply_log(opened: OpenMember, progress: ProgressCallback) -> None:
+    """Apply the requests that the store lacks. Membership changes are skipped, since a restore discards the members."""
+    store, log = opened.store, opened.raft_storage
+    lessor = Lessor(minimum_ttl_seconds(_ELECTION_TIMEOUT_SECONDS), None)
+    lessor.load(store.leases.all())
+    applier = Applier(
+        store,
+        AppliedLeases(lessor, time.monotonic),
+        Alarms(store),
+        Membership(store),
+        ResponseHeaders(opened.cluster_id, opened.member_id),
+        make_management(store, AuthSettings(), time.monotonic),
+    )
+    first, end = store.applied_index + 1, log.last_index() + 1
+    progress("applying the write-ahead log", None)
+    for index in range(first, end, _BATCH_ENTRIES):
+        entries = log.entries(index, min(index + _BATCH_ENTRIES, end))
+        store.begin_batch()
+        for entry in entries:
+            if entry.type == EntryType.NORMAL and entry.data:
+                decoded = requests.decode(entry.data)
+                applier.apply(decoded.request, decoded.caller, entry.index)
+        store.end_batch(entries[-1].index, entries[-1].term)
+        progress("applying the write-ahead log", store.applied_index - first + 1)
+
+
+def _write_snapshot(opened: OpenMember, path: Path, progress: ProgressCallback) -> None:
+    """Write and sync the database and its SHA-256, then check the file."""
+    progress("writing the snapshot", None)
+    path.touch(mode=0o600)
+    view = opened.backend.view(rows.RECORDS)
+    try:
+        with path.open("r+b") as file:
+            dump = Dump(view, encode_conf_state(opened.conf_state))
+            for _ in dump.write(Writer(file)):
+                progress("writing the snapshot", dump.records_written)
+            file.seek(0)
+            file.write(hashlib.file_digest(file, "sha256").digest())
+            file.flush()
+            platform.sync_file(file.fileno())
+    finally:
+        view.close()
+    with open_mapped(path) as mapped:
+        check_file(mapped, progress)

@@ -1,0 +1,167 @@
+"""Decide whether --force-new-cluster may take effect, record its epoch, and describe data that is not open."""
+
+from __future__ import annotations
+
+import secrets
+from contextlib import suppress
+from dataclasses import replace
+from typing import Final
+
+import trio
+
+from dualmode.api import etcdserverpb
+from dualmode.config.settings import MemberSettings
+from dualmode.errors import PeerError
+from dualmode.member.cluster.admission import name_order
+from dualmode.member.directory import store_directories
+from dualmode.member.directory.data_dir_record import new_record, read_record, write_record
+from dualmode.member.directory.epoch_record import read_epoch, write_epoch
+from dualmode.member.directory.start_checks import StoredState
+from dualmode.member.startup.relations import share_cluster, succeeds
+from dualmode.member.startup.reporter import fetch_report
+from dualmode.member.startup.reports import Report, State
+from dualmode.member.startup.survey import Survey
+from dualmode.peer.client import PeerClient
+from dualmode.peer.epoch import Epoch, bounded
+from dualmode.raft import ConfChangeType, Entry, EntryType, decode_change
+from dualmode.raft.log_end import LogEnd
+from dualmode.runtime import log
+
+#: How long a restored member that has the flag looks for members that were restored with it.
+RESTORED_PEERS_SECONDS: Final = 5.0
+_POLL_SECONDS: Final = 0.25
+
+_log = log.get("member")
+
+
+def inspect_data(settings: MemberSettings, empty: Report) -> Report:
+    """Return the report on the data with which a forced cluster would begin, without opening it for writing.
+
+    The caller holds the lock on the directory. Raises `StorageError` or `StartError` if no cluster can be forced on it.
+    """
+    return _inspect(settings, empty)[0]
+
+
+def begin_epoch(settings: MemberSettings, empty: Report, accepted: LogEnd) -> None:
+    """Record that a new cluster is about to be forced, in place of logs up to `accepted`. Raises like `inspect_data`.
+
+    This precedes the forcing, so that no crash leaves a forced cluster without its epoch.
+    """
+    set_flag_used(settings, False)  # This also gives a data directory of an earlier release its ID.
+    own, known_ids = _inspect(settings, empty)
+    removed = frozenset(known_ids - {own.member_id})
+    epoch = Epoch(secrets.token_hex(8), max(own.log_end, accepted), own.epoch, own.member_id, removed)
+    write_epoch(settings.member_dir, own.data_dirs[own.member_id], bounded(epoch))
+
+
+def begun_epoch(own: Report) -> Epoch | None:
+    """Return this member's epoch, or its parent if the start that recorded it ended before it removed the others.
+
+    The member list must include the log's removals.
+    """
+    epoch = own.epoch
+    while epoch and epoch.member_id == own.member_id and any(map(own.lists, epoch.removed)):
+        epoch = epoch.parent
+    return epoch
+
+
+def _inspect(settings: MemberSettings, empty: Report) -> tuple[Report, set[int]]:
+    """Return the report on the data, and all member IDs that its store or its log names."""
+    record = read_record(settings.member_dir)
+    stored = StoredState.read(store_directories.select(settings.member_dir, settings.wal_dir))
+    recovered = stored.read_log(settings.wal_dir)
+    metadata = etcdserverpb.Metadata.FromString(recovered.metadata)
+    last_term = recovered.entries[-1].term if recovered.entries else recovered.snapshot_term
+    is_complete = recovered.lost_end is None and recovered.last_index >= stored.applied_index
+    report = replace(
+        empty,
+        state=State.STARTING if is_complete else State.DAMAGED,
+        has_lost_log_end=not is_complete,
+        cluster_id=metadata.ClusterID,
+        member_id=metadata.NodeID,
+        term=recovered.hard_state[0] if recovered.hard_state else 0,
+        log_end=max(LogEnd(last_term, recovered.last_index), LogEnd(stored.applied_term, stored.applied_index)),
+        applied_index=stored.applied_index,
+        committed=LogEnd(stored.applied_term, stored.applied_index),
+        removed=frozenset(stored.removed_ids),
+        data_dirs={**record.peers, metadata.NodeID: record.own.id} if record else {},
+        epoch=read_epoch(settings.member_dir, record.own.id) if record else None,
+    )
+    entries = (Entry(EntryType(one.type), one.term, one.index, one.data) for one in recovered.entries if one.type)
+    changes = [change for entry in entries for change in decode_change(entry).as_v2().changes]
+    removed = {change.node_id for change in changes if change.type == ConfChangeType.REMOVE_NODE}
+    report = replace(report, members=tuple(member for member in stored.members if member.id not in removed))
+    known_ids = {*stored.removed_ids, *(member.id for member in stored.members), *(one.node_id for one in changes)}
+    return replace(report, epoch=begun_epoch(report)), known_ids
+
+
+def is_flag_pending(settings: MemberSettings) -> bool:
+    """Return whether --force-new-cluster is set and has not been used. Raises `StorageError`."""
+    record = read_record(settings.member_dir)
+    return settings.cluster.force_new_cluster and not (record and record.forced_new_cluster)
+
+
+def set_flag_used(settings: MemberSettings, is_used: bool) -> None:
+    """Record whether --force-new-cluster counts as used. Raises `StorageError`."""
+    record = read_record(settings.member_dir) or new_record(None)
+    write_record(settings.member_dir, replace(record, forced_new_cluster=is_used))
+
+
+async def refuse_if_restored_together(settings: MemberSettings, own: Report, client: PeerClient) -> bool:
+    """Refuse the flag at the first start after a restore if a peer was restored too, and return whether it was.
+
+    The flag is then left over from an earlier recovery. Raises `StorageError`.
+    """
+    record = read_record(settings.member_dir)
+    urls = [url for member in own.members if member.id != own.member_id for url in member.peer_urls]
+    if not (record and record.is_fresh and urls):
+        return False
+
+    found = trio.Event()
+
+    async def ask(url: str) -> None:
+        while True:
+            with suppress(PeerError):
+                report = await fetch_report(client, url)
+                cluster_id, members = (report.cluster_id, report.members) if report else await client.members(url)
+                # A member of the cluster from before the restore would know this one's client URLs.
+                if cluster_id == own.cluster_id and any(m.id == own.member_id and not m.client_urls for m in members):
+                    found.set()
+            await trio.sleep(_POLL_SECONDS)
+
+    async with trio.open_nursery() as nursery:
+        for url in urls:
+            nursery.start_soon(ask, url)
+        with trio.move_on_after(RESTORED_PEERS_SECONDS):
+            await found.wait()
+        nursery.cancel_scope.cancel()
+    if found.is_set():
+        refuse_flag(settings, "other members were restored together with this one")
+    return found.is_set()
+
+
+def refuse_flag(settings: MemberSettings, reason: str) -> None:
+    """Record that --force-new-cluster has no effect, so that it cannot take one later. Raises `StorageError`."""
+    _log.warning("refusing --force-new-cluster: remove it from the configuration", reason=reason)
+    set_flag_used(settings, True)
+
+
+def survivors(own: Report, survey: Survey) -> list[Report]:
+    """Return the reports of the other members on which this cluster could be forced, with the longest log first."""
+    others = (report for report in survey.reports if report.is_forceable and share_cluster(report, own))
+    current = (report for report in others if not succeeds(own, report) and report.member_id not in own.removed)
+    return sorted(current, key=lambda report: report.log_end, reverse=True)
+
+
+def better_survivor(own: Report, survey: Survey) -> Report | None:
+    """Return the member on which the cluster should be forced instead, if one is visible.
+
+    That is the one with the longest log. Of equal members that were all given the flag, it is the first by name.
+    """
+    for report in survivors(own, survey):
+        is_preferred = report.is_forcing and report.log_end == own.log_end
+        if report.log_end > own.log_end or succeeds(report, own) or own.member_id in report.removed:
+            return report
+        if is_preferred and name_order(report.name) < name_order(own.name):
+            return report
+    return None

@@ -1,0 +1,147 @@
+"""Describe this member to the others, at every stage from an empty data directory to a running member."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import secrets
+from collections.abc import Callable
+from dataclasses import replace
+
+from dualmode.config.settings import MemberSettings
+from dualmode.errors import PeerError
+from dualmode.http.interface import RequestHead
+from dualmode.member.directory import term_starts
+from dualmode.member.directory.open_member import OpenMember
+from dualmode.member.directory.vote_floor import is_only_learner, log_end_of
+from dualmode.member.server import MemberServer
+from dualmode.member.startup.reports import REPORT_PATH, Report, State
+from dualmode.member.state.buckets import BucketRows
+from dualmode.member.state.cluster.conf_changes import change_members
+from dualmode.member.state.cluster.membership import Membership
+from dualmode.peer.client import PeerClient
+from dualmode.peer.data_dir_identity import KnownDataDirs
+from dualmode.peer.responses import JSON, TEXT
+from dualmode.peer.routes import Endpoint
+from dualmode.raft import ConfChange, EntryType, decode_change
+from dualmode.raft.log_end import LogEnd
+
+
+class _ScratchRows:
+    """The rows of a store for a `Membership`, which keeps its changes in memory as well. Writes are discarded."""
+
+    def __init__(self, store: BucketRows) -> None:
+        self._store = store
+
+    def bucket_get(self, bucket: bytes, key: bytes) -> bytes | None:
+        return self._store.bucket_get(bucket, key)
+
+    def bucket_rows(self, bucket: bytes) -> list[tuple[bytes, bytes]]:
+        return self._store.bucket_rows(bucket)
+
+    def bucket_put(self, bucket: bytes, key: bytes, value: bytes) -> None:
+        """Do nothing."""
+
+    def bucket_delete(self, bucket: bytes, key: bytes) -> None:
+        """Do nothing."""
+
+
+def empty_report(settings: MemberSettings) -> Report:
+    """Return the report of a new process with these settings and no data."""
+    cluster, unattended = settings.cluster, settings.cluster.unattended
+    location = unattended.restore_from if unattended else ""
+    return Report(
+        settings.name,
+        tuple(map(str, cluster.advertise_peer_urls)),
+        run=secrets.token_hex(8),
+        size=unattended.size if unattended else 0,
+        token=cluster.token,
+        backups=hashlib.sha256(location.encode(errors="replace")).hexdigest() if location else "",
+        forbids_empty=bool(unattended and unattended.forbids_empty),
+        hosts=tuple(host.address for host in unattended.hosts) if unattended else (),
+        has_force_flag=cluster.force_new_cluster,
+    )
+
+
+def starting_report(empty: Report, opened: OpenMember, data_dirs: KnownDataDirs, max_learners: int) -> Report:
+    """Return the report of a member whose data is open but which takes no part in Raft yet.
+
+    After a crash the store can be far behind the log, so this describes it as it will be once that is replayed.
+    """
+    storage, membership = opened.raft_storage, Membership(_ScratchRows(opened.store), max_learners)
+    (term, _, committed), last_index = storage.initial_state()[0], storage.last_index()
+    applied_index, starts = opened.store.applied_index, list(term_starts.decode(term_starts.read(opened.store)))
+    for entry in storage.entries(applied_index + 1, committed + 1) if committed > applied_index else ():
+        if entry.type != EntryType.NORMAL and isinstance(change := decode_change(entry), ConfChange):
+            change_members(membership, change)
+        if not starts or entry.term > starts[-1].term:
+            starts += [LogEnd(storage.term(entry.index - 1), entry.index - 1), LogEnd(entry.term, entry.index)]
+    applied_index = max(committed, applied_index)
+    unapplied = storage.entries(applied_index + 1, last_index + 1) if last_index > applied_index else ()
+    return replace(
+        _with_store(empty, opened, membership, data_dirs),
+        state=State.STARTING,
+        applied_index=applied_index,
+        is_only_learner=is_only_learner(opened.member_id, membership.members(), unapplied),
+        term=term,
+        log_end=LogEnd(storage.term(last_index), last_index),
+        committed=LogEnd(storage.term(applied_index), applied_index),
+        term_starts=tuple(starts),
+    )
+
+
+def running_report(empty: Report, member: MemberServer, data_dirs: KnownDataDirs) -> Report:
+    """Return the report of a running member."""
+    node, next_index = member.replica.node, member.store.applied_index + 1
+    is_installing_snapshot = next_index < node.core.log.first_index()
+    unapplied = node.core.log.scan(next_index, node.last_index + 1)
+    return replace(
+        _with_store(empty, member.opened, member.membership, data_dirs),
+        state=State.RUNNING,
+        term=node.term,
+        log_end=log_end_of(node),
+        is_leader=member.replica.is_leader,
+        is_only_learner=not is_installing_snapshot and is_only_learner(node.id, member.membership.members(), unapplied),
+        # Only committed entries count, because a later leader may make a follower drop the others.
+        reached={one: min(of.match, node.committed) for one, of in node.status().progress.items() if one != node.id},
+        has_leader=member.replica.has_leader,
+        committed=term_starts.committed_of(node),
+        term_starts=term_starts.decode(term_starts.read(member.store)),
+    )
+
+
+def _with_store(empty: Report, opened: OpenMember, membership: Membership, data_dirs: KnownDataDirs) -> Report:
+    return replace(
+        empty,
+        cluster_id=opened.cluster_id,
+        member_id=opened.member_id,
+        applied_index=opened.store.applied_index,
+        members=tuple(membership.members()),
+        removed=frozenset(membership.removed),
+        data_dirs={**data_dirs.known, opened.member_id: data_dirs.own.id},
+        epoch=data_dirs.epoch,
+    )
+
+
+async def fetch_report(
+    client: PeerClient, url: str, server_name: str = "", headers: dict[str, str] | None = None
+) -> Report | None:
+    """Return the report of the member at `url`, or None if it has none, as etcd does. Raises `PeerError`."""
+    fields = await client.get_optional(url, REPORT_PATH, server_name, headers)
+    try:
+        return None if fields is None else Report.from_json(fields)
+    except ValueError as error:
+        raise PeerError(f"{url}: {error}") from None
+
+
+def report_route(current: Callable[[], Report | None], on_caller: Callable[[RequestHead], None]) -> Endpoint:
+    """Return the route that serves the `current` report, which is None while the data is being opened or changed."""
+
+    async def respond(head: RequestHead, body: bytes) -> tuple[int, bytes, str]:
+        on_caller(head)
+        report = current()
+        if report is None:
+            return 503, b"the member is opening its data", TEXT
+        return 200, json.dumps(report.to_json()).encode(), JSON
+
+    return Endpoint(respond)

@@ -1,0 +1,73 @@
+"""The parts of a member's life cycle that depend on whether an operator or the member itself looks after it."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractAsyncContextManager
+from typing import Protocol
+
+from dualmode.diagnosis.observation import Explanation
+from dualmode.http.interface import RequestHead
+from dualmode.member.peering import Peering
+from dualmode.member.server import MemberServer
+from dualmode.member.startup.opening import Opened
+from dualmode.member.startup.reports import Report
+from dualmode.peer.client import PeerClient
+from dualmode.raft import Message
+from dualmode.serving import Serving
+from dualmode.status.metrics import Bindings
+from dualmode.urls import Url
+
+
+class Supervision(Protocol):
+    """What accompanies one run of a member."""
+
+    def admits(self, message: Message) -> bool:
+        """Return whether the member may receive a Raft message."""
+
+    def report(self) -> Report:
+        """Return the member's current report to its peers."""
+
+    def bindings(self) -> Bindings:
+        """Return additional metrics."""
+
+    async def run(self, peering: Peering) -> None:
+        """Run the background work, once the replica runs."""
+
+    async def until_ready(self) -> None:
+        """Wait until the member, which has joined its cluster, may serve clients."""
+
+
+class Addresses(Protocol):
+    """The addresses with which a member deals."""
+
+    async def check(self, url: Url) -> None:
+        """Raise `OSError` unless the member may connect to `url`."""
+
+    async def is_configured(self, url: Url) -> bool:
+        """Return whether the operator has allowed a member at `url` to join."""
+
+    def note_caller(self, head: RequestHead) -> None:
+        """Take note of a request from another member."""
+
+
+class Starter(Protocol):
+    """The way in which a process gets the data to run with. One instance serves all its runs."""
+
+    @property
+    def addresses(self) -> Addresses: ...
+
+    def explanation(self) -> Explanation | None:
+        """Return an unattended member's part of the diagnosis, or None for a manual member."""
+
+    async def run_process(self, run_once: Callable[[], Awaitable[None]]) -> None:
+        """Lock the data directory and call `run_once`, repeatedly if the member replaces unusable data."""
+
+    def serving_probes(self, serving: Serving) -> AbstractAsyncContextManager[None]:
+        """Return the context of a run, which may serve the metrics listeners until the member is ready."""
+
+    async def prepare(self, serving: Serving, client: PeerClient) -> Opened:
+        """Return the open data, which the caller closes, once the member may run."""
+
+    def supervise(self, member: MemberServer, data: Opened) -> Supervision:
+        """Return the supervision for a member that runs on the result of `prepare`."""

@@ -1,0 +1,243 @@
+"""Importing an etcd data directory: store, log and identity, and errors for damage to each."""
+
+from __future__ import annotations
+
+import fcntl
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from google_crc32c import value as crc32c
+
+from dualmode import datadir
+from dualmode.api import etcdserverpb, snappb
+from dualmode.config.option import Mode
+from dualmode.errors import StartError, StorageError
+from dualmode.member.directory.open_member import Bootstrap, open_member
+from dualmode.member.offline.importing import import_data_dir
+from dualmode.member.snapshots.conf_state import decode_conf_state, encode_conf_state
+from dualmode.member.state.cluster.conf_changes import add_change, promote_change, remove_change, update_change
+from dualmode.member.state.cluster.membership import Membership
+from dualmode.peer.member import Member
+from dualmode.raft import ConfState, Entry, EntryType, HardState
+from dualmode.storage.wal import WriteAheadLog
+from tests.member.harness import running_member
+from tests.member.snapshots.etcd_dir import MEMBER, EtcdDir
+
+
+@pytest.fixture
+def etcd(tmp_path: Path) -> EtcdDir:
+    return EtcdDir(tmp_path / "etcd")
+
+
+@pytest.fixture
+def target(tmp_path: Path) -> Iterator[Path]:
+    return tmp_path / "imported"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("applied", "snapshot", "waiting"), [(10, 0, 0), (10, 8, 0), (6, 0, 4), (6, 5, 4), (2, 0, 8), (6, 8, 4)]
+)
+async def test_an_imported_member_starts_with_its_identity_and_data(
+    etcd: EtcdDir, target: Path, applied: int, snapshot: int, waiting: int
+) -> None:
+    """Entry 11 is in the log but uncommitted. As in etcd, a single member commits it once it leads again.
+
+    In the last case the database has not reached the log snapshot, so that is not a valid place to start reading.
+    `etcd.write` takes the applied, last, committed and snapshot indexes. Entries from 4 on are puts.
+    """
+    etcd.write(applied, 11, 10, snapshot)
+    imported = import_data_dir(etcd.path, target)
+    assert (imported.member_id, imported.cluster_id, imported.waiting_entries) == (MEMBER.id, 0xC0FFEE, waiting)
+    assert imported.members == 1
+    assert datadir.identify(datadir.read_listing(target)) is Mode.MEMBER
+    async with running_member(target) as member:
+        store = member.opened.store
+        assert (member.opened.member_id, member.opened.cluster_id) == (MEMBER.id, 0xC0FFEE)
+        assert sorted(kv[2:].split(b"\x10")[0] for kv in store.select(b"k", b"l")) == sorted(
+            b"k%d" % index for index in range(4, 12)
+        )
+        assert store.revision == 9
+        members = member.replica.applier.membership.members()
+        assert [(member.id, member.name) for member in members] == [(MEMBER.id, "old")]
+        assert members[0].client_urls == ("http://c:1",)
+        assert member.replica.applier.membership.cluster_version == "3.5.0"
+
+
+@pytest.mark.slow
+async def test_a_data_dir_of_etcd_3_7_is_imported_with_its_cluster_and_storage_versions(
+    etcd: EtcdDir, target: Path
+) -> None:
+    """The `meta` bucket also has a storage version, and the cluster keeps its own version."""
+    etcd.write(10, 11, 10, 8)
+    etcd.write_database(10, version=b"3.7.0")
+    import_data_dir(etcd.path, target)
+    async with running_member(target) as member:
+        membership = member.replica.applier.membership
+        assert (membership.cluster_version, membership.storage_version) == ("3.7.0", "3.7.0")
+        assert member.opened.store.get(b"k10") is not None
+
+
+@pytest.mark.slow
+async def test_a_promoted_member_stored_as_a_learner_is_imported_as_a_voter(etcd: EtcdDir, target: Path) -> None:
+    etcd.write(10, 10, 10)
+    etcd.write_database(10, isLearner=True)
+    import_data_dir(etcd.path, target)
+    async with running_member(target) as member:
+        assert [other.is_learner for other in member.replica.applier.membership.members()] == [False]
+
+
+MOVED = ("http://moved:2380",)
+MOVE = update_change(1, Member(MEMBER.id, MOVED))
+ADD_OTHER = add_change(2, Member(7, MOVED, is_learner=True))
+REMOVE_OTHER = remove_change(3, 7)
+
+
+def _imported_members(etcd, target):
+    import_data_dir(etcd.path, target)
+    opened = open_member(target / "member", target / "member" / "wal", Bootstrap("", {}, ""))
+    try:
+        return Membership(opened.store).members()
+    finally:
+        opened.close()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("changes", "applied", "expected"),
+    [
+        pytest.param([MOVE], 10, MOVED, id="applied"),
+        pytest.param([MOVE], 3, MEMBER.peer_urls, id="left for the first start"),
+        pytest.param([MOVE, promote_change(4, MEMBER.id)], 10, MOVED, id="before a promotion"),
+        pytest.param([ADD_OTHER, MOVE, REMOVE_OTHER], 10, MEMBER.peer_urls, id="rejected as the URL was taken"),
+        pytest.param([ADD_OTHER, REMOVE_OTHER, MOVE], 10, MOVED, id="after the URL was freed"),
+        pytest.param([ADD_OTHER, MOVE], 10, MOVED, id="after a rejected addition"),
+    ],
+)
+def test_an_update_of_peer_urls_that_the_database_lacks_is_taken_from_the_log(
+    changes, applied, expected, tmp_path, target
+):
+    etcd = EtcdDir(tmp_path / "etcd", changes)
+    etcd.write(applied, 10, 10)
+    assert [member.peer_urls for member in _imported_members(etcd, target)] == [expected]
+
+
+@pytest.mark.slow
+def test_an_update_of_peer_urls_that_the_database_lacks_is_taken_from_the_log_snapshot(etcd, target):
+    etcd.write(10, 10, 10, 8)
+    etcd.write_snap(8, peer_urls=MOVED)
+    assert [member.peer_urls for member in _imported_members(etcd, target)] == [MOVED]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_promoted", [False, True])
+def test_an_updated_learner_that_the_database_lists_as_a_voter_votes_only_if_promoted(is_promoted, tmp_path, target):
+    other = Member(7, ("http://other:2380",))
+    changes = [ADD_OTHER, update_change(5, other), *([promote_change(6, other.id)] if is_promoted else [])]
+    etcd = EtcdDir(tmp_path / "etcd", changes, [other])
+    etcd.write(10, 10, 10)
+    assert [member.is_learner for member in _imported_members(etcd, target)] == [not is_promoted, False]
+
+
+@pytest.mark.parametrize("is_volume", [False, True])
+def test_custom_wal_directories_are_supported(etcd: EtcdDir, target: Path, tmp_path: Path, is_volume: bool) -> None:
+    if is_volume:
+        (tmp_path / "new-wal" / "lost+found").mkdir(parents=True)
+    etcd.write(10, 10, 10)
+    etcd.wal_dir.rename(tmp_path / "old-wal")
+    import_data_dir(etcd.path, target, tmp_path / "old-wal", tmp_path / "new-wal")
+    assert list((tmp_path / "new-wal").glob("*.wal"))
+    assert not (target / "member" / "wal").exists()
+
+
+def test_invalid_source_and_target_directories_are_reported(etcd: EtcdDir, target: Path, tmp_path: Path) -> None:
+    with pytest.raises(StartError, match="is not an etcd data dir: there is no "):
+        import_data_dir(tmp_path, target)
+    etcd.write(10, 10, 10)
+    with pytest.raises(StartError, match="not empty or could not be read"):
+        import_data_dir(etcd.path, etcd.path)
+    with (etcd.snap_dir / "db").open("r+b") as database:
+        fcntl.flock(database, fcntl.LOCK_EX)
+        with pytest.raises(StorageError, match="in use by a running etcd: stop it first"):
+            import_data_dir(etcd.path, target)
+    assert not target.exists()
+
+
+def test_a_damaged_database_is_refused(etcd: EtcdDir, target: Path) -> None:
+    etcd.write(10, 10, 10)
+    with (etcd.snap_dir / "db").open("r+b") as database:
+        database.seek(2 * 4096)
+        database.write(b"\xff")
+    with pytest.raises(StorageError, match=r"integrity check failed: .*page 2"):
+        import_data_dir(etcd.path, target)
+    assert not target.exists()
+
+
+def test_a_log_that_ends_before_the_database_is_refused(etcd: EtcdDir, target: Path) -> None:
+    """`etcd.write` creates an etcd data directory from the applied, last and committed indexes."""
+    etcd.write(10, 8, 8)
+    with pytest.raises(StartError, match="it ends at entry 8, but the store has applied entry 10"):
+        import_data_dir(etcd.path, target)
+    assert not target.exists()
+
+
+def test_a_missing_snap_file_does_not_fail_the_import_while_the_log_is_complete(etcd: EtcdDir, target: Path) -> None:
+    """`etcd.write` takes the applied, last, committed and snapshot indexes. The import must not raise."""
+    etcd.write(10, 10, 10, 8)
+    path = etcd.write_snap(8)
+    # Without the file, the log is read from its first entry, which still exists.
+    path.unlink()
+    import_data_dir(etcd.path, target)
+
+
+@pytest.mark.parametrize(
+    ("content", "message"),
+    [
+        (b"\xff\xff", "not an etcd snapshot file"),
+        (snappb.snapshot(crc=1, data=b"x").SerializeToString(), "checksum mismatch"),
+        (
+            snappb.snapshot(crc=crc32c(b""), data=b"").SerializeToString(),
+            "the file name does not match its index 0 and term 0",
+        ),
+    ],
+)
+def test_a_damaged_snapshot_file_is_reported(etcd: EtcdDir, target: Path, content: bytes, message: str) -> None:
+    etcd.write(10, 10, 10, 8)
+    etcd.write_snap(8).write_bytes(content)
+    with pytest.raises(StorageError, match=rf"\.snap: {message}"):
+        import_data_dir(etcd.path, target)
+    assert not target.exists()
+
+
+@pytest.mark.slow
+def test_an_invalid_log_entry_fails_the_import(etcd: EtcdDir, target: Path) -> None:
+    """The database has applied entry 3, so the undecodable entry 4 would have to be replayed."""
+    etcd.snap_dir.mkdir(parents=True)
+    etcd.write_database(3)
+    log = WriteAheadLog.create(etcd.wal_dir, etcdserverpb.Metadata(NodeID=1, ClusterID=1).SerializeToString())
+    entries = [Entry(EntryType.NORMAL, 1, index, b"" if index < 4 else b"\xff\xff") for index in range(1, 5)]
+    log.append(entries, HardState(1, 0, 4))
+    log.sync()
+    log.close()
+    with pytest.raises(StorageError, match="entry 4 of the write-ahead log is not a valid etcd request"):
+        import_data_dir(etcd.path, target)
+    assert not target.exists()
+
+
+@pytest.mark.parametrize(
+    "conf_state",
+    [ConfState(), ConfState(voters=(1, 1 << 63)), ConfState((1,), (2,), (3,), (4,), True)],
+)
+def test_conf_state_round_trips_through_json(conf_state: ConfState) -> None:
+    assert decode_conf_state(encode_conf_state(conf_state)) == conf_state
+
+
+@pytest.mark.usefixtures("deep_recursion")
+def test_conf_state_json_matches_etcd() -> None:
+    text = b'{"voters":[8634260996663806492],"auto_leave":false}'
+    assert encode_conf_state(ConfState(voters=(8634260996663806492,))) == text
+    assert decode_conf_state(b'{"voters":null}') == ConfState()
+    for damaged in (b"", b"[]", b'{"voters":1}', b'{"voters":["x"]}', b"[" * 100_000):
+        with pytest.raises(StorageError, match="invalid confState"):
+            decode_conf_state(damaged)
