@@ -19,7 +19,7 @@ from dualmode.backups.format.segments import Contents, Mark, Segment, encode
 from dualmode.backups.locations.directory import Directory
 from dualmode.backups.restoring.past import Past
 from dualmode.backups.restoring.preparing import prepare
-from dualmode.ctl.progress import ProgressPrinter
+from dualmode.ctl.terminal.progress import ProgressPrinter
 from dualmode.storage.bbolt.writer import Writer
 
 _KEYS = 10_000

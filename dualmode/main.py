@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 from dualmode.errors import ConfigError, StartError
 
 if TYPE_CHECKING:
-    from dualmode.ctl.data_dirs import DataDirs
+    from dualmode.ctl.invocation.data_dirs import DataDirs
     from dualmode.start import Runner
 
 EXIT_SUCCESS = 0
@@ -34,7 +34,7 @@ _ETCD_PROXIES = ("grpc-proxy", "gateway")
 def console(run_mode: Runner | None = None) -> None:
     """Run the `dualmode` program and exit with its code. `run_mode` replaces `start.run`."""
     if os.getpid() == 1:
-        from dualmode.ctl.termination import exit_on_sigterm
+        from dualmode.ctl.terminal.termination import exit_on_sigterm
 
         exit_on_sigterm()
     _open_closed_standard_streams()
@@ -177,14 +177,14 @@ def _config(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
 
 
 def _certs(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
-    from dualmode.ctl.certs import main as certs_main
+    from dualmode.ctl.tls.certs import main as certs_main
 
     return certs_main(list(arguments))
 
 
 def _link_etcd(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
     from dualmode.ctl.etcd_links import LINK_ETCD
-    from dualmode.ctl.local_tools import run_tool
+    from dualmode.ctl.invocation.local_tools import run_tool
 
     return run_tool(LINK_ETCD, arguments)
 

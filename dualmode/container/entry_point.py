@@ -26,7 +26,7 @@ from dualmode.container import bitnami, data_dir, tools
 from dualmode.container.health import socket_path
 from dualmode.container.users import change_user, owner_of
 from dualmode.container.volumes import volumes_of
-from dualmode.ctl.termination import exit_on_sigterm
+from dualmode.ctl.terminal.termination import exit_on_sigterm
 from dualmode.errors import StartError
 from dualmode.runtime.ownership import permission_advice
 from dualmode.urls import Url

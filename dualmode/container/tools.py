@@ -18,7 +18,7 @@ from dualmode.container.users import become
 from dualmode.container.volumes import volumes_of
 from dualmode.ctl.command_line.commands import Invocation
 from dualmode.ctl.command_line.flags import PathRole, UsageError
-from dualmode.ctl.global_flags import options_of
+from dualmode.ctl.invocation.global_flags import options_of
 from dualmode.ctl.program import commands_of
 from dualmode.errors import DualmodeError
 from dualmode.runtime.directories import LOST_AND_FOUND
@@ -28,7 +28,7 @@ from dualmode.runtime.ownership import nearest_visible
 def named_paths(command: str, arguments: Sequence[str], environ: Mapping[str, str]) -> dict[Path, PathRole]:
     """Return the files and directories that a tool is given. There are none if its command line is invalid."""
     if command == "certs":
-        from dualmode.ctl.certs import CERTS  # slow to import
+        from dualmode.ctl.tls.certs import CERTS  # slow to import
 
         invocation = Invocation(command, CERTS, arguments)
     elif command in ("backup", "ctl", "snapshot"):

@@ -7,7 +7,7 @@ from importlib import import_module
 from typing import Final
 
 from dualmode.ctl.command_line.commands import Command
-from dualmode.ctl.global_flags import GLOBAL_FLAGS
+from dualmode.ctl.invocation.global_flags import GLOBAL_FLAGS
 from dualmode.runtime.garbage_collection import collector_paused
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from dualmode.ctl.call import Call
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import duration
 from dualmode.ctl.commands.completion import COMPLETION
@@ -12,7 +11,8 @@ from dualmode.ctl.commands.data_dirs import CHECK_DATA_DIR, DEFRAG_DATA_DIR, MIG
 from dualmode.ctl.commands.snapshots import HASH_KV, STATUS, restore_command
 from dualmode.ctl.commands.version import ETCDUTL_VERSION
 from dualmode.ctl.errors import bad_arguments
-from dualmode.ctl.global_flags import GLOBAL_FLAGS
+from dualmode.ctl.invocation.call import Call
+from dualmode.ctl.invocation.global_flags import GLOBAL_FLAGS
 
 
 def _refuse_to_save(call: Call, words: tuple[str, ...]) -> None:

@@ -7,16 +7,16 @@ import sys
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from dualmode.ctl.call import Call
 from dualmode.ctl.command_line.commands import Command, Invocation
 from dualmode.ctl.command_line.flags import UsageError
 from dualmode.ctl.errors import Exit, as_command_error
-from dualmode.ctl.global_flags import options_of
+from dualmode.ctl.invocation.call import Call
+from dualmode.ctl.invocation.global_flags import options_of
 from dualmode.errors import DualmodeError, RpcError
 from dualmode.runtime.ownership import permission_advice
 
 if TYPE_CHECKING:
-    from dualmode.ctl.data_dirs import LoadDataDirs
+    from dualmode.ctl.invocation.data_dirs import LoadDataDirs
 
 
 def commands_of(program: str) -> Command:
@@ -73,7 +73,7 @@ def _run(invocation: Invocation, program: str, load_data_dirs: LoadDataDirs) -> 
 
         is_down = CONNECTION_REFUSED in error.message and "," not in options.endpoints
         if not getattr(error, "may_have_left", True) and not is_down:
-            from dualmode.ctl.diagnosing import explain_waiting  # slow to import
+            from dualmode.ctl.diagnosis.queries import explain_waiting  # slow to import
 
             explain_waiting(options)
         raise

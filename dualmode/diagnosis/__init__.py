@@ -5,5 +5,5 @@
     comparison      all members' findings, and what `ctl` saw of the endpoints -> the cluster's findings
     pages           the recovery pages, for `dualmode help PROBLEM`
 
-Only `pages` and `document` do I/O. `member/diagnosis/` and `ctl/diagnosing.py` collect the facts.
+Only `pages` and `document` do I/O. `member/diagnosis/` and `ctl/diagnosis/queries.py` collect the facts.
 """

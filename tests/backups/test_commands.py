@@ -228,7 +228,7 @@ def test_a_backup_is_kept_even_if_its_metrics_file_cannot_be_written(member, tmp
         pauses.append(seconds)
         raise SystemExit(0)
 
-    monkeypatch.setattr("dualmode.ctl.commands.take.time.sleep", sleep)
+    monkeypatch.setattr("dualmode.ctl.backup.take.time.sleep", sleep)
     with pytest.raises(SystemExit):
         run_backup("take", tmp_path, "--every", "1h", "--endpoints", member.url)
     assert "the backup failed" not in capsys.readouterr().err

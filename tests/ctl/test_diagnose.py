@@ -3,7 +3,7 @@
 import pytest
 
 from dualmode.ctl.commands import diagnose
-from dualmode.ctl.local_listeners import exhaustion
+from dualmode.ctl.diagnosis.local_listeners import exhaustion
 from dualmode.ctl.program import main
 from dualmode.diagnosis.findings import Diagnosis, ListedMember, finding
 from dualmode.diagnosis.problems import Problem

@@ -16,8 +16,8 @@ from dualmode.client.status import CallError
 from dualmode.ctl.commands.top import TopState, rows
 from dualmode.ctl.etcdctl import CTL
 from dualmode.ctl.etcdutl import UTL
+from dualmode.ctl.invocation.session import Session
 from dualmode.ctl.program import main
-from dualmode.ctl.session import Session
 from dualmode.errors import Code
 
 

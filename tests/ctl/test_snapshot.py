@@ -12,7 +12,7 @@ import pytest
 from dualmode.api.snapshot_epochs import NO_EPOCHS
 from dualmode.client.core.snapshots import Saved
 from dualmode.ctl.program import main
-from dualmode.ctl.progress import ProgressPrinter
+from dualmode.ctl.terminal.progress import ProgressPrinter
 from dualmode.errors import StartError
 from tests.storage.bbolt.trees import written
 
@@ -214,7 +214,7 @@ def test_help_lists_the_subcommands(capsys: pytest.CaptureFixture[str]) -> None:
 def test_save_reads_etcdctl_environment_variables(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     calls: list[tuple[Any, ...]] = []
     monkeypatch.setattr(
-        "dualmode.ctl.snapshot_save.save", lambda *arguments: calls.append(arguments) or Saved(5, NO_EPOCHS)
+        "dualmode.ctl.backup.snapshot_save.save", lambda *arguments: calls.append(arguments) or Saved(5, NO_EPOCHS)
     )
     monkeypatch.setenv("ETCDCTL_ENDPOINTS", '"https://10.0.0.1:2379"')
     monkeypatch.setenv("ETCDCTL_CACERT", "/ca.crt")

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from dualmode.ctl.diagnosing import usable_credentials
+from dualmode.ctl.diagnosis.queries import usable_credentials
 from dualmode.diagnosis.comparison import combine
 from dualmode.diagnosis.findings import WAITING, Diagnosis, ListedMember, RemedyKind
 from dualmode.diagnosis.observation import Explanation, ObservedPeer

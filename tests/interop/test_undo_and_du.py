@@ -14,7 +14,7 @@ import pytest
 
 import dualmode
 from dualmode.api import etcdserverpb as pb
-from dualmode.ctl import undoing
+from dualmode.ctl.keyspace import undoing
 from dualmode.main import main
 from tests.harness.grpc_client import connect
 from tests.interop.test_proxy_namespace import start_etcd_proxy

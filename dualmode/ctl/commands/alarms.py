@@ -9,8 +9,8 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.client.etcd import EtcdClient
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.errors import check_count
+from dualmode.ctl.invocation.session import Session, command
 from dualmode.ctl.output.reply import CommandResult, Fields, Id, header_fields
-from dualmode.ctl.session import Session, command
 
 #: The names of `AlarmType` values.
 ALARMS: Final = {0: "NONE", 1: "NOSPACE", 2: "CORRUPT"}

@@ -11,9 +11,9 @@ from dualmode.client.etcd import EtcdClient
 from dualmode.client.status import CallError
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.errors import check_count
+from dualmode.ctl.invocation.session import Session, command
 from dualmode.ctl.output import accounts as output
 from dualmode.ctl.output.reply import line
-from dualmode.ctl.session import Session, command
 
 Response = TypeVar("Response", bound=Message)
 

@@ -14,20 +14,20 @@ from dualmode.backups.planning.explaining import describe_intervals
 from dualmode.backups.planning.points import format_age
 from dualmode.backups.planning.reporting import notes_of, stranded_notes
 from dualmode.backups.restoring.checking import check
-from dualmode.ctl.backup_source import IDENTITY, find_state, only_argument, open_past
-from dualmode.ctl.call import Call
+from dualmode.ctl.backup.confirm import CONFIRM
+from dualmode.ctl.backup.prepare import PREPARE
+from dualmode.ctl.backup.source import IDENTITY, find_state, only_argument, open_past
+from dualmode.ctl.backup.take import TAKE
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import UsageError, boolean, path, period, text
-from dualmode.ctl.commands.confirm import CONFIRM
 from dualmode.ctl.commands.data_dirs import copy_command
-from dualmode.ctl.commands.prepare import PREPARE
 from dualmode.ctl.commands.snapshots import restore_command, restore_snapshot
-from dualmode.ctl.commands.take import TAKE
 from dualmode.ctl.errors import Exit, bad_arguments
+from dualmode.ctl.invocation.call import Call
 from dualmode.ctl.output.go_strings import format_size
 from dualmode.ctl.output.reply import table
-from dualmode.ctl.progress import print_status
-from dualmode.ctl.termination import clean_up_on_signal
+from dualmode.ctl.terminal.progress import print_status
+from dualmode.ctl.terminal.termination import clean_up_on_signal
 
 _WATCH_WARNING: Final = (
     "warning: clients that still watch the former cluster can miss events without an error. "

@@ -15,16 +15,16 @@ from dualmode.backups.planning.plan import Plan
 from dualmode.backups.planning.points import format_time
 from dualmode.backups.planning.selection import searched_histories
 from dualmode.backups.restoring.searching import ChangeSearch, FoundChange
-from dualmode.ctl.backup_source import CANDIDATE, IDENTITY, in_range, open_past, print_warnings
+from dualmode.ctl.backup.source import CANDIDATE, IDENTITY, in_range, open_past, print_warnings
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import boolean, number, text
 from dualmode.ctl.commands.key_ranges import RANGE_FLAGS, interval
 from dualmode.ctl.errors import Exit, bad_arguments
-from dualmode.ctl.history import RangeHistory, with_remedies
+from dualmode.ctl.invocation.session import BLOCKING_LINK, Session, command
+from dualmode.ctl.keyspace.history import RangeHistory, with_remedies
 from dualmode.ctl.output.report import Record, check_form, counted, key_text, render_report
-from dualmode.ctl.progress import ProgressPrinter, print_status
-from dualmode.ctl.session import BLOCKING_LINK, Session, command
-from dualmode.ctl.termination import clean_up_on_signal
+from dualmode.ctl.terminal.progress import ProgressPrinter, print_status
+from dualmode.ctl.terminal.termination import clean_up_on_signal
 
 #: The number of revisions searched by default. etcd needs quadratic time to send a long history.
 _RECENT_REVISIONS: Final = 10_000

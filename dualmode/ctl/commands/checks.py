@@ -20,9 +20,9 @@ from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import Flag, boolean, text
 from dualmode.ctl.commands.key_ranges import as_bytes
 from dualmode.ctl.commands.maintenance import defragment
-from dualmode.ctl.concurrent_session import ConcurrentSession, concurrent_command
 from dualmode.ctl.errors import CommandError, Exit
-from dualmode.ctl.progress import PROGRESS_SECONDS, print_status
+from dualmode.ctl.invocation.concurrent_session import ConcurrentSession, concurrent_command
+from dualmode.ctl.terminal.progress import PROGRESS_SECONDS, print_status
 from dualmode.edge.tls import ClientTls
 from dualmode.http.httpx_clients import new_client
 

@@ -13,8 +13,8 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.client.core.cluster import Cluster
 from dualmode.client.recipes.locks import AsyncClaim
 from dualmode.client.status import CallError
-from dualmode.ctl.concurrent_session import ConcurrentSession
 from dualmode.ctl.errors import CommandError
+from dualmode.ctl.invocation.concurrent_session import ConcurrentSession
 
 #: Terminating signals that can be caught, so that the claim is released first.
 _SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2)

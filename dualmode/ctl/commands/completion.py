@@ -5,9 +5,9 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-from dualmode.ctl.call import Call
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import boolean
+from dualmode.ctl.invocation.call import Call
 
 _BASH: Final = """\
 _NAME_complete() {

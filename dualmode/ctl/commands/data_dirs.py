@@ -9,11 +9,11 @@ from typing import Final
 from dualmode import datadir
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import boolean, path, text
-from dualmode.ctl.data_dirs import DataDirs
 from dualmode.ctl.errors import CommandError, bad_arguments
-from dualmode.ctl.offline_commands import offline
+from dualmode.ctl.invocation.data_dirs import DataDirs
+from dualmode.ctl.invocation.offline_commands import offline
 from dualmode.ctl.output.go_strings import format_size, quoted
-from dualmode.ctl.progress import ProgressPrinter, print_status
+from dualmode.ctl.terminal.progress import ProgressPrinter, print_status
 
 _OLDEST_TARGET: Final = (3, 5)
 

@@ -8,13 +8,13 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, replace
 from typing import Any, Final
 
-from dualmode.ctl.certificate_dates import check_dates
 from dualmode.ctl.command_line.commands import Command
-from dualmode.ctl.concurrent_session import ConcurrentSession, concurrent_command
-from dualmode.ctl.diagnosing import diagnose_members, usable_credentials
+from dualmode.ctl.diagnosis.local_listeners import exhausted_descriptors
+from dualmode.ctl.diagnosis.queries import diagnose_members, usable_credentials
+from dualmode.ctl.diagnosis.recent_writes import describe_recent_writes
 from dualmode.ctl.errors import CommandError, Exit, bad_arguments, check_count
-from dualmode.ctl.local_listeners import exhausted_descriptors
-from dualmode.ctl.recent_writes import describe_recent_writes
+from dualmode.ctl.invocation.concurrent_session import ConcurrentSession, concurrent_command
+from dualmode.ctl.tls.certificate_dates import check_dates
 from dualmode.diagnosis.comparison import Outcomes, compare, is_filling
 from dualmode.diagnosis.findings import Diagnosis, Finding, urgency
 from dualmode.edge.tls import ClientTlsOptions

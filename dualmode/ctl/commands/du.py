@@ -10,17 +10,17 @@ from dualmode.api import mvccpb
 from dualmode.backups.errors import AmbiguousBackupsError
 from dualmode.backups.format.folding import is_deletion
 from dualmode.backups.planning.selection import select_newest
-from dualmode.ctl.backup_source import IDENTITY, in_range, open_past
+from dualmode.ctl.backup.source import IDENTITY, in_range, open_past
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import boolean, number, text
 from dualmode.ctl.commands.key_ranges import as_bytes, interval
 from dualmode.ctl.errors import bad_arguments
-from dualmode.ctl.history import RangeHistory, with_remedies
+from dualmode.ctl.invocation.session import BLOCKING_LINK, Session, command
+from dualmode.ctl.keyspace.history import RangeHistory, with_remedies
+from dualmode.ctl.keyspace.usage import Usage
 from dualmode.ctl.output.report import Record, check_form, columns, render_report
-from dualmode.ctl.progress import ProgressPrinter, print_status
-from dualmode.ctl.session import BLOCKING_LINK, Session, command
-from dualmode.ctl.termination import clean_up_on_signal
-from dualmode.ctl.usage import Usage
+from dualmode.ctl.terminal.progress import ProgressPrinter, print_status
+from dualmode.ctl.terminal.termination import clean_up_on_signal
 
 _TITLES: Final = {"prefixes": "", "largest": "Largest values:\n", "most_rewritten": "Most often rewritten:\n"}
 

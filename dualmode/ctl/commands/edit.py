@@ -13,7 +13,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.commands.key_ranges import as_bytes
 from dualmode.ctl.errors import CommandError, check_count
-from dualmode.ctl.session import Session, command
+from dualmode.ctl.invocation.session import Session, command
 
 _MOD_REVISION: Final = 2  # a value of `Compare.CompareTarget`
 

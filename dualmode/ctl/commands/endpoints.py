@@ -14,9 +14,9 @@ from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import Flag, boolean, number
 from dualmode.ctl.commands.alarms import ALARMS, raised_alarms
 from dualmode.ctl.errors import CommandError, Exit, as_command_error
+from dualmode.ctl.invocation.session import Session, command
 from dualmode.ctl.output import endpoints as output
 from dualmode.ctl.output.endpoints import EndpointHealth
-from dualmode.ctl.session import Session, command
 from dualmode.errors import Code
 
 T = TypeVar("T")
@@ -56,7 +56,7 @@ async def _query_each(
 
 
 def _explain_waiting(session: Session, endpoints: list[str]) -> None:
-    from dualmode.ctl.diagnosing import explain_waiting  # slow to import
+    from dualmode.ctl.diagnosis.queries import explain_waiting  # slow to import
 
     explain_waiting(session.options, endpoints)
 

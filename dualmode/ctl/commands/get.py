@@ -13,7 +13,7 @@ from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import boolean, number, text
 from dualmode.ctl.commands.key_ranges import RANGE_FLAGS, interval
 from dualmode.ctl.errors import CommandError, Exit, bad_arguments
-from dualmode.ctl.session import BLOCKING_LINK, Session, command
+from dualmode.ctl.invocation.session import BLOCKING_LINK, Session, command
 from dualmode.runtime.varints import read_varint, varint
 
 #: The request's field names in order of field number, starting at 1.

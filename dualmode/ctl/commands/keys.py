@@ -10,14 +10,14 @@ from typing import Any, Final
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.client.core.cluster import Cluster
-from dualmode.ctl import standard_input
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import boolean, text
 from dualmode.ctl.command_line.numbers import parse_int
 from dualmode.ctl.commands.key_ranges import RANGE_FLAGS, as_bytes, interval
 from dualmode.ctl.errors import bad_arguments
+from dualmode.ctl.invocation.session import Session, command
 from dualmode.ctl.output import keys as output
-from dualmode.ctl.session import Session, command
+from dualmode.ctl.terminal import standard_input
 
 
 async def range_of(cluster: Cluster, key: bytes, **fields: Any) -> pb.RangeResponse:

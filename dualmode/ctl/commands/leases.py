@@ -15,10 +15,10 @@ from dualmode.ctl.command_line.flags import boolean
 from dualmode.ctl.command_line.numbers import parse_int
 from dualmode.ctl.commands.keys import lease_id
 from dualmode.ctl.errors import CommandError, Exit, bad_arguments, check_count
+from dualmode.ctl.invocation.session import BLOCKING_LINK, Session, command
 from dualmode.ctl.output.go_json import as_struct, in_base64
 from dualmode.ctl.output.go_strings import quoted
 from dualmode.ctl.output.reply import CommandResult, Fields, LeaseId, header_fields, line
-from dualmode.ctl.session import BLOCKING_LINK, Session, command
 from dualmode.errors import Code
 
 #: The number of renewals per TTL, and the delay before retrying a failed one.

@@ -16,8 +16,8 @@ from dualmode.ctl.command_line.flags import number
 from dualmode.ctl.commands.claims import Signals, held, until_signal
 from dualmode.ctl.commands.key_ranges import as_bytes
 from dualmode.ctl.commands.keys import range_of
-from dualmode.ctl.concurrent_session import ConcurrentSession, concurrent_command
 from dualmode.ctl.errors import CommandError, bad_arguments
+from dualmode.ctl.invocation.concurrent_session import ConcurrentSession, concurrent_command
 from dualmode.ctl.output import keys as output
 from dualmode.runtime import platform
 

@@ -7,14 +7,14 @@ from typing import Final
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.client.status import CallError
-from dualmode.ctl.call import Call
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import boolean, path
 from dualmode.ctl.command_line.numbers import parse_int
 from dualmode.ctl.commands.endpoints import cluster_flag, endpoints_of
 from dualmode.ctl.errors import CommandError, Exit, as_command_error, bad_arguments, check_count
+from dualmode.ctl.invocation.call import Call
+from dualmode.ctl.invocation.session import Session, command
 from dualmode.ctl.output.reply import CommandResult, line
-from dualmode.ctl.session import Session, command
 
 
 @command

@@ -13,14 +13,14 @@ from dualmode.api import mvccpb
 from dualmode.api.key_range import prefix_end
 from dualmode.client.core.cluster import Cluster
 from dualmode.client.core.watching import Responses
-from dualmode.ctl.batching import batches
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import boolean, number, text
 from dualmode.ctl.commands.claims import UNLIMITED_TIMEOUT_SECONDS
 from dualmode.ctl.commands.key_ranges import as_bytes
 from dualmode.ctl.commands.keys import range_of
-from dualmode.ctl.concurrent_session import ConcurrentSession, concurrent_command
 from dualmode.ctl.errors import bad_arguments, check_count
+from dualmode.ctl.invocation.concurrent_session import ConcurrentSession, concurrent_command
+from dualmode.ctl.keyspace.batching import batches
 
 #: Keys per page of the initial copy.
 _PAGE_KEYS: Final = 1000

@@ -11,10 +11,10 @@ from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import Flag, boolean, text
 from dualmode.ctl.command_line.numbers import parse_uint
 from dualmode.ctl.errors import CommandError, bad_arguments, check_count
+from dualmode.ctl.invocation.session import Session, command
 from dualmode.ctl.output.go_json import as_struct
 from dualmode.ctl.output.go_strings import quoted
 from dualmode.ctl.output.reply import CommandResult, Fields, Id, format_bool, header_fields, line
-from dualmode.ctl.session import Session, command
 from dualmode.urls import parse_url
 
 _HEADINGS: Final = ("ID", "STATUS", "NAME", "PEER ADDRS", "CLIENT ADDRS", "IS LEARNER")

@@ -11,8 +11,8 @@ from dualmode.ctl.command_line.flags import Flag
 from dualmode.ctl.commands.auth import call
 from dualmode.ctl.commands.key_ranges import RANGE_FLAGS, interval
 from dualmode.ctl.errors import bad_arguments, check_count
+from dualmode.ctl.invocation.session import Session, command
 from dualmode.ctl.output import accounts as output
-from dualmode.ctl.session import Session, command
 
 _KINDS: Final = {"read": 0, "write": 1, "readwrite": 2}
 

@@ -11,15 +11,15 @@ from pathlib import Path
 from typing import Any, Final
 
 from dualmode.config.urls import parse_initial_cluster, parse_urls
-from dualmode.ctl.call import Call
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import UsageError, boolean, number, path, text
-from dualmode.ctl.data_dirs import DataDirs
 from dualmode.ctl.errors import CommandError, Exit, bad_arguments, check_count
-from dualmode.ctl.offline_commands import offline
+from dualmode.ctl.invocation.call import Call
+from dualmode.ctl.invocation.data_dirs import DataDirs
+from dualmode.ctl.invocation.offline_commands import offline
 from dualmode.ctl.output.go_strings import format_size
 from dualmode.ctl.output.reply import CommandResult, line
-from dualmode.ctl.progress import ProgressPrinter, print_status
+from dualmode.ctl.terminal.progress import ProgressPrinter, print_status
 from dualmode.errors import StorageError
 from dualmode.storage.bbolt.check import check
 from dualmode.storage.bbolt.files import open_mapped
@@ -67,8 +67,8 @@ def _one_file(command: str, words: tuple[str, ...]) -> Path:
 
 def _save(call: Call, words: tuple[str, ...]) -> None:
     check_count(words, 1, "snapshot save expects one argument")
-    from dualmode.ctl.session import Session  # Imported late: the other commands need no network.
-    from dualmode.ctl.snapshot_save import save
+    from dualmode.ctl.backup.snapshot_save import save
+    from dualmode.ctl.invocation.session import Session  # Imported late: the other commands need no network.
 
     endpoints = Session(call.options).endpoints
     if len(endpoints) != 1:

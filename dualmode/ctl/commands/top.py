@@ -17,8 +17,8 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.client.status import CallError
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import Flag
-from dualmode.ctl.concurrent_session import ConcurrentSession, concurrent_command
 from dualmode.ctl.errors import Exit, server_reason
+from dualmode.ctl.invocation.concurrent_session import ConcurrentSession, concurrent_command
 from dualmode.ctl.output.go_strings import format_size
 
 #: Escape sequences that enter and leave the alternate screen, hiding the cursor meanwhile.

@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from dualmode.api import etcdserverpb as pb
-from dualmode.ctl import standard_input
 from dualmode.ctl.command_line.commands import Command, Invocation
 from dualmode.ctl.command_line.flags import UsageError, boolean
 from dualmode.ctl.command_line.numbers import parse_int
@@ -15,8 +14,9 @@ from dualmode.ctl.command_line.words import go_string, split
 from dualmode.ctl.commands import get, keys
 from dualmode.ctl.commands.key_ranges import as_bytes
 from dualmode.ctl.errors import CommandError, Exit, check_count
+from dualmode.ctl.invocation.session import Session, command
 from dualmode.ctl.output import keys as output
-from dualmode.ctl.session import Session, command
+from dualmode.ctl.terminal import standard_input
 
 #: A comparison such as `mod("key") > "5"`: target, key, operator and operand. A bare word may not start with a quote,
 #: or a malformed string would be compared with the quote included.

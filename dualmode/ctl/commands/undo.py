@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from dualmode.api import mvccpb
 from dualmode.backups.planning.points import AtBackup, AtRevision, Point
-from dualmode.ctl.backup_source import (
+from dualmode.ctl.backup.source import (
     CANDIDATE,
     IDENTITY,
     TO,
@@ -22,12 +22,12 @@ from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import boolean, number, text
 from dualmode.ctl.commands.key_ranges import RANGE_FLAGS, interval
 from dualmode.ctl.errors import CommandError, Exit, bad_arguments
-from dualmode.ctl.history import RangeHistory, with_remedies
+from dualmode.ctl.invocation.session import BLOCKING_LINK, Session, command
+from dualmode.ctl.keyspace.history import RangeHistory, with_remedies
+from dualmode.ctl.keyspace.undoing import State, Write, WriteOutcome, check_later_changes, check_leases, execute, plan
 from dualmode.ctl.output.report import Record, check_form, counted, key_text, render_report
-from dualmode.ctl.progress import ProgressPrinter, print_status
-from dualmode.ctl.session import BLOCKING_LINK, Session, command
-from dualmode.ctl.termination import clean_up_on_signal
-from dualmode.ctl.undoing import State, Write, WriteOutcome, check_later_changes, check_leases, execute, plan
+from dualmode.ctl.terminal.progress import ProgressPrinter, print_status
+from dualmode.ctl.terminal.termination import clean_up_on_signal
 
 #: The outcomes that leave a key as it is, and what the user can do about each.
 _REMEDIES: Final = {

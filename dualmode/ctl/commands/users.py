@@ -10,10 +10,10 @@ from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import Flag, boolean, text
 from dualmode.ctl.commands.auth import call
 from dualmode.ctl.errors import bad_arguments, check_count
+from dualmode.ctl.invocation.session import Session, command
 from dualmode.ctl.output import accounts as output
 from dualmode.ctl.output.reply import line
-from dualmode.ctl.session import Session, command
-from dualmode.ctl.standard_input import prompt_new_password, read_password
+from dualmode.ctl.terminal.standard_input import prompt_new_password, read_password
 
 
 @command

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from dualmode.ctl.call import Call
 from dualmode.ctl.command_line.commands import Command
+from dualmode.ctl.invocation.call import Call
 from dualmode.version import ETCD_VERSION
 
 

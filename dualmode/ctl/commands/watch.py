@@ -15,15 +15,15 @@ from dualmode.api import mvccpb
 from dualmode.client.core.cluster import Cluster
 from dualmode.client.core.watching import Responses
 from dualmode.client.status import CallError, CompactedError
-from dualmode.ctl import standard_input
 from dualmode.ctl.command_line.commands import Command, Invocation
 from dualmode.ctl.command_line.flags import UsageError, boolean, number
 from dualmode.ctl.command_line.words import split
 from dualmode.ctl.commands.key_ranges import interval
-from dualmode.ctl.concurrent_session import ConcurrentSession, concurrent_command
 from dualmode.ctl.errors import CommandError, Exit, bad_arguments, is_login_failure
+from dualmode.ctl.invocation.concurrent_session import ConcurrentSession, concurrent_command
 from dualmode.ctl.output import keys as output
 from dualmode.ctl.output.go_strings import quoted
+from dualmode.ctl.terminal import standard_input
 from dualmode.errors import Code
 
 

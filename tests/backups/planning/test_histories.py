@@ -21,7 +21,7 @@ from dualmode.backups.format.names import SourceHealth, backup_name
 from dualmode.backups.locations.directory import Directory
 from dualmode.backups.planning.relations import Origin
 from dualmode.backups.recording.source import Source
-from dualmode.ctl.snapshot_save import save
+from dualmode.ctl.backup.snapshot_save import save
 from tests.backups.commands import run_backup
 from tests.backups.listing import list_backups, newest_backup
 from tests.campaigns.runbooks.page import ROOT, moved, operators_environment, own_address
@@ -213,7 +213,7 @@ def test_the_healthiest_endpoint_supplies_the_backup(member, tmp_path, monkeypat
         return save(options, path, member.url)
 
     monkeypatch.setattr(Source, "examine", lambda source, endpoint, **_: origins[endpoint])
-    monkeypatch.setattr("dualmode.ctl.commands.take.save", save_from)
+    monkeypatch.setattr("dualmode.ctl.backup.take.save", save_from)
     assert run_backup("take", tmp_path, "--endpoints", "a,b,c") == status
     assert tried == [expected]
 
@@ -278,8 +278,8 @@ def test_a_scheduled_job_survives_an_unexpected_error(member, tmp_path, monkeypa
         if len(pauses) == 2:
             raise SystemExit(0)
 
-    monkeypatch.setattr("dualmode.ctl.commands.take.save", fail_once)
-    monkeypatch.setattr("dualmode.ctl.commands.take.time.sleep", sleep)
+    monkeypatch.setattr("dualmode.ctl.backup.take.save", fail_once)
+    monkeypatch.setattr("dualmode.ctl.backup.take.time.sleep", sleep)
     with pytest.raises(SystemExit):
         take(member, tmp_path, "--every", "1h")
     assert "will be retried: RuntimeError('unforeseen')" in capsys.readouterr().err
@@ -291,7 +291,7 @@ def test_a_scheduled_job_leaks_no_file_descriptors(member, tmp_path):
     """The job has its own process, so that only its descriptors are counted."""
     script = """
 import os, sys, time, types
-from dualmode.ctl.commands import take
+from dualmode.ctl.backup import take
 from dualmode.main import main
 
 counts = []

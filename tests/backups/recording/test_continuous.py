@@ -17,8 +17,8 @@ from dualmode.backups.planning.points import format_time
 from dualmode.backups.recording.upstream import ClusterUpstream
 from dualmode.backups.restoring.past import Past
 from dualmode.client.drivers.blocking import BlockingLink
-from dualmode.ctl.global_flags import GlobalOptions
-from dualmode.ctl.session import Session
+from dualmode.ctl.invocation.global_flags import GlobalOptions
+from dualmode.ctl.invocation.session import Session
 from dualmode.embed.member import wait_until
 from dualmode.errors import DualmodeError
 from dualmode.main import main

@@ -26,9 +26,9 @@ from dualmode.backups.restoring import reading
 from dualmode.client.core.link import finish
 from dualmode.client.core.snapshots import save_snapshot
 from dualmode.client.drivers.blocking import BlockingLink
-from dualmode.ctl import termination
-from dualmode.ctl.commands import take
-from dualmode.ctl.session import Session
+from dualmode.ctl.backup import take
+from dualmode.ctl.invocation.session import Session
+from dualmode.ctl.terminal import termination
 from dualmode.main import main
 from dualmode.runtime import platform
 from tests.backups.disasters import Store

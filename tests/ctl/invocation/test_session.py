@@ -3,8 +3,8 @@
 import trio
 
 from dualmode.client import srv
-from dualmode.ctl.global_flags import options_of
-from dualmode.ctl.session import Session
+from dualmode.ctl.invocation.global_flags import options_of
+from dualmode.ctl.invocation.session import Session
 
 
 def test_a_session_that_a_running_command_derives_does_not_repeat_the_discovery(monkeypatch):

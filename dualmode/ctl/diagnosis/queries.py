@@ -18,10 +18,10 @@ import trio
 from dualmode.api import etcdserverpb as pb
 from dualmode.client.etcd import EtcdClient
 from dualmode.client.status import CallError
-from dualmode.ctl.certificate_dates import is_rejected
-from dualmode.ctl.concurrent_session import ConcurrentSession
 from dualmode.ctl.errors import is_login_failure
-from dualmode.ctl.global_flags import GlobalOptions
+from dualmode.ctl.invocation.concurrent_session import ConcurrentSession
+from dualmode.ctl.invocation.global_flags import GlobalOptions
+from dualmode.ctl.tls.certificate_dates import is_rejected
 from dualmode.diagnosis.checks import diagnose
 from dualmode.diagnosis.findings import DIAGNOSIS_PATH, LEADERLESS, WAITING, Diagnosis, ListedMember, finding
 from dualmode.diagnosis.observation import Observation, ObservedPeer

@@ -12,8 +12,8 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.api import mvccpb
 from dualmode.client.core.cluster import Cluster
 from dualmode.client.status import CallError
-from dualmode.ctl.batching import batches
-from dualmode.ctl.history import RangeHistory
+from dualmode.ctl.keyspace.batching import batches
+from dualmode.ctl.keyspace.history import RangeHistory
 
 #: Well below a member's default limits. A batch that exceeds lower ones is split.
 _BATCH_KEYS: Final = 100

@@ -22,7 +22,7 @@ from dualmode.backups.planning.selection import optional_encrypted
 from dualmode.backups.restoring.choosing import Choice, choose
 from dualmode.backups.restoring.past import Past
 from dualmode.backups.restoring.preparing import prepare
-from dualmode.ctl.backup_source import (
+from dualmode.ctl.backup.source import (
     CANDIDATE,
     IDENTITY,
     TO,
@@ -31,12 +31,12 @@ from dualmode.ctl.backup_source import (
     print_warnings,
     suggesting_candidate,
 )
-from dualmode.ctl.call import Call
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import boolean, path, text
 from dualmode.ctl.errors import Exit, bad_arguments
+from dualmode.ctl.invocation.call import Call
 from dualmode.ctl.output.report import counted
-from dualmode.ctl.termination import clean_up_on_signal
+from dualmode.ctl.terminal.termination import clean_up_on_signal
 from dualmode.storage.mvcc.keyvalue import lease_of
 
 _LOCK_WARNING: Final = (

@@ -18,16 +18,16 @@ from dualmode.backups.recording.source import Source
 from dualmode.backups.recording.status import JobStatus
 from dualmode.backups.recording.taking import BackupPlan, BackupResult, command_line, take
 from dualmode.config.durations import SECOND, format_duration
-from dualmode.ctl.backup_source import location_in
-from dualmode.ctl.call import Call
+from dualmode.ctl.backup.snapshot_save import save
+from dualmode.ctl.backup.source import location_in
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import Flag, boolean, duration, period, text
 from dualmode.ctl.errors import CommandError, Exit, bad_arguments
+from dualmode.ctl.invocation.call import Call
+from dualmode.ctl.invocation.session import Session
 from dualmode.ctl.output.go_strings import format_size
-from dualmode.ctl.progress import ProgressPrinter, print_status
-from dualmode.ctl.session import Session
-from dualmode.ctl.snapshot_save import save
-from dualmode.ctl.termination import clean_up_on_signal
+from dualmode.ctl.terminal.progress import ProgressPrinter, print_status
+from dualmode.ctl.terminal.termination import clean_up_on_signal
 from dualmode.errors import DualmodeError
 from dualmode.urls import Url, parse_url
 

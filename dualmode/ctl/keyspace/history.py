@@ -17,7 +17,7 @@ from dualmode.client.core.watching import Responses
 from dualmode.client.status import CallError
 from dualmode.ctl.commands.keys import range_of
 from dualmode.ctl.errors import CommandError, as_command_error
-from dualmode.ctl.progress import print_status
+from dualmode.ctl.terminal.progress import print_status
 from dualmode.errors import Code
 
 #: The size of the next page is estimated from the previous one, to keep responses near `_PAGE_BYTES`.

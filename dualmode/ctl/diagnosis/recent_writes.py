@@ -14,11 +14,11 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.client.core.cluster import Cluster
 from dualmode.client.status import CallError
 from dualmode.ctl.commands.keys import range_of
-from dualmode.ctl.concurrent_session import ConcurrentSession
-from dualmode.ctl.history import RangeHistory
+from dualmode.ctl.invocation.concurrent_session import ConcurrentSession
+from dualmode.ctl.keyspace.history import RangeHistory
+from dualmode.ctl.keyspace.usage import Usage
 from dualmode.ctl.output.go_strings import format_size
 from dualmode.ctl.output.report import counted, key_text
-from dualmode.ctl.usage import Usage
 
 #: etcd may send them all in one response, and each can have 1.5 MiB.
 _REVISIONS: Final = 100

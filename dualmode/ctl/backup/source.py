@@ -17,7 +17,7 @@ from dualmode.backups.planning.routes import PastState
 from dualmode.backups.restoring.past import Past
 from dualmode.ctl.command_line.flags import Flag, UsageError, path, text
 from dualmode.ctl.errors import CommandError, Exit
-from dualmode.ctl.progress import ProgressPrinter, print_status
+from dualmode.ctl.terminal.progress import ProgressPrinter, print_status
 
 IDENTITY: Final = path("identity", "File with the age secret key of an encrypted backup.")
 CANDIDATE: Final = text("candidate", "Name of a backup whose history is meant, if the location has several.")

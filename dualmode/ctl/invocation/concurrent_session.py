@@ -12,12 +12,12 @@ import trio
 from dualmode.client.core.cluster import Cluster
 from dualmode.client.drivers.on_trio import TrioLink
 from dualmode.ctl.errors import innermost
-from dualmode.ctl.session import Session
+from dualmode.ctl.invocation.session import Session
 from dualmode.edge.tls import ClientTlsOptions
 
 if TYPE_CHECKING:
     from dualmode.client.etcd import EtcdClient
-    from dualmode.ctl.call import Call
+    from dualmode.ctl.invocation.call import Call
 
 
 class ConcurrentSession(Session):

@@ -27,8 +27,8 @@ if TYPE_CHECKING:
     from dualmode.client.core.link import DriverLink
     from dualmode.client.etcd import EtcdClient
     from dualmode.client.request_heads import Metadata
-    from dualmode.ctl.call import Call
-    from dualmode.ctl.global_flags import GlobalOptions
+    from dualmode.ctl.invocation.call import Call
+    from dualmode.ctl.invocation.global_flags import GlobalOptions
     from dualmode.ctl.output.reply import CommandResult
 
 #: The largest gRPC timeout in seconds, used for calls that have no time limit.
@@ -127,7 +127,7 @@ class Session:
             return options.user, options.password
         name, colon, password = options.user.partition(":")
         if name and not colon:
-            from dualmode.ctl.standard_input import prompt_password
+            from dualmode.ctl.terminal.standard_input import prompt_password
 
             options.password = password = prompt_password("Password: ")
         return name, password

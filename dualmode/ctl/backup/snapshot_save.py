@@ -11,10 +11,10 @@ import trio
 
 from dualmode.client.core.snapshots import Saved, save_snapshot
 from dualmode.client.status import CallError
-from dualmode.ctl.concurrent_session import ConcurrentSession
 from dualmode.ctl.errors import innermost
-from dualmode.ctl.global_flags import GlobalOptions
-from dualmode.ctl.progress import PROGRESS_SECONDS, print_status
+from dualmode.ctl.invocation.concurrent_session import ConcurrentSession
+from dualmode.ctl.invocation.global_flags import GlobalOptions
+from dualmode.ctl.terminal.progress import PROGRESS_SECONDS, print_status
 from dualmode.errors import StorageError
 
 #: Generous, because a large store delays the first chunk and a slow disk delays later ones.

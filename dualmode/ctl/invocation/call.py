@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from dualmode.ctl.command_line.commands import Command
-    from dualmode.ctl.data_dirs import LoadDataDirs
-    from dualmode.ctl.global_flags import GlobalOptions
+    from dualmode.ctl.invocation.data_dirs import LoadDataDirs
+    from dualmode.ctl.invocation.global_flags import GlobalOptions
 
 
 class Call:

@@ -12,8 +12,8 @@ import grpc
 import pytest
 
 from dualmode.api import etcdserverpb as pb
-from dualmode.ctl import snapshot_save
-from dualmode.ctl.global_flags import GlobalOptions
+from dualmode.ctl.backup import snapshot_save
+from dualmode.ctl.invocation.global_flags import GlobalOptions
 from dualmode.errors import StorageError
 
 DATA = bytes(range(256)) * 400

@@ -16,7 +16,10 @@ from typing import Final
 
 from cryptography import x509
 
-from dualmode.ctl.certificates import (
+from dualmode.ctl.command_line.commands import Command
+from dualmode.ctl.command_line.flags import Flag, UsageError, boolean, number, text
+from dualmode.ctl.invocation.local_tools import run_tool
+from dualmode.ctl.tls.certificates import (
     CLIENT,
     SERVER,
     Pair,
@@ -28,9 +31,6 @@ from dualmode.ctl.certificates import (
     load_pair,
     make_ca,
 )
-from dualmode.ctl.command_line.commands import Command
-from dualmode.ctl.command_line.flags import Flag, UsageError, boolean, number, text
-from dualmode.ctl.local_tools import run_tool
 from dualmode.edge.tls.certificates import irregularities
 from dualmode.edge.tls.compatibility import find_problems
 from dualmode.runtime.directories import write_durably

@@ -9,8 +9,8 @@ import httpx
 import pytest
 
 import dualmode
-from dualmode.ctl import certificate_dates
 from dualmode.ctl.program import main
+from dualmode.ctl.tls import certificate_dates
 from tests.edge import certificates
 
 pytestmark = pytest.mark.slow

@@ -6,9 +6,9 @@ import functools
 from collections.abc import Callable
 from typing import Any
 
-from dualmode.ctl.call import Call
 from dualmode.ctl.errors import CommandError
-from dualmode.ctl.termination import clean_up_on_signal
+from dualmode.ctl.invocation.call import Call
+from dualmode.ctl.terminal.termination import clean_up_on_signal
 from dualmode.errors import StartError
 
 

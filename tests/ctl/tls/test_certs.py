@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 from cryptography import x509
 
-from dualmode.ctl.certificates import load_pair, make_ca
-from dualmode.ctl.certs import main
+from dualmode.ctl.tls.certificates import load_pair, make_ca
+from dualmode.ctl.tls.certs import main
 from tests.edge.tls.shapes import with_three_letter_country
 
 

@@ -15,14 +15,14 @@ from dualmode.backups.planning.points import format_time
 from dualmode.backups.planning.routes import PastState
 from dualmode.backups.restoring.past import Past
 from dualmode.client.core.cluster import Cluster
-from dualmode.ctl.backup_source import IDENTITY, only_argument, open_past
+from dualmode.ctl.backup.source import IDENTITY, only_argument, open_past
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.errors import CommandError
-from dualmode.ctl.history import RangeHistory, with_remedies
+from dualmode.ctl.invocation.session import BLOCKING_LINK, Session, command
+from dualmode.ctl.keyspace.history import RangeHistory, with_remedies
 from dualmode.ctl.output.report import counted
-from dualmode.ctl.progress import ProgressPrinter
-from dualmode.ctl.session import BLOCKING_LINK, Session, command
-from dualmode.ctl.termination import clean_up_on_signal
+from dualmode.ctl.terminal.progress import ProgressPrinter
+from dualmode.ctl.terminal.termination import clean_up_on_signal
 
 _REMEDY: Final = "Stop all members, move the data of each aside, and restore from that location"
 

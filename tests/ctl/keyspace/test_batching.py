@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dualmode.api import etcdserverpb as pb
-from dualmode.ctl.batching import batches
+from dualmode.ctl.keyspace.batching import batches
 
 
 @pytest.mark.parametrize(

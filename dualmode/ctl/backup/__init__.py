@@ -1,0 +1,1 @@
+"""Taking snapshots and backups, and preparing and confirming a restore. `commands/backups.py` is the entry."""

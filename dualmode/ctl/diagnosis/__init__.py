@@ -1,0 +1,1 @@
+"""Gathering what `ctl diagnose` and `ctl top` report."""

@@ -1,0 +1,1 @@
+"""Reading, measuring and undoing the history of many keys, for `ctl changes`, `du` and `undo`."""

@@ -1,0 +1,1 @@
+"""A command's standard input, progress messages and signals."""
