@@ -12,8 +12,8 @@ from dualmode.client.status import CallError
 from dualmode.errors import Code
 
 if TYPE_CHECKING:
-    from dualmode.client.calls import ClientStream
     from dualmode.client.request_heads import Metadata
+    from dualmode.client.upstream.calls import ClientStream
 
 
 class Calls(Protocol):

@@ -14,7 +14,7 @@ from typing import Final
 import trio
 
 from dualmode.client.allowed_addresses import EndpointRule
-from dualmode.client.connection import SharedRounds
+from dualmode.client.upstream.connection import SharedRounds
 from dualmode.config.option import Mode
 from dualmode.config.settings import ProxySettings
 from dualmode.datadir import claim

@@ -14,11 +14,11 @@ from contextlib import asynccontextmanager
 import trio
 
 from dualmode import limits
-from dualmode.client.calls import ClientStream, ConnectionCalls
-from dualmode.client.connecting import connect
-from dualmode.client.connection import UpstreamConnection
 from dualmode.client.request_heads import Metadata, request_pairs
 from dualmode.client.status import lost
+from dualmode.client.upstream.calls import ClientStream, ConnectionCalls
+from dualmode.client.upstream.connecting import connect
+from dualmode.client.upstream.connection import UpstreamConnection
 from dualmode.edge.flusher import Flusher
 from dualmode.edge.tls import ClientTls, ClientTlsOptions
 from dualmode.errors import PeerError

@@ -10,9 +10,9 @@ import pytest
 import trio
 import trio.testing
 
-from dualmode.client.calls import CLIENT_UNSENT_BYTES, UnaryClientCall
 from dualmode.client.request_heads import RequestHeads, timeout_text
 from dualmode.client.status import CallError
+from dualmode.client.upstream.calls import CLIENT_UNSENT_BYTES, UnaryClientCall
 from dualmode.edge.mux import MuxBuilder
 from dualmode.edge.options import ServerOptions
 from dualmode.edge.server import Server

@@ -9,8 +9,8 @@ from typing import Any
 import trio
 
 from dualmode.client.allowed_addresses import EndpointInfo
-from dualmode.client.connecting import connect
-from dualmode.client.connection import SharedRounds
+from dualmode.client.upstream.connecting import connect
+from dualmode.client.upstream.connection import SharedRounds
 from dualmode.config.settings import UpstreamTls
 from dualmode.edge.flusher import Flusher
 from dualmode.edge.mux import MuxBuilder

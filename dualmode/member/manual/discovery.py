@@ -12,10 +12,10 @@ from typing import Final
 import trio
 
 from dualmode.api import etcdserverpb, mvccpb
-from dualmode.client.connecting import calls_to
 from dualmode.client.etcd import EtcdClient
 from dualmode.client.srv import Lookup, look_up, service_name
 from dualmode.client.status import CallError
+from dualmode.client.upstream.connecting import calls_to
 from dualmode.config.settings import DiscoverySettings
 from dualmode.edge.tls import ClientTlsOptions
 from dualmode.errors import PeerError, StartError

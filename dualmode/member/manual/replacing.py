@@ -18,9 +18,9 @@ import trio
 
 from dualmode import errors, limits
 from dualmode.api import etcdserverpb
-from dualmode.client.connecting import calls_to
 from dualmode.client.etcd import EtcdClient
 from dualmode.client.status import CallError
+from dualmode.client.upstream.connecting import calls_to
 from dualmode.edge.tls import ClientTlsOptions
 from dualmode.errors import PeerError, StartError
 from dualmode.member.cluster.admission import Applicant, request_admission

@@ -15,9 +15,9 @@ from typing import Any, Final, Protocol
 import trio
 
 from dualmode.client.allowed_addresses import DRAINING, EndpointInfo, EndpointRule
-from dualmode.client.connecting import connect
-from dualmode.client.connection import SharedRounds, UpstreamConnection
 from dualmode.client.reasons import Cause, cause_of
+from dualmode.client.upstream.connecting import connect
+from dualmode.client.upstream.connection import SharedRounds, UpstreamConnection
 from dualmode.config.settings import UpstreamTls
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import PeerError

@@ -19,7 +19,7 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 import trio
 
 from dualmode.client.allowed_addresses import EndpointInfo
-from dualmode.client.connection import UpstreamConnection
+from dualmode.client.upstream.connection import UpstreamConnection
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import PeerError
 from dualmode.proxy.endpoints.connecting import ProbedConnection

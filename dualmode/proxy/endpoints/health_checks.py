@@ -17,7 +17,7 @@ from typing import Final
 import trio
 
 from dualmode.client.allowed_addresses import EndpointInfo
-from dualmode.client.connection import UpstreamConnection
+from dualmode.client.upstream.connection import UpstreamConnection
 from dualmode.errors import PeerError
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.limits import CALL_TIMEOUT_SECONDS, PROXY_HEALTH_SECONDS, SILENCE_SECONDS

@@ -11,9 +11,9 @@ from functools import partial
 
 import trio
 
-from dualmode.client.calls import ConnectionCalls
-from dualmode.client.connection import UpstreamConnection
 from dualmode.client.status import CallError
+from dualmode.client.upstream.calls import ConnectionCalls
+from dualmode.client.upstream.connection import UpstreamConnection
 from dualmode.errors import Code
 from dualmode.proxy.endpoints.failover import Upstreams
 

@@ -20,7 +20,7 @@ from typing import Final, Protocol
 import trio
 
 from dualmode.api.methods import READING
-from dualmode.client.connection import UpstreamConnection
+from dualmode.client.upstream.connection import UpstreamConnection
 from dualmode.errors import PeerError
 from dualmode.proxy.endpoints.connecting import ProbedConnection
 from dualmode.proxy.limits import RETRY_SECONDS

@@ -13,9 +13,9 @@ import trio
 
 from dualmode.api import etcdserverpb
 from dualmode.client.allowed_addresses import MARK, counts, own_urls
-from dualmode.client.calls import UnaryClientCall
-from dualmode.client.connection import UpstreamConnection
 from dualmode.client.status import CallError
+from dualmode.client.upstream.calls import UnaryClientCall
+from dualmode.client.upstream.connection import UpstreamConnection
 from dualmode.errors import Code
 from dualmode.peer.member import Member
 from dualmode.proxy.endpoints.probing import marks, request_head

@@ -20,7 +20,7 @@ from typing import Final
 import trio
 
 from dualmode import limits
-from dualmode.client.connection import UpstreamConnection
+from dualmode.client.upstream.connection import UpstreamConnection
 from dualmode.proxy.limits import CALL_TIMEOUT_SECONDS
 from dualmode.proxy.observability.containment import contained
 from dualmode.urls import Url

@@ -19,9 +19,9 @@ import trio
 from dualmode import errors
 from dualmode.api import etcdserverpb
 from dualmode.client.allowed_addresses import A_LEARNER, MARK, NO_LEADER, EndpointInfo
-from dualmode.client.calls import ClientStream, UnaryClientCall
-from dualmode.client.connection import UpstreamConnection
 from dualmode.client.status import CallError
+from dualmode.client.upstream.calls import ClientStream, UnaryClientCall
+from dualmode.client.upstream.connection import UpstreamConnection
 from dualmode.errors import Code, PeerError
 from dualmode.http.interface import Fields, Pairs
 from dualmode.proxy.limits import CALL_TIMEOUT_SECONDS

@@ -13,7 +13,7 @@ from typing import Final
 
 import trio
 
-from dualmode.client.connection import UpstreamConnection
+from dualmode.client.upstream.connection import UpstreamConnection
 from dualmode.errors import PeerError
 from dualmode.proxy.endpoints.load_balancing import Connect
 from dualmode.proxy.limits import PROXY_HEALTH_SECONDS, SILENCE_SECONDS

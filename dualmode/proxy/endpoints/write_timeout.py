@@ -6,7 +6,7 @@ from typing import Final
 
 import trio
 
-from dualmode.client.connection import UpstreamConnection
+from dualmode.client.upstream.connection import UpstreamConnection
 
 #: How often a connection is checked for a stall during one write timeout.
 _CHECKS_PER_TIMEOUT: Final = 4

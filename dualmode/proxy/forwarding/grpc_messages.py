@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import lru_cache
 
-from dualmode.client.calls import ClientStream, LargeUnaryCall
-from dualmode.client.connection import UpstreamConnection
 from dualmode.client.status import CallError
+from dualmode.client.upstream.calls import ClientStream, LargeUnaryCall
+from dualmode.client.upstream.connection import UpstreamConnection
 from dualmode.errors import Code, LimitReached, RpcError, copy_of
 from dualmode.http.interface import Fields, Pairs
 from dualmode.proxy.endpoints.failover import Upstreams

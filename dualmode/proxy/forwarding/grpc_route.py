@@ -16,7 +16,7 @@ queue, so each callback that ends a wait checks `is_over`.
 
 from __future__ import annotations
 
-from dualmode.client.connection import UpstreamConnection
+from dualmode.client.upstream.connection import UpstreamConnection
 from dualmode.edge.connection import Connection
 from dualmode.errors import Code, RpcError
 from dualmode.http.interface import WHOLE_OR_STREAMED, ErrorCode, Pairs, RequestHead

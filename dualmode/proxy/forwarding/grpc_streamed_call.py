@@ -17,7 +17,7 @@ from functools import partial
 from typing import Final
 
 from dualmode.api.methods import METHODS
-from dualmode.client.connection import UpstreamConnection
+from dualmode.client.upstream.connection import UpstreamConnection
 from dualmode.errors import Code, RpcError
 from dualmode.http.interface import ErrorCode, Fields, Pairs
 from dualmode.http.routing import Link

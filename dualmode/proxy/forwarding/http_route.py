@@ -17,8 +17,8 @@ from weakref import WeakValueDictionary
 import httpx
 import trio
 
-from dualmode.client.connection import UpstreamConnection
 from dualmode.client.status import CallError
+from dualmode.client.upstream.connection import UpstreamConnection
 from dualmode.edge.mux import plain
 from dualmode.errors import DEADLINE_EXCEEDED, HTTP_STATUS, REQUEST_CANCELED, Code, PeerError, RpcError, reason_of
 from dualmode.http.interface import STREAMED, RequestHead

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from dualmode.client.connection import UpstreamConnection
+from dualmode.client.upstream.connection import UpstreamConnection
 from dualmode.proxy.limits import STREAM_WINDOW_BYTES
 from dualmode.rpc.grpc.framing import PREFIX_BYTES
 from dualmode.runtime.memory_budget import SMALL_RESPONSE_BYTES, Account, Claim

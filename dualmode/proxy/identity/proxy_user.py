@@ -11,10 +11,10 @@ import trio
 
 from dualmode import errors
 from dualmode.api import etcdserverpb
-from dualmode.client.calls import ClientStream
 from dualmode.client.etcd import Calls
 from dualmode.client.request_heads import Metadata
 from dualmode.client.status import CallError
+from dualmode.client.upstream.calls import ClientStream
 from dualmode.errors import Code, copy_of
 from dualmode.proxy.forwarding.retry_rule import is_stale_token
 

@@ -14,8 +14,8 @@ from google.protobuf.message_factory import GetMessageClass
 
 from dualmode.api import etcdserverpb, v3electionpb
 from dualmode.api.descriptors import POOL
-from dualmode.client.calls import ClientStream
 from dualmode.client.status import CallError
+from dualmode.client.upstream.calls import ClientStream
 from dualmode.edge.mux import MuxBuilder
 from dualmode.errors import Code, FixedError, RpcError
 from dualmode.http.routing import Route

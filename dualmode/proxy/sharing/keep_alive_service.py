@@ -17,7 +17,7 @@ import trio
 from google.protobuf.message import DecodeError
 
 from dualmode.api import etcdserverpb
-from dualmode.client.connection import UpstreamConnection
+from dualmode.client.upstream.connection import UpstreamConnection
 from dualmode.errors import Code, RpcError
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.endpoints.internal_calls import ready_connection

@@ -13,8 +13,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
-from dualmode.client.calls import ClientStream
-from dualmode.client.connection import UpstreamConnection
+from dualmode.client.upstream.calls import ClientStream
+from dualmode.client.upstream.connection import UpstreamConnection
 from dualmode.proxy.limits import STREAM_WINDOW_BYTES
 from dualmode.runtime.memory_budget import Claim, Share
 

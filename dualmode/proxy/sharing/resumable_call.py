@@ -12,9 +12,9 @@ from typing import Final, Protocol
 
 import trio
 
-from dualmode.client.calls import ClientStream
-from dualmode.client.connection import UpstreamConnection
 from dualmode.client.status import CallError
+from dualmode.client.upstream.calls import ClientStream
+from dualmode.client.upstream.connection import UpstreamConnection
 from dualmode.errors import Code, RpcError, fixed_error
 from dualmode.http.interface import ErrorCode, Pairs
 from dualmode.proxy.endpoints.failover import Upstreams

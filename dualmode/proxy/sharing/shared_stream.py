@@ -11,7 +11,7 @@ import trio
 from google.protobuf.message import DecodeError
 
 from dualmode.api import etcdserverpb
-from dualmode.client.connection import UpstreamConnection
+from dualmode.client.upstream.connection import UpstreamConnection
 from dualmode.errors import COMPACTED, Code, LimitReached, RpcError
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.limits import QUEUED_REQUESTS, RETRY_SECONDS

@@ -20,7 +20,7 @@ import trio
 from google.protobuf.message import DecodeError
 
 from dualmode.api import etcdserverpb
-from dualmode.client.connection import UpstreamConnection
+from dualmode.client.upstream.connection import UpstreamConnection
 from dualmode.errors import Code, RpcError
 from dualmode.proxy.sharing.metered_input import READ_AHEAD_BYTES, MeteredInput
 from dualmode.proxy.sharing.relay import Relays

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from dualmode.client.connection import SharedRounds, UpstreamConnection
+from dualmode.client.upstream.connection import SharedRounds, UpstreamConnection
 from dualmode.edge.flusher import Flusher
 from dualmode.edge.polling import Polling
 from dualmode.edge.socket_stream import SocketStream

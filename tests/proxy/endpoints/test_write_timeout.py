@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 import trio
 
-from dualmode.client.calls import UnaryClientCall
-from dualmode.client.connecting import connect
 from dualmode.client.status import CallError
+from dualmode.client.upstream.calls import UnaryClientCall
+from dualmode.client.upstream.connecting import connect
 from dualmode.edge.flusher import Flusher
 from dualmode.http.native import ClientConnection
 from dualmode.proxy.endpoints.probing import request_head

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 import trio
 
-from dualmode.client.calls import CLIENT_UNSENT_BYTES
 from dualmode.client.status import CallError
+from dualmode.client.upstream.calls import CLIENT_UNSENT_BYTES
 from dualmode.edge.mux import MuxBuilder
 from dualmode.edge.options import ServerOptions
 from dualmode.edge.server import Server

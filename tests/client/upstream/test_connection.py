@@ -4,7 +4,7 @@ import socket
 
 import trio
 
-from dualmode.client.connecting import connect
+from dualmode.client.upstream.connecting import connect
 from dualmode.edge.flusher import Flusher
 from dualmode.edge.mux import MuxBuilder
 from dualmode.http.native import ClientConnection, Http2Options

@@ -10,10 +10,10 @@ from typing import Final, TypeVar
 import trio
 
 from dualmode.client import status
-from dualmode.client.connection import UpstreamConnection
 from dualmode.client.core.session import CLIENT_MESSAGE_BYTES
 from dualmode.client.request_heads import Metadata, request_pairs
 from dualmode.client.status import CallError
+from dualmode.client.upstream.connection import UpstreamConnection
 from dualmode.errors import Code, RpcError
 from dualmode.http.interface import ErrorCode, Fields, Pairs
 from dualmode.rpc.grpc.framing import Unframer, frame

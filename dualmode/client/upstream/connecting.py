@@ -10,9 +10,9 @@ from typing import Any
 import trio
 
 from dualmode import limits
-from dualmode.client.calls import ConnectionCalls
-from dualmode.client.connection import UpstreamConnection
 from dualmode.client.status import lost
+from dualmode.client.upstream.calls import ConnectionCalls
+from dualmode.client.upstream.connection import UpstreamConnection
 from dualmode.edge.flusher import Flusher
 from dualmode.edge.socket_stream import SocketStream
 from dualmode.edge.tls import ClientTls, ClientTlsOptions
