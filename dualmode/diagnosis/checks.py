@@ -13,9 +13,9 @@ from typing import Final
 from dualmode.diagnosis.findings import LOST_FOR_GOOD, Finding, RemedyKind, causes, finding, sentences
 from dualmode.diagnosis.lasting import lasting_findings
 from dualmode.diagnosis.observation import Explanation, Observation, ObservedPeer
-from dualmode.diagnosis.problems import NOTE, Problem
 from dualmode.diagnosis.waits import WaitKind
 from dualmode.peer.failures import FailureKind
+from dualmode.runtime.problems import NOTE, Problem
 
 #: A bound of the histogram of WAL syncs. The disk is slow if that many syncs, and that share of them, exceed it.
 SLOW_SYNC_SECONDS: Final = 0.128

@@ -19,8 +19,8 @@ from typing import Final
 from dualmode.diagnosis.checks import TLS_REMEDY
 from dualmode.diagnosis.endpoints import failed_endpoints, local_url_at, shared_local_urls
 from dualmode.diagnosis.findings import WAITING, Diagnosis, Finding, RemedyKind, causes, finding
-from dualmode.diagnosis.problems import Problem
 from dualmode.peer.failures import Failure, FailureKind
+from dualmode.runtime.problems import Problem
 
 _CHECK_NETWORK: Final = (
     "The client ports respond, so it is the traffic to a peer port that is blocked. Check DNS, the firewalls and the "

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
-from dualmode.diagnosis.problems import Problem
+from dualmode.runtime.problems import Problem
 
 _HEAD: Final = "| `problem` | Severity | Reported when |\n| --- | --- | --- |\n"
 

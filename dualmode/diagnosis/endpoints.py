@@ -11,8 +11,8 @@ from urllib.parse import urlsplit
 from dualmode import errors
 from dualmode.client.status import CONNECTION_REFUSED
 from dualmode.diagnosis.findings import WAITING, Diagnosis, Finding, RemedyKind, finding
-from dualmode.diagnosis.problems import Problem
 from dualmode.peer.failures import Failure, FailureKind
+from dualmode.runtime.problems import Problem
 from dualmode.urls import is_loopback
 
 _FIX_TLS: Final = (

@@ -8,8 +8,8 @@ from enum import StrEnum
 from pathlib import PurePosixPath
 from typing import Any, Final
 
-from dualmode.diagnosis.problems import CRITICAL, NOTE, PROBLEMS, Problem
 from dualmode.runtime.frozen import frozen
+from dualmode.runtime.problems import CRITICAL, NOTE, PROBLEMS, Problem
 from dualmode.version import __version__
 
 #: Where a member's client port serves its `Diagnosis`.

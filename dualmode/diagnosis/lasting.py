@@ -10,8 +10,8 @@ from typing import Final
 
 from dualmode.diagnosis.findings import Finding, finding, sentences
 from dualmode.diagnosis.observation import Observation
-from dualmode.diagnosis.problems import PROBLEMS, Problem
 from dualmode.runtime.conditions import Condition
+from dualmode.runtime.problems import PROBLEMS, Problem
 
 #: Elections and lost connections are counted over this period.
 WINDOW_SECONDS: Final = 600.0

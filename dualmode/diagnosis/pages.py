@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
-from dualmode.diagnosis.problems import PROBLEMS
+from dualmode.runtime.problems import PROBLEMS
 
 #: hatch_build.py puts the pages into a wheel. A checkout has only the originals.
 _INSTALLED: Final = Path(__file__).with_name("recover")

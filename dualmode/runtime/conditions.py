@@ -20,9 +20,9 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Final
 
-from dualmode.diagnosis.problems import Problem as Problem
 from dualmode.runtime import log_text
 from dualmode.runtime.frozen import frozen
+from dualmode.runtime.problems import Problem as Problem
 
 #: A recurring condition has ended once it has not occurred for this long.
 QUIET_SECONDS: Final = 30.0

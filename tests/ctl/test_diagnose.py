@@ -6,8 +6,8 @@ from dualmode.ctl.commands import diagnose
 from dualmode.ctl.diagnosis.local_listeners import exhaustion
 from dualmode.ctl.program import main
 from dualmode.diagnosis.findings import Diagnosis, ListedMember, finding
-from dualmode.diagnosis.problems import Problem
 from dualmode.peer.failures import Failure, FailureKind
+from dualmode.runtime.problems import Problem
 
 
 @pytest.mark.parametrize(("urls", "asks"), [((), False), (("http://m1:1",), True)])

@@ -5,8 +5,8 @@ import pytest
 from dualmode.diagnosis.comparison import combine, compare
 from dualmode.diagnosis.findings import Diagnosis, ListedMember, RemedyKind, finding
 from dualmode.diagnosis.observation import ObservedPeer
-from dualmode.diagnosis.problems import Problem
 from dualmode.peer.failures import Failure, FailureKind
+from dualmode.runtime.problems import Problem
 from tests.diagnosis.test_checks import DOWN, UP, findings, member
 
 

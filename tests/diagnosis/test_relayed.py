@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from dualmode.diagnosis.comparison import combine
 from dualmode.diagnosis.findings import LEADERLESS, Diagnosis, RemedyKind, finding
-from dualmode.diagnosis.problems import Problem
+from dualmode.runtime.problems import Problem
 
 MOVED = finding(Problem.PEER_ADDRESS, "m3", "No peer connects.", "Run `member update`.")
 CUT_OFF = finding(Problem.NO_LEADER, "", "m3 counts 1.", "Start the others.", RemedyKind.START_MEMBERS)

@@ -21,10 +21,10 @@ from typing import Final
 import trio
 
 from dualmode.diagnosis.findings import Finding, finding
-from dualmode.diagnosis.problems import Problem
 from dualmode.edge.options import connection_limit
 from dualmode.errors import StartError
 from dualmode.runtime.frozen import frozen
+from dualmode.runtime.problems import Problem
 from dualmode.urls import parse_address
 
 _PROC: Final = Path("/proc")

@@ -25,13 +25,13 @@ from dualmode.ctl.tls.certificate_dates import is_rejected
 from dualmode.diagnosis.checks import diagnose
 from dualmode.diagnosis.findings import DIAGNOSIS_PATH, LEADERLESS, WAITING, Diagnosis, ListedMember, finding
 from dualmode.diagnosis.observation import Observation, ObservedPeer
-from dualmode.diagnosis.problems import Problem
 from dualmode.diagnosis.waits import WaitKind
 from dualmode.edge.tls import ClientTls
 from dualmode.errors import Code
 from dualmode.http.httpx_clients import new_client
 from dualmode.peer.failures import Failure, FailureKind, failure_of
 from dualmode.runtime.frozen import frozen
+from dualmode.runtime.problems import Problem
 from dualmode.urls import parse_address
 
 #: How long a failed command waits for an endpoint to explain the failure.

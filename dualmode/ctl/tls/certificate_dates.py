@@ -16,10 +16,10 @@ from typing import Final
 import trio
 
 from dualmode.diagnosis.findings import Finding, RemedyKind, finding
-from dualmode.diagnosis.problems import Problem
 from dualmode.edge.tls import ClientTls, ClientTlsOptions
 from dualmode.edge.tls.certificates import read_certificates
 from dualmode.runtime.frozen import frozen
+from dualmode.runtime.problems import Problem
 from dualmode.urls import Url, parse_address
 
 #: A member that accepts the certificate sends nothing, so the second handshake then lasts this long.

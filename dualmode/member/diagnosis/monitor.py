@@ -9,8 +9,8 @@ from typing import Final
 import trio
 
 from dualmode.diagnosis.findings import LEADERLESS, Diagnosis, Finding, urgency
-from dualmode.diagnosis.problems import CRITICAL, NOTE, WARNING, Problem
 from dualmode.runtime import log
+from dualmode.runtime.problems import CRITICAL, NOTE, WARNING, Problem
 from dualmode.runtime.waking import next_multiple
 
 #: A finding is displayed once this many checks in a row have had it. An election takes one or two.

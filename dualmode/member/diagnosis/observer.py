@@ -14,7 +14,6 @@ from dualmode.config.settings import MemberSettings
 from dualmode.diagnosis.checks import diagnose
 from dualmode.diagnosis.findings import LEADERLESS, RELEASE, WAITING, Diagnosis, ListedMember
 from dualmode.diagnosis.observation import Explanation, Observation
-from dualmode.diagnosis.problems import Problem
 from dualmode.edge.tls.monitor import CertificateMonitor
 from dualmode.errors import RpcError
 from dualmode.member.diagnosis.options import compare_with_members
@@ -23,6 +22,7 @@ from dualmode.member.peering import Peering
 from dualmode.member.server import MemberServer
 from dualmode.rpc.calls import ClientCall
 from dualmode.runtime.conditions import Conditions
+from dualmode.runtime.problems import Problem
 from dualmode.status.metrics import Bindings
 
 #: The interval at which syncs, compactions and certificates are sampled. Syncs count for two of them.

@@ -4,8 +4,8 @@ import trio
 from structlog.testing import capture_logs
 
 from dualmode.diagnosis.findings import Diagnosis, finding
-from dualmode.diagnosis.problems import Problem
 from dualmode.member.diagnosis.monitor import Monitor
+from dualmode.runtime.problems import Problem
 
 HEALTHY = Diagnosis("", "leader")
 LEADERLESS = Diagnosis("", "no leader", (finding(Problem.NO_LEADER, "", "Two are\ndown.", "Start them."),))

@@ -7,8 +7,8 @@ import pytest
 
 from dualmode.diagnosis.document import with_table
 from dualmode.diagnosis.findings import RemedyKind, finding, urgency
-from dualmode.diagnosis.problems import PROBLEMS, Problem
 from dualmode.main import main
+from dualmode.runtime.problems import PROBLEMS, Problem
 
 ROOT = Path(__file__).parents[2]
 
