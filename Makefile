@@ -145,7 +145,7 @@ $(READY_PLATFORMS)-docker: $(READY_PLATFORMS)
 	touch $@
 
 # Each file is one platform, whose tests share an enclosure.
-PLATFORM_TESTS = $(BIN)/python -m pytest -v -ra -n 2 --dist loadfile tests/platforms $(ARGS)
+PLATFORM_TESTS = $(BIN)/python -m pytest -v -ra -n 2 --dist loadfile tests/system/platforms $(ARGS)
 test-platforms: $(READY_DEV) $(READY_PLATFORMS) ## run the units, the image from `make image` and the chart under systemd, Podman and a kubelet (needs root)
 	TEST_PLATFORMS=short $(PLATFORM_TESTS)
 
@@ -156,7 +156,7 @@ test-python: $(READY_DEV) ## run the end-to-end and client tests on another Pyth
 	$(BIN)/python $(PYTEST) tests/test_end_to_end.py tests/edge/tls tests/client/public $(ARGS)
 
 test-new-user: $(READY_DEV) ## run `make member` and, offline, `make test` as an ordinary user of Debian's Python (needs root)
-	$(BIN)/python -m tests.installation.new_user
+	$(BIN)/python -m tests.system.installation.new_user
 
 test-released: $(READY_DEV) ## run the public tests and examples of each release against this checkout (needs the git history)
 	$(BIN)/python -m tools.released_tests -q -n $(JOBS) --dist worksteal $(NAMED_PLUGINS) $(ARGS)
@@ -200,7 +200,7 @@ lint: $(READY_DEV) ## run ruff, mypy --strict and import-linter
 
 lint-workflows: ## check the GitHub workflows and .ci/run (needs actionlint and shellcheck)
 	actionlint .github/workflows/*.yml
-	shellcheck .ci/run tests/platforms/enclose.sh
+	shellcheck .ci/run tests/system/platforms/enclose.sh
 
 sim: $(READY_DEV) ## simulate clusters with injected faults, for SEEDS=100 seeds starting at FIRST=0
 	$(BIN)/python -m tests.campaigns.sim --seeds $(SEEDS) --first $(FIRST) $(ARGS)

@@ -1,1 +1,1 @@
-"""The test suite. It mirrors the package and adds cross-cutting tests, such as interop, differential and sim."""
+"""The test suite. It mirrors the repository, except for `system` and `campaigns`, which span it, and `harness`."""

@@ -26,10 +26,11 @@ SLOW_DIRECTORIES = (
     "tests/campaigns/runbooks/",
     "tests/campaigns/soak/",
     "tests/harness/",
-    "tests/interop/",
+    "tests/system/interop/",
+    "tests/system/operations/",
 )
 #: Every test in these needs a platform or a browser.
-FULL_DIRECTORIES = ("tests/platforms/", "tests/status/browser/")
+FULL_DIRECTORIES = ("tests/system/platforms/", "tests/status/browser/")
 #: The default timeout is in pyproject.toml.
 FULL_TIMEOUT_SECONDS = 1800
 

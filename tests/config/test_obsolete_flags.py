@@ -8,7 +8,7 @@ from dualmode.config.load import load
 from dualmode.config.option import Mode
 from dualmode.config.options import OPTIONS
 from dualmode.errors import ConfigError
-from tests.kubernetes.chart import needs
+from tests.conf.chart import needs
 
 OBSOLETE = [option.name for option in OPTIONS if option.is_obsolete and option.name != "config"]
 

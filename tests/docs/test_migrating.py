@@ -71,7 +71,7 @@ show 10.0.0.2
 
 @pytest.mark.full
 def test_members_move_to_dualmode_and_back_with_their_keys(tmp_path):
-    page = (ROOT / "docs" / "migrating.md").read_text().partition("## From Bitnami's")[0]  # See tests/platforms.
+    page = (ROOT / "docs" / "migrating.md").read_text().partition("## From Bitnami's")[0]  # See tests/system/platforms.
     rolling, importing, exporting = re.findall(r"^```sh\n(.*?)^```", page, re.MULTILINE | re.DOTALL)
     rolling_back = "server=etcd name=e4 host=10.0.0.21 old=d1\n" + rolling.partition("\n")[2]
     script = SET_UP + SCRIPT.format(

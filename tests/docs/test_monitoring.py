@@ -10,9 +10,9 @@ import pytest
 
 from dualmode.embed.member import wait_until
 from tests.campaigns.runbooks.page import ROOT, member_address, own_address
+from tests.conf.chart import needs
 from tests.harness.processes import free_port
 from tests.harness.servers import start_dualmode
-from tests.kubernetes.chart import needs
 
 pytestmark = [pytest.mark.slow, needs("prometheus")]
 

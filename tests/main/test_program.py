@@ -16,7 +16,7 @@ import pytest
 from tests.harness.processes import environment
 
 PROGRAM = [sys.executable, "-m", "dualmode"]
-#: A fake member that only reports readiness; tests/interop covers real members.
+#: A fake member that only reports readiness; tests/system/interop covers real members.
 FAKE_MEMBER = """
 import sys, types
 import trio

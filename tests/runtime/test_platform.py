@@ -1,4 +1,4 @@
-"""The platform layer behaves alike on every system. tests/portability also runs this file on the fallbacks."""
+"""The platform layer behaves alike on every system. tests/system/portability also runs this file on the fallbacks."""
 
 import errno
 import fcntl

@@ -1,4 +1,4 @@
-"""The migration of stores that have records in the main column family. `tests/formats` also kills it."""
+"""The migration of stores that have records in the main column family. `tests/system/formats` also kills it."""
 
 from __future__ import annotations
 

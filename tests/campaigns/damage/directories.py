@@ -13,15 +13,15 @@ from random import Random
 from typing import Any, Final
 
 from dualmode.storage.bbolt.files import open_mapped
-from tests.formats.facts import MemberConnection, all_facts
-from tests.formats.make import fill, fill_more
 from tests.harness.cluster import Cluster
 from tests.harness.processes import ServerProcess, free_port, is_http_ok
 from tests.harness.servers import DUALMODE
+from tests.system.formats.facts import MemberConnection, all_facts
+from tests.system.formats.make import fill, fill_more
 
 #: Small segments keep a trial cheap. Frequent log snapshots give the store several table files and MANIFEST records.
 _FLAGS: Final = ("--wal-segment-bytes=4000000", "--snapshot-count=60", "--snapshot-catchup-entries=5")
-_FORMAT_2: Final = Path(__file__).parents[2] / "formats" / "format2" / "killed.tar.xz"
+_FORMAT_2: Final = Path(__file__).parents[2] / "system/formats/format2/killed.tar.xz"
 
 
 @dataclass(frozen=True)

@@ -16,9 +16,9 @@ import grpc
 
 from dualmode.storage.failures import CORRUPTION_MARKER
 from tests.campaigns.damage.directories import Base, Member, backup_digest, copy_sparse, read_facts
-from tests.formats.facts import MemberConnection
 from tests.harness.cluster import eventually
 from tests.harness.processes import ServerFailedError
+from tests.system.formats.facts import MemberConnection
 
 DAMAGES: Final = ("missing", "truncated", "bit flip", "zeroed sector")
 #: The kinds of file that hold data or say where it is. Seeds beyond the full matrix draw from these.

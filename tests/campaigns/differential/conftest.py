@@ -10,7 +10,7 @@ from tests.harness.failure_logs import pytest_runtest_makereport  # noqa: F401
 from tests.harness.server_under_test import start_server_under_test
 from tests.harness.servers import DEBIAN_ETCD, Server, start_etcd, start_member
 
-#: Only responses are compared here. tests/interop/test_crash.py tests durability.
+#: Only responses are compared here. tests/system/operations/test_crash.py tests durability.
 FAST = ("--unsafe-no-fsync", "--bcrypt-cost=4")
 
 

@@ -185,7 +185,7 @@ NOT_GENERATED: Final = {
     "alarms of an unknown type": "they crash etcd 3.5.1",
     "alarms while auth is on": "raising one disables the auth checks of etcd 3.5",
     "a transaction in a Txn while there is an alarm": "3.5.1 does not count nested puts against the quota",
-    "locks and elections that wait, or with a lease of 0": "tests/interop/test_concurrency.py covers them",
+    "locks and elections that wait, or with a lease of 0": "tests/system/interop/test_concurrency.py covers them",
     "valid downgrades": "the two servers have different versions",
     "a member that is added twice": "its ID depends on the time, so either the ID or the URL conflicts",
     "new URLs for a learner": "before 3.5.31, this makes it a voter",

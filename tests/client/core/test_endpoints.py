@@ -1,4 +1,4 @@
-"""Which endpoints use TLS. tests/interop/test_endpoint_scheme.py checks the same against etcdctl."""
+"""Which endpoints use TLS. tests/system/interop/test_endpoint_scheme.py checks the same against etcdctl."""
 
 import pytest
 

@@ -7,7 +7,7 @@ import pytest
 from dualmode.api import etcdserverpb as pb
 from dualmode.member.kv import slow_reads
 from dualmode.runtime import conditions
-from tests.memory.site import running_site
+from tests.system.memory.site import running_site
 
 
 @pytest.mark.slow

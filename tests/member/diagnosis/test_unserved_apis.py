@@ -3,7 +3,7 @@
 import httpx
 
 from dualmode.runtime import conditions
-from tests.memory.site import running_site
+from tests.system.memory.site import running_site
 
 
 async def test_a_v2_client_is_reported(tmp_path, monkeypatch):

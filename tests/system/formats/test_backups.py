@@ -1,0 +1,62 @@
+"""The backup locations of every release restore, and the last release restores today's.
+
+`make_backups.py` describes how the archives were created.
+"""
+
+from __future__ import annotations
+
+import io
+import json
+import subprocess
+import sys
+import tarfile
+from pathlib import Path
+
+import pytest
+
+import dualmode
+from tests.backups.commands import run_backup
+from tests.campaigns.comparison.programs import LAST_RELEASE
+from tests.harness.servers import DUALMODE
+from tests.system.formats.facts import ROOT, MemberConnection
+from tests.system.formats.make_backups import restorable_facts, write_location
+
+ARCHIVES = Path(__file__).parent / "backups"
+RELEASES = ["3a877e5", "ac9d0b2", "b7e8cec", "08eb9d1", "6fdc78d4", "d5191ac3", "7db2a359"]
+
+pytestmark = [pytest.mark.interop, pytest.mark.slow]
+
+
+def facts_in(data_dir):
+    with dualmode.Member(data_dir=data_dir) as member, MemberConnection(member.url.partition("//")[2]) as connection:
+        connection.log_in(*ROOT)
+        return restorable_facts(connection)
+
+
+@pytest.mark.parametrize(("release", "is_damaged"), [*((release, False) for release in RELEASES), (LAST_RELEASE, True)])
+def test_the_location_of_each_release_restores(release, is_damaged, tmp_path):
+    location = tmp_path / "backups"
+    with tarfile.open(ARCHIVES / f"{release}.tar.xz") as archive:
+        archive.extractall(location, filter="data")
+    if is_damaged:
+        max(location.glob("*.db")).write_bytes(b"")
+    assert run_backup("restore", location, "--data-dir", tmp_path / "data") == 0
+    assert facts_in(tmp_path / "data") == json.loads((ARCHIVES / f"{release}.json").read_text())
+
+
+@pytest.mark.full
+def test_the_last_release_restores_a_continuous_backup_and_a_prepared_one(tmp_path):
+    command = ["git", "-C", Path(__file__).parents[3], "archive", LAST_RELEASE, "dualmode"]
+    with tarfile.open(fileobj=io.BytesIO(subprocess.check_output(command))) as archive:
+        archive.extractall(tmp_path / "release", filter="data")
+    expected, location = write_location(DUALMODE, tmp_path, is_continuous=True), tmp_path / "backups"
+
+    def restored_by_release(data_dir):
+        # `python -m` imports the package from the working directory.
+        restore = [sys.executable, "-m", "dualmode", "backup", "restore", location, "--data-dir", data_dir]
+        subprocess.run(restore, cwd=tmp_path / "release", check=True, timeout=120)
+        return facts_in(data_dir)
+
+    assert restored_by_release(tmp_path / "newest") == expected
+    assert run_backup("prepare", location) == 0
+    assert restored_by_release(tmp_path / "prepared") == expected

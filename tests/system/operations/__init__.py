@@ -1,0 +1,1 @@
+"""Real dualmode processes under crashes, signals, failing disks and operators' procedures."""

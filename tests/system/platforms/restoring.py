@@ -1,0 +1,83 @@
+"""The restore procedure on a platform: its commands from the manual, and the three occasions for it."""
+
+import json
+import re
+from contextlib import contextmanager
+
+from tests.campaigns.runbooks.page import ROOT
+from tests.system.platforms.checks import etcdctl
+
+OCCASIONS = ("total-loss", "earlier-time", "snapshot-file")
+CONFIRMED = "The cluster has the state of"
+
+
+def steps(page):
+    """Return the blocks of a page's section "Restoring", each as (the line that introduces it, its commands)."""
+    text = (ROOT / "docs" / f"{page}.md").read_text(encoding="utf-8")
+    section = text.partition("\n## Restoring\n")[2].partition("\n## ")[0]
+    assert re.findall(r"^\*\*(\d)\. ", section, re.MULTILINE) == list("123456")
+    return re.findall(r"([^\n]*)\n\n```sh\n(.*?)^```", section, re.MULTILINE | re.DOTALL)
+
+
+class Terminal:
+    """An operator's terminal on a machine, which keeps its variables from one block of commands to the next."""
+
+    def __init__(self, shell, preparation):
+        self._shell, self._variables = shell, shell.run("mktemp")
+        self.transcript = ""
+        self.paste(preparation)
+
+    def paste(self, commands):
+        names = "$(compgen -v | grep -E '^([a-z]|ETCDCTL_|AWS_|BACKUP_|COMPOSE_|IMAGE)')"
+        output = self._shell.run(f". {self._variables}\n{commands}\ndeclare -p {names} >{self._variables}")
+        print(f"$ {commands.strip()}\n{output}")
+        self.transcript += output
+
+
+class Deployment:
+    """A cluster with a continuous backup, as a client on `host` sees it.
+
+    `backup_command` runs `dualmode backup {}` on the job's location, in the shell `job_host`.
+    """
+
+    def __init__(self, host, addresses, job_host, backup_command):
+        self._host, self._addresses = host, addresses
+        self._job_host, self._backup_command = job_host, backup_command
+
+    def ctl(self, words):
+        return self._host.wait_for(f"{etcdctl(*self._addresses)} {words}")
+
+    def write(self, words):
+        """Run etcdctl, and return the revision."""
+        return json.loads(self.ctl(f"{words} -w json"))["header"]["revision"]
+
+    def wait_until_stored(self, revision):
+        self._job_host.wait_for(f"{self._backup_command.format('list')} | grep -E '(to {revision}|-r{revision})\\b'")
+
+    def keys(self, address):
+        """Return all keys of one member, with their values, versions and revisions."""
+        return json.loads(self._host.wait_for(f"{etcdctl(address)} get --prefix '' -w json"))["kvs"]
+
+    @contextmanager
+    def restored(self, occasion):
+        """Provide the line that sets `choice`, and check that the block returns the cluster to that point.
+
+        For a total loss, the block destroys the data. The other occasions are followed by a mistake.
+        """
+        self.wait_until_stored(self.write(f"put wanted/{occasion} yes"))
+        expected, choice = self.keys(self._addresses[0]), ""
+        if occasion == "earlier-time":
+            now = self._host.run("sleep 2; date -u; sleep 2")  # A time selects a state to within about a second.
+            choice = f"--to '{now}'"
+        elif occasion == "snapshot-file":
+            self._host.run(f"{etcdctl(self._addresses[0])} snapshot save snapshot.db")
+            choice = "--from snapshot.db"
+        if choice:
+            self.write("del --prefix wanted/")
+            self.wait_until_stored(self.write("put mistake made"))
+        yield f"choice=({choice})"
+        for address in self._addresses:
+            assert self.keys(address) == expected, address
+        assert "Status: true" in self.ctl("auth status")
+        self.wait_until_stored(self.write(f"put after/{occasion} yes"))
+        self._job_host.run(self._backup_command.format("check --max-lag 5m"))
