@@ -1,6 +1,7 @@
 """The generator of the archived backup locations. It runs a given release as the member and as the job.
 
-    python -m tests.system.formats.make_backups ../release/.venv/bin/dualmode tests/system/formats/backups/COMMIT [--continuous]
+    python -m tests.system.formats.make_backups ../release/.venv/bin/dualmode \
+        tests/system/formats/backups/COMMIT [--continuous]
 
 The first release had no backups. Existing archives never change.
 """

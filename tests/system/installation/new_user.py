@@ -1,4 +1,4 @@
-"""Run the README's two commands as an ordinary user of Debian's own Python: `python -m tests.system.installation.new_user`.
+"""Run the README's two commands as an ordinary user of Debian's own Python: `make test-new-user`.
 
 This is no pytest test, because `make test` needs all cores. It must start as root, to take the network away.
 """

@@ -1,7 +1,7 @@
 """Cluster scenarios. Each function starts a cluster, injects faults or changes under load, and checks the result.
 
-`scale` multiplies the number of operations. The suite uses a small scale; `python -m tests.system.interop.clusters` runs the
-full size.
+`scale` multiplies the number of operations. The suite uses a small scale; `python -m tests.system.interop.clusters`
+runs the full size.
 """
 
 from __future__ import annotations
