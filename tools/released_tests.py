@@ -142,6 +142,15 @@ RELEASES: Final = {
     ),
     "d5191ac3": _SINCE_0_4_0,
     "7db2a359": _SINCE_0_4_0,
+    "756dc506": _SINCE_0_4_0,
+}
+
+#: The former name of a private module that the releases' tests import -> its present name.
+_MOVED_MODULES: Final = {
+    "dualmode.client.calls": "dualmode.client.upstream.calls",
+    "dualmode.client.connecting": "dualmode.client.upstream.connecting",
+    "dualmode.client.connection": "dualmode.client.upstream.connection",
+    "dualmode.member.replica.epoch_record": "dualmode.member.directory.epoch_record",
 }
 
 #: The files that come from the release, and those that come from this checkout.
@@ -237,7 +246,7 @@ def prepare(commit: str, covered: set[str]) -> list[str]:
     selection = _select(RELEASES[commit], directory, covered)
     for file in (directory / "tests").rglob("*.py"):
         source = file.read_text(encoding="utf-8")
-        for old, new in RELEASES[commit].replaced.items():
+        for old, new in (RELEASES[commit].replaced | _MOVED_MODULES).items():
             source = source.replace(old, new)
         file.write_text(tolerate_private_imports(source), encoding="utf-8")
     return selection

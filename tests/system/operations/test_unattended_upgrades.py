@@ -12,7 +12,7 @@ from tests.harness.site import open_site, until
 from tests.tiers import full_except
 from tools.released_tests import missing_commits
 
-RELEASES = ["08eb9d1", "6fdc78d4", "d5191ac3", "7db2a359"]
+RELEASES = ["08eb9d1", "6fdc78d4", "d5191ac3", "7db2a359", "756dc506"]
 pytestmark = [
     pytest.mark.interop,
     pytest.mark.slow,
@@ -56,7 +56,7 @@ def back_up(site, program):
 
 
 @pytest.mark.parametrize("is_forced", full_except([False, True], True), ids=["founded", "forced"])
-@pytest.mark.parametrize("release", full_except(RELEASES, "7db2a359"))
+@pytest.mark.parametrize("release", full_except(RELEASES, "756dc506"))
 def test_a_cluster_and_its_backups_are_upgraded_and_downgraded(site, previous, is_forced):
     ids = site.bootstrap()
     if is_forced:
