@@ -6,11 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from dualmode import datadir
 from dualmode.config.load import load
-from dualmode.config.option import Mode
 from dualmode.errors import ConfigError, StartError
 from dualmode.start import ChosenMode, choose
+from tests.harness.data_directories import add_data
 
 TLS = """\
 listen-client-urls: https://127.0.0.1:2379
@@ -30,12 +29,6 @@ def choose_with_file(file: str, *flags: str, command: str = "", **environ: str) 
     """Load `file` with these flags and variables, and return the chosen mode and settings."""
     Path("member.yml").write_text(file)
     return choose(load(command, ["--config-file=member.yml", *flags], environ))
-
-
-def add_data(directory: str) -> None:
-    wal = datadir.claim(Path(directory), Mode.MEMBER) / "wal"
-    wal.mkdir()
-    (wal / "0.wal").touch()
 
 
 def test_each_etcd_variable_that_overrides_the_file_produces_a_notice() -> None:

@@ -7,7 +7,7 @@ import pytest
 from dualmode.config.load import load
 from dualmode.errors import ConfigError, StartError
 from dualmode.start import choose
-from tests.config.test_overrides import add_data
+from tests.harness.data_directories import add_data
 
 PACKAGED = {
     "DUALMODE_DEFAULT_DATA_DIR": "data/member",

@@ -10,7 +10,7 @@ from dualmode import start
 from dualmode.config.load import load
 from dualmode.container import bitnami, data_dir, volumes
 from dualmode.errors import StartError
-from tests.config.test_overrides import add_data
+from tests.harness.data_directories import add_data
 
 
 @pytest.fixture(autouse=True)

@@ -4,24 +4,14 @@ import json
 
 import pytest
 
-from dualmode.diagnosis.checks import diagnose
 from dualmode.diagnosis.comparison import combine
 from dualmode.diagnosis.findings import Diagnosis, ListedMember, RemedyKind
-from dualmode.diagnosis.observation import Explanation, Observation, ObservedPeer
+from dualmode.diagnosis.observation import Explanation, ObservedPeer
 from dualmode.peer.failures import FailureKind
+from tests.diagnosis.observations import ALSO_DOWN, DOWN, LEARNER, UP, findings, member
 
-UP, DOWN, ALSO_DOWN = (
-    ObservedPeer("m2"),
-    ObservedPeer("m3", error="10.0.0.3 refused"),
-    ObservedPeer("m2", error="10.0.0.2 refused"),
-)
-LEARNER = ObservedPeer("m4", is_voter=False)
 REJECTING = ObservedPeer("m2", error="unknown CA", error_kind=FailureKind.TLS)
 DAY = 86_400
-
-
-def findings(**facts):
-    return diagnose(Observation("m1", **facts))
 
 
 @pytest.mark.parametrize(
@@ -112,11 +102,6 @@ def test_a_caller_without_credentials_learns_no_name_address_or_file():
     public = json.dumps(diagnosis.without_details().to_json())
     assert not [text for text in ("m1", "m2", "m3", "10.0.0", "a.pem") if text in public]
     assert Diagnosis.from_json(json.loads(json.dumps(diagnosis.to_json())) | {"of a later release": 1}) == diagnosis
-
-
-def member(name, state, *found, listed=("m1", "m2", "m3"), learners=(), **fields):
-    members = tuple(ListedMember(one, (), one not in learners) for one in listed)
-    return Diagnosis("", state, found, name, name, "cluster", members=members, **fields)
 
 
 def survivor(name, **fields):

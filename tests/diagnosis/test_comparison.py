@@ -7,7 +7,7 @@ from dualmode.diagnosis.findings import Diagnosis, ListedMember, RemedyKind, fin
 from dualmode.diagnosis.observation import ObservedPeer
 from dualmode.peer.failures import Failure, FailureKind
 from dualmode.runtime.problems import Problem
-from tests.diagnosis.test_checks import DOWN, UP, findings, member
+from tests.diagnosis.observations import DOWN, UP, findings, member
 
 
 def test_a_member_that_rejects_this_commands_handshake_is_not_advised_to_be_replaced():

@@ -12,7 +12,7 @@ from dualmode.diagnosis.observation import Explanation, ObservedPeer
 from dualmode.diagnosis.waits import WaitKind
 from dualmode.peer.failures import FailureKind
 from dualmode.runtime.conditions import Condition
-from tests.diagnosis.test_checks import ALSO_DOWN, DOWN, LEARNER, UP, findings, member
+from tests.diagnosis.observations import ALSO_DOWN, DOWN, LEARNER, UP, findings, member
 
 THIRD, READY = ObservedPeer("m3"), (("m4", "ab"),)
 

@@ -11,8 +11,8 @@ from dualmode.diagnosis.observation import ObservedPeer
 from dualmode.member.diagnosis.options import report_ineffective
 from dualmode.peer.member_state import MemberState
 from dualmode.runtime.conditions import Condition, Conditions
-from tests.diagnosis.test_checks import LEARNER, UP, findings
-from tests.diagnosis.test_findings import report_of_0_4_0
+from tests.diagnosis.observations import LEARNER, UP, findings
+from tests.diagnosis.released_reports import report_of_0_4_0
 
 BUSY = {"syncs": 50, "slow_syncs": 40, "blocked_share": 0.5}
 IMPORT = {"minute_growth_bytes": 10**8, "quota_bytes": 2**31, "uncompacted_revisions": 10**5, "has_heavy_writes": True}

@@ -8,16 +8,12 @@ from pathlib import Path
 import pytest
 import yaml
 
+from tests.docs.headings import anchors
+
 ROOT = Path(__file__).parents[2]
 PAGES = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])
 #: Directories that a path in the manual may be relative to.
 BASES = ("", "dualmode", "dualmode/member", "dualmode/proxy")
-
-
-def anchors(page: Path) -> set[str]:
-    """Return the link anchors of the page's headings."""
-    headings = re.findall(r"^#+ (.*)$", page.read_text(encoding="utf-8"), re.MULTILINE)
-    return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)

@@ -7,8 +7,8 @@ import pytest
 import yaml
 
 from tests.campaigns.runbooks.page import PAGES, ROOT, runbooks
+from tests.docs.headings import anchors
 from tests.docs.reader import open_reader, shows
-from tests.docs.test_links import anchors
 
 #: What the pages say in words. Each takes members' names; `start` takes one, and flags.
 FUNCTIONS = r"""

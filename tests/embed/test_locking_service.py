@@ -10,7 +10,7 @@ import pytest
 
 import dualmode
 from dualmode.embed.member import wait_until
-from tests.embed.test_projects import python, web_server  # noqa: F401 - `python` is a fixture
+from tests.embed.projects import web_server
 from tests.harness.processes import free_port
 
 ROUTES = (
@@ -32,7 +32,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("projects")]
 
 @pytest.mark.full
 @pytest.mark.parametrize("loop", ["asyncio", "uvloop"])
-def test_concurrent_requests_lose_no_update_and_leave_no_lock_held(python: str, loop: str) -> None:  # noqa: F811
+def test_concurrent_requests_lose_no_update_and_leave_no_lock_held(python: str, loop: str) -> None:
     port, paths = free_port(), ROUTES * 2
     options = f"--loop {loop} --port {port} --log-level warning --timeout-keep-alive 600".split()
     command = [python, "-m", "uvicorn", "tests.embed.locking_service:app", *options]

@@ -3,58 +3,21 @@
 from __future__ import annotations
 
 import json
-import signal
-import socket
 import subprocess
 import sys
 import urllib.request
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
 import dualmode
 from dualmode.embed.member import wait_until
-from tests.embed.environments import environment
 from tests.embed.examples import write_examples
+from tests.embed.projects import EXAMPLES, ROOT, web_server
 from tests.harness.processes import free_port
-from tests.harness.python_clients import CannotInstallError
-
-ROOT = Path(__file__).parents[2]
-EXAMPLES = ROOT / "examples"
-PACKAGES = ("fastapi", "uvicorn", "uvloop", "flask", "gunicorn", "pytest-asyncio")
 
 # The projects share the environment that the first one creates.
 pytestmark = pytest.mark.xdist_group("projects")
-
-
-@pytest.fixture(scope="module")
-def python() -> str:
-    try:
-        return environment(PACKAGES)
-    except CannotInstallError as error:
-        pytest.skip(f"pip cannot install the dependencies of the projects: {error}")
-
-
-@contextmanager
-def web_server(command: list[str], project: str, port: int, **variables: str) -> Iterator[str]:
-    """Run a project's web server and yield its URL."""
-    url = f"http://127.0.0.1:{port}"
-    environment = {"PATH": "/usr/bin:/bin", "PYTHONUNBUFFERED": "1", **variables}
-    server = subprocess.Popen(command, cwd=EXAMPLES / project, env=environment, stderr=subprocess.PIPE, text=True)
-    try:
-        with socket.socket() as probe:
-            wait_until(
-                lambda: server.poll() is not None or probe.connect_ex(("127.0.0.1", port)) == 0,
-                60,
-                "the server listens",
-            )
-        yield url
-    finally:
-        server.send_signal(signal.SIGTERM)
-        _, stderr = server.communicate(timeout=30)
-    assert "Traceback" not in stderr, stderr
 
 
 def http_request(url: str, method: str = "GET", data: bytes | None = None) -> tuple[int, str]:

@@ -19,7 +19,7 @@ from dualmode.peer.refusals import RefusedRequests
 from dualmode.peer.routes import PeerEndpoints
 from dualmode.runtime.conditions import Conditions
 from tests.peer.fakes import A, B, PeerNode, add_as_peers, running_peer, until, wait_until_connected
-from tests.peer.test_identity_headers import head
+from tests.peer.request_heads import head
 
 
 async def first_warning(node: PeerNode, lines: list[Any]) -> str:

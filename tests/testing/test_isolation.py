@@ -6,7 +6,7 @@ import pytest
 
 import dualmode
 from dualmode.embed.monitoring import has_watchers
-from tests.testing.test_plugin import _run_pytest
+from tests.testing.user_project import run_pytest
 
 LEAKED_WATCH = """
 kept = []
@@ -76,14 +76,14 @@ def test_option(pytestconfig):
 
 @pytest.mark.slow
 def test_a_leaked_watch_does_not_pass_a_compaction_on_to_later_tests(tmp_path: Path) -> None:
-    output = _run_pytest(LEAKED_WATCH, tmp_path)
+    output = run_pytest(LEAKED_WATCH, tmp_path)
     assert "3 passed" in output, output
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("options", "expected"), [((), "x"), (("--dualmode-endpoints=a:1",), "a:1")])
 def test_the_former_option_has_the_callers_default(options: tuple[str, ...], expected: str, tmp_path: Path) -> None:
-    output = _run_pytest(DEFAULTS.format(expected), tmp_path, *options)
+    output = run_pytest(DEFAULTS.format(expected), tmp_path, *options)
     assert "1 passed" in output, output
 
 
@@ -98,17 +98,17 @@ def test_a_member_reports_its_watches_with_and_without_the_status_page(status_pa
 
 @pytest.mark.slow
 def test_a_member_with_its_own_wal_directory_is_emptied(tmp_path: Path) -> None:
-    output = _run_pytest(SEPARATE_WAL.format(str(tmp_path / "wal")), tmp_path)
+    output = run_pytest(SEPARATE_WAL.format(str(tmp_path / "wal")), tmp_path)
     assert "2 passed" in output, output
 
 
 @pytest.mark.full
 def test_a_member_starts_over_in_its_process_without_waiting_for_clients(tmp_path: Path) -> None:
-    output = _run_pytest(SAME_PROCESS, tmp_path)
+    output = run_pytest(SAME_PROCESS, tmp_path)
     assert "8 passed" in output, output
 
 
 @pytest.mark.slow
 def test_a_compaction_of_the_empty_store_does_not_reach_later_tests(tmp_path: Path) -> None:
-    output = _run_pytest(EMPTY_COMPACTION, tmp_path)
+    output = run_pytest(EMPTY_COMPACTION, tmp_path)
     assert "2 passed" in output, output

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
-from importlib.metadata import entry_points
 from pathlib import Path
 
 import pytest
 
 import dualmode
+from tests.testing.user_project import run_pytest
 
 BASIC_PROJECT = """
 def test_first(etcd):
@@ -175,41 +173,19 @@ def test_it(etcd):
     ],
 )
 def test_a_project_that_uses_the_plugin_passes(text: str, count: int, tmp_path: Path) -> None:
-    output = _run_pytest(text, tmp_path)
+    output = run_pytest(text, tmp_path)
     assert f"{count} passed" in output, output
 
 
 @pytest.mark.full
 def test_the_plugin_can_use_an_already_running_etcd(tmp_path: Path) -> None:
     with dualmode.Member() as member, member.client() as etcd:
-        output = _run_pytest(BASIC_PROJECT, tmp_path, "--etcd-endpoints", member.url)
+        output = run_pytest(BASIC_PROJECT, tmp_path, "--etcd-endpoints", member.url)
         assert "2 passed, 1 skipped" in output, output
         assert etcd.count("") == 0
         etcd.put("precious", "x")
-        assert "has 1 keys" in _run_pytest(BASIC_PROJECT, tmp_path, "--etcd-endpoints", member.url)
+        assert "has 1 keys" in run_pytest(BASIC_PROJECT, tmp_path, "--etcd-endpoints", member.url)
         assert etcd.count("") == 1
-
-
-def _run_pytest(text: str, tmp_path: Path, *options: str) -> str:
-    """Run the tests as a separate project and return pytest's output."""
-    (tmp_path / "test_it.py").write_text(text)
-    is_registered = any(entry.value == "dualmode.testing.plugin" for entry in entry_points(group="pytest11"))
-    plugin = () if is_registered else ("-p", "dualmode.testing.plugin")
-    command = [
-        sys.executable,
-        "-m",
-        "pytest",
-        "-q",
-        "-p",
-        "no:cacheprovider",
-        "-p",
-        "no:trio",
-        *plugin,
-        *options,
-        str(tmp_path),
-    ]
-    result = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=120)
-    return result.stdout + result.stderr
 
 
 HISTORY = """
@@ -292,7 +268,7 @@ def test_own_option(pytestconfig):
 
 @pytest.mark.slow
 def test_a_test_sees_no_history_of_earlier_tests(tmp_path: Path) -> None:
-    output = _run_pytest(HISTORY, tmp_path)
+    output = run_pytest(HISTORY, tmp_path)
     assert "2 passed" in output, output
 
 
@@ -301,14 +277,14 @@ def test_a_test_sees_no_history_of_earlier_tests(tmp_path: Path) -> None:
     ("text", "count"), [(LASTING_WATCH, 3), (LASTING_WATCH_OF_ANOTHER_CLIENT, 2)], ids=["dualmode", "another client"]
 )
 def test_a_long_lived_watch_survives_the_reset_between_tests(text: str, count: int, tmp_path: Path) -> None:
-    output = _run_pytest(text, tmp_path)
+    output = run_pytest(text, tmp_path)
     assert f"{count} passed" in output, output
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("option", ["", "--etcd-endpoints", "--dualmode-endpoints"])
 def test_a_project_can_read_the_endpoints_under_the_former_name_etcd_endpoints(option: str, tmp_path: Path) -> None:
-    output = _run_pytest(
+    output = run_pytest(
         READS_OPTION.format("a:1" if option else None), tmp_path, *([f"{option}=a:1"] if option else [])
     )
     assert "1 passed" in output, output
@@ -320,7 +296,7 @@ def test_a_conftest_in_a_subdirectory_can_define_its_own_etcd_endpoints_option(t
     conftest = "def pytest_addoption(parser):\n    parser.addoption('--etcd-endpoints', default='theirs')\n"
     (tmp_path / "sub" / "conftest.py").write_text(conftest)
     (tmp_path / "sub" / "test_sub.py").write_text(READS_OPTION.format("theirs"))
-    output = _run_pytest("", tmp_path)
+    output = run_pytest("", tmp_path)
     assert "1 passed" in output, output
 
 
@@ -331,7 +307,7 @@ def test_a_project_that_does_not_use_the_plugin_is_unaffected(
 ) -> None:
     conftest = f"def pytest_addoption(parser):\n    parser.addoption('--etcd-endpoints', default={default!r})\n"
     (tmp_path / "conftest.py").write_text(conftest)
-    output = _run_pytest(UNRELATED, tmp_path, *options)
+    output = run_pytest(UNRELATED, tmp_path, *options)
     assert "2 passed, 1 skipped" in output, output
 
 
@@ -344,5 +320,5 @@ def test_the_plugin_works_with_a_conftest_that_defines_a_required_option(
     (tmp_path / "conftest.py").write_text(conftest.format("'--stage', required=True"))
     (tmp_path / "sub").mkdir()
     (tmp_path / "sub" / "conftest.py").write_text(conftest.format("'--other'"))
-    output = _run_pytest(READS_OPTION.format("a:1" if options else None), tmp_path, "--stage=test", *options)
+    output = run_pytest(READS_OPTION.format("a:1" if options else None), tmp_path, "--stage=test", *options)
     assert "1 passed" in output, output

@@ -3,7 +3,7 @@
 import pytest
 
 import dualmode
-from tests.testing.test_plugin import _run_pytest
+from tests.testing.user_project import run_pytest
 
 pytestmark = pytest.mark.slow
 
@@ -83,13 +83,13 @@ def test_fails_without_a_member():
 @pytest.mark.parametrize("ending", ["", "assert False", "raise KeyboardInterrupt"])
 def test_an_existing_etcd_is_left_empty(ending, tmp_path):
     with dualmode.Member() as member, member.client() as etcd:
-        _run_pytest(WRITES.format(ending=ending), tmp_path, "--dualmode-endpoints", member.url)
+        run_pytest(WRITES.format(ending=ending), tmp_path, "--dualmode-endpoints", member.url)
         assert etcd.status().revision > 1
         assert (etcd.count(""), etcd.leases(), etcd.users.names()) == (0, [], [])
 
 
 def test_fixtures_with_session_scope_can_build_on_the_member(tmp_path):
-    output = _run_pytest(APPLICATION, tmp_path)
+    output = run_pytest(APPLICATION, tmp_path)
     assert "7 passed" in output, output
     assert "error" not in output, output
 
@@ -98,13 +98,13 @@ def test_fixtures_with_session_scope_can_build_on_the_member(tmp_path):
 @pytest.mark.parametrize("is_external", [False, True])
 def test_the_sessions_member_alone_is_not_emptied_between_tests(is_external, tmp_path):
     with dualmode.Member() as member, member.client() as etcd:
-        output = _run_pytest(SESSION_ONLY, tmp_path, *["--dualmode-endpoints", member.url] * is_external)
+        output = run_pytest(SESSION_ONLY, tmp_path, *["--dualmode-endpoints", member.url] * is_external)
         assert "2 passed" in output, output
         assert (etcd.status().revision, etcd.count("")) == (3 if is_external else 1, 0)
 
 
 def test_a_failed_test_reports_what_its_members_logged_during_it(tmp_path):
-    output = _run_pytest(FAILURES, tmp_path)
+    output = run_pytest(FAILURES, tmp_path)
     single, rest = output.split("_ test_fails_with_a_cluster _")
     cluster, without = rest.split("_ test_fails_without_a_member _")
     assert "Captured log of member default" in single, output

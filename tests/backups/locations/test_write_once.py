@@ -15,8 +15,8 @@ from dualmode.backups.locations.directory import Directory
 from dualmode.backups.planning.retention import KeepRule
 from dualmode.backups.recording import spool
 from dualmode.backups.recording.taking import BackupPlan, take
+from tests.backups.chain_writer import back_up, saving
 from tests.backups.disasters import Cluster
-from tests.backups.restoring.test_past import back_up, saving
 
 STEM = "20270105T093000Z-r1"
 MARKER = Coverage(STEM, "1", 2)

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import re
-import subprocess
-import sys
 import time
-from contextlib import closing, contextmanager
+from contextlib import closing
 
 import httpx
 import pytest
@@ -20,38 +18,11 @@ from dualmode.client.drivers.blocking import BlockingLink
 from dualmode.ctl.invocation.global_flags import GlobalOptions
 from dualmode.ctl.invocation.session import Session
 from dualmode.embed.member import wait_until
-from dualmode.errors import DualmodeError
 from dualmode.main import main
 from tests.backups.commands import run_backup
+from tests.harness.backup_job import running_job, wait_for_revision
 
 pytestmark = pytest.mark.slow
-
-
-@contextmanager
-def running_job(location, url, *flags, limits=None):
-    """Run the job. `limits` has other values for constants, by their module and name."""
-    changes = "".join(
-        f"import {module} as m; m.{name}; m.{name} = {value}; " for (module, name), value in (limits or {}).items()
-    )
-    program = f"{changes}from dualmode.main import console; console()"
-    command = [sys.executable, "-c", program, "backup", "take", str(location), "--endpoints", url]
-    with subprocess.Popen([*command, "--continuous", "--upload-every=200ms", *map(str, flags)]) as job:
-        try:
-            wait_for_revision(location, 1)
-            yield job
-        finally:
-            job.kill()
-
-
-def wait_for_revision(location, revision):
-    def is_stored():
-        try:
-            chains = Past(open_location(str(location)), None).chains
-        except DualmodeError:
-            return False
-        return any(chain.base and chain.until and chain.reach >= revision for chain in chains)
-
-    wait_until(is_stored, 90, f"revision {revision} is stored")
 
 
 def ctl(url, capsys, command):

@@ -5,10 +5,10 @@ from pathlib import Path
 import pytest
 
 from tests.campaigns.differential import pausing_member
+from tests.campaigns.differential.assertions import assert_no_difference
 from tests.campaigns.differential.conftest import FAST
 from tests.campaigns.differential.mixed import FLAGS
 from tests.campaigns.differential.mixed_run import MixedRun
-from tests.campaigns.differential.test_run import assert_no_difference
 from tests.harness.cluster import Cluster
 from tests.harness.servers import start_etcd, start_member
 

@@ -9,14 +9,12 @@ import pytest
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
-from dualmode.http.routing import PeerIdentity
 from dualmode.member.auth.call_access import Access
 from dualmode.member.state import requests
 from dualmode.member.state.auth.caller import ANONYMOUS, Caller
 from dualmode.member.state.kv.transaction import parse_transaction
-from dualmode.rpc.local_calls import LocalCall
-from dualmode.rpc.metadata import CallMetadata
 from dualmode.runtime.conditions import Conditions
+from tests.member.auth.calls import make_access, make_call
 from tests.member.auth.harness import READ, WRITE, AuthHarness, permission
 from tests.member.state.harness import ApplierHarness
 
@@ -29,18 +27,6 @@ def auth(harness: ApplierHarness) -> AuthHarness:
     auth.add_user(permission(READ, b"r", b"s"), permission(WRITE, b"w"))
     auth.enable()
     return auth
-
-
-def make_access(auth: AuthHarness, *, trusts_certificates: bool = True) -> Access:
-    """Return access checks for the harness's users and tokens."""
-    tokens = auth.harness.applier._management.tokens
-    return Access(auth.accounts, tokens, auth.harness.store.leases, trusts_certificates=trusts_certificates)
-
-
-def make_call(name: str | None = None, **fields: str) -> LocalCall:
-    """Return a call with this metadata, from a peer whose certificate has the common name `name`."""
-    pairs = tuple((key.replace("_", "-").encode(), value.encode()) for key, value in fields.items())
-    return LocalCall(CallMetadata(pairs), PeerIdentity("peer", is_tls=True, common_name=name))
 
 
 def issue_token(auth: AuthHarness, name: str) -> str:

@@ -13,7 +13,7 @@ from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.budget import ApplyBudget
 from dualmode.storage.mvcc.store import Store
 from tests.member.harness import QUICK_DISK, running_member, submit
-from tests.member.kv.test_range_stream import merged, read_chunks
+from tests.member.kv.chunks import merged, read_chunks
 from tests.member.state.kv.counting_store import CountingStore, write
 from tests.rpc.calling import call_unary
 

@@ -1,6 +1,6 @@
 """RangeStream chunks add up to the Range response, despite concurrent writes."""
 
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
@@ -12,9 +12,8 @@ from dualmode.errors import Code, RpcError
 from dualmode.member.kv.range_stream import check
 from dualmode.member.server import MemberServer
 from dualmode.member.state.kv.counts import CountBounds, KeyBlocks
-from dualmode.rpc.calls import SEPARATE_MESSAGES
-from dualmode.rpc.local_calls import LocalCall
 from tests.member.harness import running_member, submit
+from tests.member.kv.chunks import StreamedCall, merged, read_chunks
 from tests.rpc.calling import call_unary
 
 KEY_COUNT = 300
@@ -27,38 +26,6 @@ async def member(tmp_path: Path) -> AsyncIterator[MemberServer]:
         for number in range(KEY_COUNT):
             await submit(running, pb.PutRequest(key=b"%03d" % number, value=b"v" * 30 * number))
         yield running
-
-
-class StreamedCall(LocalCall):
-    """A call that collects the messages of a split response, and calls `after_each` after each one."""
-
-    def __init__(self, after_each: Callable[[int], Any] | None = None) -> None:
-        super().__init__()
-        self._after_each = after_each
-        self.messages: list[bytes] = []
-
-    async def reply_large(self, size_bytes, chunks, turn) -> None:
-        assert size_bytes == SEPARATE_MESSAGES
-        for message in chunks:
-            if message:
-                self.messages.append(message)
-                if self._after_each is not None:
-                    await self._after_each(len(self.messages))
-            await turn()
-        self.reply(self.messages.pop())
-
-
-async def read_chunks(member: MemberServer, request: Any, after_each: Any = None) -> list[Any]:
-    """Return the RangeResponses of all chunks."""
-    call = StreamedCall(after_each)
-    member.kv.range_stream(call, request.SerializeToString())
-    last = await call.result()
-    return [pb.RangeStreamResponse.FromString(message).range_response for message in (*call.messages, last)]
-
-
-def merged(chunks: list[Any]) -> Any:
-    """Merge the chunks by concatenating their encodings, as protobuf defines."""
-    return pb.RangeResponse.FromString(b"".join(chunk.SerializeToString() for chunk in chunks))
 
 
 REQUESTS = [

@@ -15,8 +15,8 @@ from dualmode.errors import RpcError
 from dualmode.member.state import requests
 from dualmode.storage import view
 from dualmode.storage.backend import Backend
+from tests.member.auth.calls import make_access, make_call
 from tests.member.auth.harness import READ, AuthHarness, permission
-from tests.member.auth.test_call_access import make_access, make_call
 from tests.member.lease.fakes import FakeCall, LeaseHarness
 from tests.member.state.harness import ApplierHarness
 

@@ -18,7 +18,7 @@ from dualmode.member.manual.replacing import LostMemberReplacer, check_is_safe, 
 from dualmode.member.startup.joining import join
 from dualmode.peer.member import Member
 from tests.campaigns.sim.program import run_seed
-from tests.campaigns.sim.program.test_runs import SHORT
+from tests.campaigns.sim.program.short_plan import SHORT
 
 LOST = Member(1, ("http://one:1",), "one", ("http://one:2",))
 

@@ -8,7 +8,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.errors import COMPACTED, Code, RpcError
 from dualmode.rpc.grpc.framing import frame
 from tests.proxy.sharing.fake_proxy import RANGE, WATCH, sharing_proxy
-from tests.proxy.sharing.test_shared_watches import Simulation, create
+from tests.proxy.sharing.watch_simulation import Simulation, create
 
 
 class Member:

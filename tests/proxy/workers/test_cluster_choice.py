@@ -20,7 +20,7 @@ from tests.harness.cluster import eventually
 from tests.harness.grpc_client import connect
 from tests.harness.processes import ServerProcess, free_port, is_http_ok
 from tests.harness.servers import DUALMODE, Server, start_etcd, start_proxy
-from tests.proxy.workers.test_supervisor import worker_pids
+from tests.proxy.workers.pids import worker_pids
 
 
 class ModelWorker:

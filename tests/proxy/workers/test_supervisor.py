@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import re
 import signal
@@ -18,19 +17,10 @@ from tests.harness.grpc_client import Client
 from tests.harness.processes import ServerFailedError, is_listening
 from tests.harness.servers import DUALMODE, Server, start_proxy
 from tests.proxy.settings import proxy_settings
+from tests.proxy.workers.pids import worker_pids
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
 TWO_WORKERS = ("--workers=2",)
-
-
-def worker_pids(proxy: Server, count: int) -> list[int]:
-    """Wait until `count` workers have become ready, and return their process IDs in that order."""
-
-    def ready() -> list[int]:
-        lines = [line for line in proxy.process.log_path.read_text().splitlines() if "worker is ready" in line]
-        return [json.loads(line)["pid"] for line in lines] if len(lines) >= count else []
-
-    return list(eventually(ready, f"{count} workers are ready"))
 
 
 def calls_by_worker(proxy: Server) -> dict[str, int]:

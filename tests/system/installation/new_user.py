@@ -11,7 +11,7 @@ import tempfile
 from pathlib import Path
 
 from tests.harness.processes import free_port, is_http_ok
-from tests.system.installation.test_commands import ROOT, TIMEOUT_SECONDS, making
+from tests.system.installation.make_targets import ROOT, TIMEOUT_SECONDS, making
 
 OFFLINE = ("unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh")
 

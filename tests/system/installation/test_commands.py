@@ -1,21 +1,16 @@
 """The manual's install commands work as written in a fresh clone, and their result works outside it."""
 
-import contextlib
 import os
 import re
 import shutil
-import signal
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
-from dualmode.embed.member import wait_until
 from tests.harness.processes import environment, free_port, is_http_ok, is_listening
+from tests.system.installation.make_targets import ROOT, TIMEOUT_SECONDS, making
 
-ROOT = Path(__file__).parents[3]
-TIMEOUT_SECONDS = 600
 USE_BOTH_MODES = """
 import dualmode, subprocess, sys
 with dualmode.Member() as member:
@@ -92,19 +87,6 @@ def fake_pythons(directory, **targets):
         (directory / name).write_text(f'#!/bin/sh\nexec {targets.get(name, "false")} "$@"\n')
         (directory / name).chmod(0o755)
     return new_users_environment() | {"PATH": f"{directory}:{os.environ['PATH']}", "PYTHON": ""}
-
-
-@contextlib.contextmanager
-def making(target, arguments, is_serving, **options):
-    """Run a make target that starts servers, from when they serve until the end of the block."""
-    with subprocess.Popen(["make", target, f"ARGS={arguments}"], start_new_session=True, **options) as make:
-        try:
-            wait_until(lambda: make.poll() is not None or is_serving(), TIMEOUT_SECONDS, f"make {target} serves")
-            assert make.poll() is None
-            yield
-        finally:
-            if make.poll() is None:
-                os.killpg(make.pid, signal.SIGINT)
 
 
 @pytest.mark.full

@@ -17,14 +17,13 @@ import grpc
 import pytest
 
 from dualmode.api import etcdserverpb as pb
-from tests.harness.grpc_client import Client, RequestFeed, connect
+from tests.harness.grpc_client import RequestFeed, connect
 from tests.harness.json_client import b64, post
-from tests.harness.processes import ServerProcess, free_port
-from tests.harness.servers import ETCD, ETCDCTL, Server, start_dualmode, start_etcd, start_proxy
+from tests.harness.servers import ETCDCTL, Server, start_dualmode, start_etcd, start_proxy
+from tests.system.interop.etcd_proxy import NAMESPACE, start_etcd_proxy
 
 pytestmark = pytest.mark.interop
 
-NAMESPACE = "team/"
 #: Keys outside the namespace, including adjacent keys and the prefix itself.
 FOREIGN = ("a", "team", "team.", "team0", "z")
 TIMEOUT_SECONDS = 20.0
@@ -47,26 +46,6 @@ def ctl(server: Server, *arguments: str, stdin: str = "") -> str:
     command = [str(ETCDCTL), f"--endpoints={server.url}", *arguments]
     result = subprocess.run(command, input=stdin, capture_output=True, text=True, timeout=30, check=False)
     return result.stdout + "".join(line for line in result.stderr.splitlines(True) if not line.startswith("{"))
-
-
-def start_etcd_proxy(directory: Path, member: Server) -> Server:
-    """Start `etcd grpc-proxy`."""
-    port = free_port()
-    data_directory = directory / "etcd-proxy"
-    command = [str(ETCD), "grpc-proxy", "start", f"--endpoints={member.target}", f"--namespace={NAMESPACE}"]
-    command += [f"--listen-addr=127.0.0.1:{port}", f"--data-dir={data_directory}"]
-
-    def is_ready() -> bool:
-        with Client(f"127.0.0.1:{port}") as client:
-            try:
-                return client.Range(key=b"x") is not None
-            except grpc.RpcError:
-                return False
-
-    process = ServerProcess("etcd-proxy", command, directory, is_ready)
-    server = Server("etcd-proxy", f"http://127.0.0.1:{port}", data_directory, process, None)
-    server.start()
-    return server
 
 
 @pytest.fixture(scope="module")

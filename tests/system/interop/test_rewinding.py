@@ -15,9 +15,9 @@ import dualmode
 from dualmode.main import main
 from tests.backups.commands import run_backup
 from tests.backups.conftest import member
-from tests.backups.recording.test_continuous import running_job, wait_for_revision
 from tests.backups.s3_server import S3Server, s3
 from tests.campaigns.comparison.programs import oracle
+from tests.harness.backup_job import running_job, wait_for_revision
 from tests.harness.cluster import Cluster, eventually
 from tests.harness.grpc_client import connect
 from tests.harness.servers import ETCDUTL, make_certificates, start_dualmode, start_etcd

@@ -17,7 +17,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.ctl.keyspace import undoing
 from dualmode.main import main
 from tests.harness.grpc_client import connect
-from tests.system.interop.test_proxy_namespace import start_etcd_proxy
+from tests.system.interop.etcd_proxy import start_etcd_proxy
 
 EVERYTHING = {"key": b"\0", "range_end": b"\0"}
 

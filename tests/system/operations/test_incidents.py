@@ -16,7 +16,7 @@ from tests.harness import slow_disk
 from tests.harness.cluster import Cluster
 from tests.harness.processes import free_port
 from tests.harness.servers import make_certificates
-from tests.system.operations.test_ctl_diagnose import NAMES, Operator
+from tests.system.operations.cluster_operator import NAMES, Operator
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
 

@@ -8,15 +8,13 @@ from contextlib import ExitStack
 import pytest
 
 from tests.harness.cluster import Cluster
-from tests.system.operations.test_ctl_diagnose import NAMES, Operator
+from tests.system.operations.cluster_operator import BUSY_MACHINE, NAMES, Operator
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
 
 SKEWED = "import time; now = time.time; time.time = lambda: now() + 30; from dualmode.main import console; console()"
 #: What a member that is stopped or starting causes, for as long as that takes.
 PASSING = {"waiting", "no-leader", "member-down", "too-few-members", "endpoint-down", "reads-fail"}
-#: What other tests on the same machine can cause. These must end too.
-BUSY_MACHINE = {"slow-disk", "slow-network", "overloaded"}
 
 
 @pytest.mark.full

@@ -12,8 +12,7 @@ import pytest
 from tests.harness.cluster import ROOT_PASSWORD, Cluster
 from tests.harness.processes import free_port
 from tests.harness.servers import make_certificates
-from tests.system.operations.test_ctl_diagnose import NAMES, TIMEOUT_SECONDS, Operator
-from tests.system.operations.test_lasting_conditions import BUSY_MACHINE
+from tests.system.operations.cluster_operator import BUSY_MACHINE, NAMES, TIMEOUT_SECONDS, Operator
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow, pytest.mark.full]
 

@@ -16,7 +16,7 @@ from tests.campaigns.comparison.applications.application import Application
 from tests.campaigns.comparison.applications.processes import Supervised, root_certificates
 from tests.campaigns.comparison.site import Site
 from tests.embed.environments import ROOT, environment
-from tests.embed.test_projects import PACKAGES
+from tests.embed.projects import PACKAGES
 from tests.harness.grpc_client import Client
 from tests.harness.processes import free_port
 

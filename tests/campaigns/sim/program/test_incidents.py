@@ -7,7 +7,7 @@ import pytest
 from tests.campaigns.sim.__main__ import describe_failure
 from tests.campaigns.sim.program import run_seed
 from tests.campaigns.sim.program.plan import INCIDENTS, MANUAL_INCIDENTS, OUTAGES
-from tests.campaigns.sim.program.test_runs import SHORT
+from tests.campaigns.sim.program.short_plan import SHORT
 
 pytestmark = pytest.mark.slow
 
