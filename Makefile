@@ -136,7 +136,7 @@ test-image: $(READY_DEV) ## run the tests against the compiled modules from `mak
 	cp -r $(IMAGE_PACKAGES)/dualmode $(IMAGE_PACKAGES)/*__mypyc*.so build/image/compiled
 	$(call test-installed,build/image/compiled,$(ARGS))
 
-$(READY_PLATFORMS): tools/platforms.py tools/debian.py pyproject.toml requirements/locked.txt | $(READY)
+$(READY_PLATFORMS): tools/platforms.py tools/debian.py hatch_build.py pyproject.toml requirements/locked.txt | $(READY_DEV)
 	$(BIN)/python -m tools.platforms
 	touch $@
 
@@ -149,7 +149,7 @@ PLATFORM_TESTS = $(BIN)/python -m pytest -v -ra -n 2 --dist loadfile tests/syste
 test-platforms: $(READY_DEV) $(READY_PLATFORMS) ## run the units, the image from `make image` and the chart under systemd, Podman and a kubelet (needs root)
 	TEST_PLATFORMS=short $(PLATFORM_TESTS)
 
-test-platforms-long: $(READY_DEV) $(READY_PLATFORMS)-docker ## the same, and Docker, upgrades, and the chart's repairs, resizing and restore (ARGS="-k kubernetes")
+test-platforms-long: $(READY_DEV) $(READY_PLATFORMS)-docker ## the same, and the compiled build under systemd, Docker, upgrades, and the chart's repairs, resizing and restore (ARGS="-k kubernetes")
 	TEST_PLATFORMS=long $(PLATFORM_TESTS)
 
 test-python: $(READY_DEV) ## run the end-to-end and client tests on another Python (VENV=build/venv-3.14 PYTHON=python3.14)

@@ -13,12 +13,14 @@ import sys
 import tomllib
 from pathlib import Path
 
+from hatch_build import TOOLS
 from tools import debian
 
 ROOT = Path(__file__).parents[1]
 OUTPUT = ROOT / "build" / "platforms"
 PACKAGES = (
     *("curl", "iproute2", "procps", "etcd-client", "age", "openssh-server", "rsync"),
+    *("gcc", "python3-dev"),
     *("systemd", "systemd-sysv", "systemd-container", "dbus"),
     *("podman", "podman-compose", "runc", "netavark", "aardvark-dns", "nftables", "catatonit"),
     *("containerd", "containernetworking-plugins", "iptables", "conntrack"),
@@ -27,12 +29,13 @@ DOCKER_PACKAGES = ("docker.io", "docker-cli", "docker-compose")
 
 
 def download_wheels(directory: Path) -> None:
-    """Download the wheels that building and running dualmode needs on Debian's Python."""
+    """Download the wheels that compiling and running dualmode needs on Debian's Python."""
     metadata = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
     extras = metadata["project"]["optional-dependencies"]
-    wanted = [*metadata["build-system"]["requires"], *metadata["project"]["dependencies"]]
+    wanted = [*metadata["build-system"]["requires"], *TOOLS, *metadata["project"]["dependencies"]]
     command = [sys.executable, "-m", "pip", "download", "-qq", "--python-version=3.13", "--only-binary=:all:"]
     command += [f"--dest={directory}", f"--constraint={ROOT}/requirements/locked.txt"]
+    wanted.append("rocksdict")  # pip evaluates its marker for this Python, not for Debian's.
     subprocess.run([*command, *wanted, *extras["backup"], *extras["object-storage"]], check=True)
 
 

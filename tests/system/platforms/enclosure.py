@@ -1,6 +1,8 @@
 """A Debian machine in namespaces and cgroups of its own. It has no route out, and leaves the host unchanged."""
 
+import os
 import secrets
+import shlex
 import subprocess
 import tempfile
 from pathlib import Path
@@ -13,6 +15,7 @@ from tests.campaigns.runbooks.page import runbooks
 from tools import debian, image, platforms
 
 TIMEOUT_SECONDS = 300
+_COMPILE_TIMEOUT_SECONDS = 1500
 #: The copy of the checkout, which is the working directory of all commands.
 CHECKOUT = "/root/checkout"
 _CHECKOUT_FILES = (
@@ -97,9 +100,15 @@ class Enclosure(Shell):
     def __exit__(self, *_):
         self._cut_power()
 
-    def install_dualmode(self):
-        """Install the checkout as the manual does, but from the downloaded wheels."""
-        self.run("export PIP_NO_INDEX=1 PIP_FIND_LINKS=/mnt/wheels\n" + runbooks(["systemd"])["Installing the program"])
+    def install_dualmode(self, is_compiled=False):
+        """Install the checkout as the manual does, but from the downloaded wheels and with this process's CFLAGS."""
+        manual = runbooks(["systemd"])
+        build = manual["Compiling the program"]
+        if not is_compiled:
+            build = build.replace("DUALMODE_COMPILED=1", "")
+        variables = f"PIP_NO_INDEX=1 PIP_FIND_LINKS=/mnt/wheels CFLAGS={shlex.quote(os.environ.get('CFLAGS', ''))}"
+        self.run(f"export {variables}\n{build}", timeout_seconds=_COMPILE_TIMEOUT_SECONDS)
+        self.run(manual["Installing the program"])
 
     def power_cycle(self):
         """Kill all processes, and start again with the same disks, an empty /run and a new network."""

@@ -1,5 +1,6 @@
 """The units under systemd: docs/systemd.md, ordinary operation, and the upgrade from 0.3.0's units."""
 
+import os
 from pathlib import Path
 
 import pytest
@@ -18,13 +19,15 @@ BACKUPS = "/var/lib/dualmode-backup"
 CONTINUOUS = 'BACKUP_FLAGS="--continuous --upload-every=2s"'
 JOB_IS_READY = "curl --silent --fail http://127.0.0.1:2382/readyz"
 AS_EXPORTER = "setpriv --reuid=daemon --regid=daemon --clear-groups"
+#: Compiling takes minutes, so only the long run does it, once for all machines.
+IS_COMPILED = os.environ.get("TEST_PLATFORMS") == "long"
 
 
 @pytest.fixture(scope="module")
 def enclosure(directory):
     with Enclosure(directory, {}, cgroup_version=2) as enclosure:
         machines.prepare(enclosure)
-        enclosure.install_dualmode()
+        enclosure.install_dualmode(IS_COMPILED)
         enclosure.run(MANUAL["Creating the certificates"])
         issue_test_certificates(enclosure)
         yield enclosure
@@ -51,7 +54,7 @@ def take_backup(machine):
     assert machine.wait_for(f"{AS_EXPORTER} cat {BACKUPS}/backup.prom").endswith("last_run_failed 0")
 
 
-def test_the_manuals_cluster_is_secure_and_survives_a_reboot(enclosure, boot):
+def test_the_manuals_cluster_is_secure_and_survives_an_upgrade_and_a_reboot(enclosure, boot):
     cluster = [boot(name) for name in machines.ADDRESSES]
     m1, addresses = cluster[0], [f"{machine.name}:2379" for machine in cluster]
     for machine in cluster:
@@ -60,6 +63,14 @@ def test_the_manuals_cluster_is_secure_and_survives_a_reboot(enclosure, boot):
     check_service(enclosure, addresses)
     check_security(enclosure, "m1:2379", "m1:2380")
     assert "\nprocess_resident_memory_bytes " in m1.run("curl --silent http://127.0.0.1:2381/metrics")
+
+    m1.run(MANUAL["Upgrading under systemd"])
+    assert m1.run("systemctl is-active dualmode dualmode-backup").split() == ["active", "active"]
+    for machine in cluster:
+        assert f"Hot path: {'compiled' if IS_COMPILED else 'plain'}" in machine.run("dualmode version")
+        libraries = machine.run("cat /proc/$(systemctl show -P MainPID dualmode)/maps")
+        assert ("__mypyc" in libraries) == IS_COMPILED
+        assert "rocksdict" in libraries
 
     for machine in cluster:
         machine.run(f"echo 'cluster-forbid-empty: true' >>{CONFIGURATION}")
