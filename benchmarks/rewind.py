@@ -13,12 +13,12 @@ import time
 from pathlib import Path
 
 from dualmode.api import mvccpb
-from dualmode.backups.format.folding import row_name
+from dualmode.backups.format.folded_snapshots import row_name
 from dualmode.backups.format.names import backup_name, stem_of
 from dualmode.backups.format.segments import Contents, Mark, Segment, encode
 from dualmode.backups.locations.directory import Directory
 from dualmode.backups.restoring.past import Past
-from dualmode.backups.restoring.preparing import prepare
+from dualmode.backups.restoring.prepared_backup import prepare
 from dualmode.ctl.terminal.progress import ProgressPrinter
 from dualmode.storage.bbolt.writer import Writer
 

@@ -1,4 +1,4 @@
-"""Carry out the decisions of `placing.py` and `leftovers.py`. Any function can raise LocationError."""
+"""Carry out the decisions of `placement.py` and `deletions.py`. Any function can raise LocationError."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from dualmode.backups.errors import LocationError
 from dualmode.backups.format.listing import Listing, read_listing
 from dualmode.backups.format.names import Marker, Record, Upload
 from dualmode.backups.locations.interface import CHANGES_FOLDER, Location, Progress
+from dualmode.backups.planning.deletions import late_confirmations, leftover_files
 from dualmode.backups.planning.histories import Histories
-from dualmode.backups.planning.leftovers import late_confirmations, leftover_files
-from dualmode.backups.planning.placing import acceptance
+from dualmode.backups.planning.placement import acceptance
 
 
 def _listing(location: Location) -> Listing:

@@ -9,8 +9,8 @@ from dualmode.backups.format.segments import Segment, encode
 from dualmode.backups.locations.directory import Directory
 from dualmode.backups.planning.relations import Origin
 from dualmode.backups.planning.retention import KeepRule
-from dualmode.backups.recording.following import Follower, last_rows
-from dualmode.backups.recording.taking import BackupPlan, take
+from dualmode.backups.recording.follower import Follower, last_rows
+from dualmode.backups.recording.full_backup import BackupPlan, take
 from tests.backups.rewinds import ModelUpstream
 
 

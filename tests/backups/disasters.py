@@ -31,11 +31,11 @@ from dualmode.backups.errors import NoBackupsError
 from dualmode.backups.format import listing
 from dualmode.backups.format.names import SourceHealth, parse_name
 from dualmode.backups.locations import bucket
-from dualmode.backups.locations.opening import open_location
+from dualmode.backups.locations.addresses import open_location
 from dualmode.backups.planning import chains, histories
 from dualmode.backups.planning.relations import Origin
 from dualmode.backups.planning.retention import KeepRule
-from dualmode.backups.recording.taking import BackupPlan, take
+from dualmode.backups.recording.full_backup import BackupPlan, take
 from dualmode.errors import DualmodeError
 from dualmode.storage.bbolt.writer import Writer
 from tests.backups.listing import fetched, list_backups, newest_backup

@@ -8,7 +8,7 @@ from dualmode.backups.catalogue import read_histories
 from dualmode.backups.format.listing import Backup, read_listing
 from dualmode.backups.locations.interface import Location, no_progress
 from dualmode.backups.planning.plan import Plan
-from dualmode.backups.restoring.reading import Reader
+from dualmode.backups.restoring.reader import Reader
 
 
 def list_backups(location: Location) -> list[Backup]:

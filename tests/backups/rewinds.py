@@ -17,16 +17,16 @@ import pytest
 
 from dualmode.api import mvccpb
 from dualmode.backups.errors import BrokenChainError, CompactedReadError
-from dualmode.backups.format.folding import revision_in
+from dualmode.backups.format.folded_snapshots import revision_in
 from dualmode.backups.format.names import SourceHealth
 from dualmode.backups.format.segments import Contents, Segment, encode
 from dualmode.backups.planning.expiry import uncovered_chains
 from dualmode.backups.planning.points import AtRevision, AtTime
 from dualmode.backups.planning.relations import Origin
-from dualmode.backups.recording.following import Follower, Reading, last_rows
-from dualmode.backups.recording.taking import take
+from dualmode.backups.recording.follower import Follower, Reading, last_rows
+from dualmode.backups.recording.full_backup import take
 from dualmode.backups.restoring.past import Past
-from dualmode.backups.restoring.preparing import prepare
+from dualmode.backups.restoring.prepared_backup import prepare
 from dualmode.errors import DualmodeError
 from dualmode.storage.bbolt.files import open_mapped
 from tests.backups.disasters import HOUR, Cluster, Taken, World

@@ -6,13 +6,13 @@ import math
 import time
 
 from dualmode.api.snapshot_epochs import NO_EPOCHS
-from dualmode.backups.format.folding import row_name
+from dualmode.backups.format.folded_snapshots import row_name
 from dualmode.backups.format.names import Coverage, SourceHealth, stem_of
 from dualmode.backups.format.segments import Contents, Mark, Segment, encode
 from dualmode.backups.locations.directory import Directory
 from dualmode.backups.planning.relations import Origin
 from dualmode.backups.planning.retention import KeepRule
-from dualmode.backups.recording.taking import BackupPlan, take
+from dualmode.backups.recording.full_backup import BackupPlan, take
 from dualmode.backups.restoring.past import Past
 from dualmode.storage.mvcc.keyvalue import key_of
 from tests.backups.commands import run_backup

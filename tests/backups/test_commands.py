@@ -15,7 +15,7 @@ from dualmode.backups.errors import LocationError
 from dualmode.backups.format.names import backup_name
 from dualmode.backups.locations.directory import Directory
 from dualmode.backups.planning.retention import KeepRule
-from dualmode.backups.recording.taking import BackupPlan, take
+from dualmode.backups.recording.full_backup import BackupPlan, take
 from dualmode.errors import StorageError
 from tests.backups.commands import run_backup
 from tests.backups.listing import list_backups

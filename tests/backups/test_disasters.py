@@ -9,11 +9,12 @@ pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'")
 
 from dualmode.backups.errors import NoBackupsError
 from dualmode.backups.format import encryption
-from dualmode.backups.planning import plan, pruning, relations
+from dualmode.backups.planning import deletions as pruning
+from dualmode.backups.planning import plan, relations
 from dualmode.backups.planning.chains import Chain, Run
 from dualmode.backups.planning.histories import Histories
 from dualmode.backups.planning.plan import Plan
-from dualmode.backups.recording.following import _RecentWrites
+from dualmode.backups.recording.follower import _RecentWrites
 from tests.backups import rewinds
 from tests.backups.disasters import run
 

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 import yaml
 
+from dualmode.backups.recording.full_backup import BackupResult
 from dualmode.backups.recording.metrics import changes_text, metrics_text
-from dualmode.backups.recording.taking import BackupResult
 from dualmode.status.catalogue import FAMILIES
 from tools import metrics_page
 

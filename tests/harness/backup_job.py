@@ -6,7 +6,7 @@ import subprocess
 import sys
 from contextlib import contextmanager
 
-from dualmode.backups.locations.opening import open_location
+from dualmode.backups.locations.addresses import open_location
 from dualmode.backups.restoring.past import Past
 from dualmode.embed.member import wait_until
 from dualmode.errors import DualmodeError

@@ -23,7 +23,7 @@ from typing import Any, Final, NamedTuple
 from dualmode.api import mvccpb
 from dualmode.backups.errors import DamagedBackupError, MissingKeyError
 from dualmode.backups.format.encryption import decrypt_bytes, encrypt_bytes
-from dualmode.backups.format.folding import Row, sub_revision_in
+from dualmode.backups.format.folded_snapshots import Row, sub_revision_in
 from dualmode.backups.format.lineage import sample_of
 from dualmode.backups.format.names import ENCRYPTED_SUFFIX, Sample, parse_stem
 from dualmode.backups.locations.interface import CHANGES_FOLDER

@@ -12,8 +12,8 @@ a manual cluster that lost its data, or volumes that were rolled back, begin no 
 Only markers that are present count, so a replica that misses deletions, or a bucket that refuses them, has the same
 newest backup.
 
-`relations.py` compares a new snapshot with the histories, and `placing.py` turns the result into markers. `plan.py`
-decides what can be restored, and `pruning.py` what may be deleted.
+`relations.py` compares a new snapshot with the histories, and `placement.py` turns the result into markers. `plan.py`
+decides what can be restored, and `deletions.py` what may be deleted.
 """
 
 from __future__ import annotations

@@ -9,7 +9,7 @@ from dualmode.backups.errors import AmbiguousBackupsError, DamagedBackupError, N
 from dualmode.backups.format.listing import Backup, time_order
 from dualmode.backups.format.names import SourceHealth
 from dualmode.backups.planning.histories import Histories, History
-from dualmode.backups.planning.reporting import describe, describe_end, stranded_hints
+from dualmode.backups.planning.history_reports import describe, describe_end, stranded_hints
 
 #: A chain that ends this long before a backup may still be running: without writes, a job uploads once per minute.
 _IDLE_CHAIN_SECONDS: Final = 90.0

@@ -9,18 +9,18 @@ from pathlib import Path
 from typing import Final
 
 from dualmode.backups.errors import DiskFullError, LocationError
-from dualmode.backups.format.folding import Row
+from dualmode.backups.format.folded_snapshots import Row
 from dualmode.backups.format.names import Record, SourceHealth
 from dualmode.backups.format.segments import Contents, Segment, encode
 from dualmode.backups.locations.interface import Progress
 from dualmode.backups.planning.relations import Origin
-from dualmode.backups.recording.following import Follower, last_rows
+from dualmode.backups.recording.follower import Follower, last_rows
+from dualmode.backups.recording.full_backup import BackupPlan, BackupResult, take
 from dualmode.backups.recording.metrics import write_changes_metric
 from dualmode.backups.recording.recorder import Output, Recorder
 from dualmode.backups.recording.source import Source
 from dualmode.backups.recording.spool import Spool
 from dualmode.backups.recording.status import Lag, Log, Warnings
-from dualmode.backups.recording.taking import BackupPlan, BackupResult, take
 from dualmode.client.status import CallError
 
 _CHECK_SECONDS: Final = 0.5

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from dualmode.backups.locations.directory import SCRATCH_PREFIX
-from dualmode.backups.recording.taking import BackupResult
+from dualmode.backups.recording.full_backup import BackupResult
 from dualmode.runtime.directories import write_durably
 
 _FILE_NAME: Final = "backup.prom"

@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple
 
 from dualmode.backups.errors import BrokenChainError
 from dualmode.backups.format.segments import Segment, encode
-from dualmode.backups.recording.following import Follower
+from dualmode.backups.recording.follower import Follower
 from dualmode.backups.recording.spool import Spool
 from dualmode.backups.recording.status import Log, Warnings
 from dualmode.backups.recording.upstream import ClusterUpstream

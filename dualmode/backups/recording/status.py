@@ -6,8 +6,8 @@ import time
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
+from dualmode.backups.recording.full_backup import BackupResult
 from dualmode.backups.recording.metrics import changes_text, run_text
-from dualmode.backups.recording.taking import BackupResult
 
 #: A lag that exceeds the interval between uploads by the first is logged. By the second, the job is not ready.
 _LOGGED_LAG_SECONDS: Final = 5.0

@@ -12,7 +12,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.api import mvccpb
 from dualmode.api.snapshot_epochs import EPOCH_REQUEST, epochs_in
 from dualmode.backups.errors import BrokenChainError, CompactedReadError
-from dualmode.backups.recording.following import Reading
+from dualmode.backups.recording.follower import Reading
 from dualmode.client.core.cluster import REQUIRE_LEADER, Cluster
 from dualmode.client.core.link import CallStream, finish
 from dualmode.client.status import CallError

@@ -9,20 +9,19 @@ from pathlib import Path
 
 from dualmode.backups.catalogue import read_histories
 from dualmode.backups.errors import DamagedBackupError, LocationError, UnrestorablePointError, WrongKeyError
-from dualmode.backups.format.folding import Folded, KeyCounts, Row, write_folded
+from dualmode.backups.format.folded_snapshots import Folded, KeyCounts, Row, write_folded
 from dualmode.backups.format.listing import Backup
 from dualmode.backups.locations.interface import Location, Progress, no_progress
-from dualmode.backups.planning.explaining import warnings_for
 from dualmode.backups.planning.histories import Histories
 from dualmode.backups.planning.plan import Plan
+from dualmode.backups.planning.plan_reports import warnings_for
 from dualmode.backups.planning.points import Point
 from dualmode.backups.planning.routes import Join, PastState
 from dualmode.backups.planning.selection import optional_encrypted
-from dualmode.backups.restoring.comparing import Comparer
-from dualmode.backups.restoring.finding import Finder
-from dualmode.backups.restoring.reading import UNUSABLE, Reader
-from dualmode.backups.restoring.replaying import Replay
-from dualmode.backups.restoring.single_file import listing_of_file
+from dualmode.backups.restoring.comparer import Comparer
+from dualmode.backups.restoring.finder import Finder
+from dualmode.backups.restoring.reader import UNUSABLE, Reader, listing_of_file
+from dualmode.backups.restoring.replay import Replay
 from dualmode.storage.bbolt.reader import BboltFile
 
 
@@ -30,7 +29,7 @@ class Past:
     """The states in one listing of a location. Use it in a `with` block, which removes its temporary files.
 
     With `file_name`, that file is the location's only backup. Without `verifies`, backups need no valid hash. The other
-    arguments and the errors are those of `fetching.plaintext`.
+    arguments and the errors are those of `reader.plaintext`.
     """
 
     def __init__(

@@ -12,16 +12,16 @@ from typing import Final
 from dualmode.backups.catalogue import read_histories
 from dualmode.backups.errors import MissingKeyError
 from dualmode.backups.format import encryption
-from dualmode.backups.format.folding import UNKNOWN_TTL_SECONDS
+from dualmode.backups.format.folded_snapshots import UNKNOWN_TTL_SECONDS
 from dualmode.backups.format.names import ENCRYPTED_SUFFIX
+from dualmode.backups.locations.addresses import open_source
 from dualmode.backups.locations.directory import Directory, give_to_owner
-from dualmode.backups.locations.opening import open_source
-from dualmode.backups.planning.explaining import describe_loss, describe_replaced
+from dualmode.backups.planning.plan_reports import describe_loss, describe_replaced
 from dualmode.backups.planning.points import Point
 from dualmode.backups.planning.selection import optional_encrypted
-from dualmode.backups.restoring.choosing import Choice, choose
+from dualmode.backups.restoring.choice import Choice, choose
 from dualmode.backups.restoring.past import Past
-from dualmode.backups.restoring.preparing import prepare
+from dualmode.backups.restoring.prepared_backup import prepare
 from dualmode.ctl.backup.source import (
     CANDIDATE,
     IDENTITY,

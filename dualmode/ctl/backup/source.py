@@ -10,8 +10,8 @@ from typing import Final
 
 from dualmode.api.key_range import TO_THE_END
 from dualmode.backups.errors import AmbiguousBackupsError, MissingKeyError, MissingSourceError
+from dualmode.backups.locations.addresses import open_location, open_source
 from dualmode.backups.locations.interface import Location
-from dualmode.backups.locations.opening import open_location, open_source
 from dualmode.backups.planning.points import AtTime, Point, parse_point
 from dualmode.backups.planning.routes import PastState
 from dualmode.backups.restoring.past import Past

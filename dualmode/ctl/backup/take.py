@@ -13,10 +13,10 @@ from typing import Final
 from dualmode.backups.format import encryption
 from dualmode.backups.planning.retention import KeepRule, parse_rule
 from dualmode.backups.recording.continuous import ContinuousBackup
+from dualmode.backups.recording.full_backup import BackupPlan, BackupResult, command_line, take
 from dualmode.backups.recording.metrics import CHANGES_FILE_NAME, write_metrics
 from dualmode.backups.recording.source import Source
 from dualmode.backups.recording.status import JobStatus
-from dualmode.backups.recording.taking import BackupPlan, BackupResult, command_line, take
 from dualmode.config.durations import SECOND, format_duration
 from dualmode.ctl.backup.snapshot_save import save
 from dualmode.ctl.backup.source import location_in
@@ -77,7 +77,7 @@ def _take(
         if problem := _report(_attempt(take_one, directory), directory):
             raise problem
         return
-    from dualmode.backups.recording.monitoring import publishing  # Other commands need no HTTP server.
+    from dualmode.backups.recording.status_server import publishing  # Other commands need no HTTP server.
 
     with ExitStack() as stack:
         wait, lag = _sleep_until, None

@@ -7,13 +7,13 @@ from pathlib import Path
 from typing import Any, Final
 
 from dualmode.backups.catalogue import accept
-from dualmode.backups.format.folding import is_folded
+from dualmode.backups.format.folded_snapshots import is_folded
 from dualmode.backups.format.listing import Backup
-from dualmode.backups.locations.opening import open_location
-from dualmode.backups.planning.explaining import describe_intervals
+from dualmode.backups.locations.addresses import open_location
+from dualmode.backups.planning.history_reports import notes_of, stranded_notes
+from dualmode.backups.planning.plan_reports import describe_intervals
 from dualmode.backups.planning.points import format_age
-from dualmode.backups.planning.reporting import notes_of, stranded_notes
-from dualmode.backups.restoring.checking import check
+from dualmode.backups.restoring.freshness import check
 from dualmode.ctl.backup.confirm import CONFIRM
 from dualmode.ctl.backup.prepare import PREPARE
 from dualmode.ctl.backup.source import IDENTITY, find_state, only_argument, open_past

@@ -14,7 +14,7 @@ from dualmode.backups.planning.histories import History
 from dualmode.backups.planning.plan import Plan
 from dualmode.backups.planning.points import format_time
 from dualmode.backups.planning.selection import searched_histories
-from dualmode.backups.restoring.searching import ChangeSearch, FoundChange
+from dualmode.backups.restoring.change_search import ChangeSearch, FoundChange
 from dualmode.ctl.backup.source import CANDIDATE, IDENTITY, in_range, open_past, print_warnings
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import boolean, number, text

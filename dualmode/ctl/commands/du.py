@@ -8,7 +8,7 @@ from typing import Final
 
 from dualmode.api import mvccpb
 from dualmode.backups.errors import AmbiguousBackupsError
-from dualmode.backups.format.folding import is_deletion
+from dualmode.backups.format.folded_snapshots import is_deletion
 from dualmode.backups.planning.selection import select_newest
 from dualmode.ctl.backup.source import IDENTITY, in_range, open_past
 from dualmode.ctl.command_line.commands import Command

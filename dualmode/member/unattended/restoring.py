@@ -14,7 +14,7 @@ from typing import Final
 import trio
 
 from dualmode.backups.errors import AmbiguousBackupsError, NoBackupsError
-from dualmode.backups.locations.opening import is_object, open_source
+from dualmode.backups.locations.addresses import is_object, open_source
 from dualmode.backups.planning.points import format_time
 from dualmode.backups.planning.revisions import CLOCK_ERROR_SECONDS, known_revisions, new_revision
 from dualmode.backups.planning.routes import PastState

@@ -20,8 +20,8 @@ from dualmode.backups.errors import (
     WrongKeyError,
 )
 from dualmode.backups.format.names import backup_name
+from dualmode.backups.locations.addresses import open_location
 from dualmode.backups.locations.interface import no_progress
-from dualmode.backups.locations.opening import open_location
 from dualmode.errors import StartError
 from tests.backups.commands import run_backup
 from tests.backups.listing import fetched, list_backups, newest_backup

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from dualmode.backups.errors import LocationError
-from dualmode.backups.locations.opening import open_location, open_source
+from dualmode.backups.locations.addresses import open_location, open_source
 from dualmode.errors import StartError
 from dualmode.main import main
 from tests.backups.listing import list_backups

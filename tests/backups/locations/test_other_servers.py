@@ -15,7 +15,7 @@ import httpx
 import pytest
 
 from dualmode.backups.errors import LocationError, NoBackupsError
-from dualmode.backups.locations.opening import open_location
+from dualmode.backups.locations.addresses import open_location
 from tests.backups.commands import run_backup
 from tests.backups.listing import list_backups, newest_backup
 from tests.harness.processes import free_port, start_program

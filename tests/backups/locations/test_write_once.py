@@ -14,7 +14,7 @@ from dualmode.backups.format.segments import Contents, Segment, encode
 from dualmode.backups.locations.directory import Directory
 from dualmode.backups.planning.retention import KeepRule
 from dualmode.backups.recording import spool
-from dualmode.backups.recording.taking import BackupPlan, take
+from dualmode.backups.recording.full_backup import BackupPlan, take
 from tests.backups.chain_writer import back_up, saving
 from tests.backups.disasters import Cluster
 

@@ -10,7 +10,7 @@ import httpx
 import pytest
 
 import dualmode
-from dualmode.backups.locations.opening import open_location
+from dualmode.backups.locations.addresses import open_location
 from dualmode.backups.planning.points import format_time
 from dualmode.backups.recording.upstream import ClusterUpstream
 from dualmode.backups.restoring.past import Past

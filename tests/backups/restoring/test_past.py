@@ -13,8 +13,8 @@ from dualmode.backups.format.names import SourceHealth
 from dualmode.backups.locations.directory import Directory
 from dualmode.backups.planning.points import AtRevision, AtTime, format_time, parse_point
 from dualmode.backups.planning.retention import KeepRule
-from dualmode.backups.recording.following import Follower
-from dualmode.backups.recording.taking import BackupPlan, take
+from dualmode.backups.recording.follower import Follower
+from dualmode.backups.recording.full_backup import BackupPlan, take
 from dualmode.backups.restoring.past import Past
 from dualmode.main import main
 from dualmode.storage.mvcc.keyvalue import key_of

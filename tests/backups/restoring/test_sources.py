@@ -11,9 +11,9 @@ import pytest
 import dualmode
 from dualmode.backups.locations.directory import Directory
 from dualmode.backups.planning.points import format_time
+from dualmode.backups.restoring.change_search import ChangeSearch
 from dualmode.backups.restoring.past import Past
-from dualmode.backups.restoring.reading import READ_AHEAD
-from dualmode.backups.restoring.searching import ChangeSearch
+from dualmode.backups.restoring.reader import READ_AHEAD
 from dualmode.main import main
 from tests.backups.commands import run_backup
 from tests.backups.disasters import Cluster

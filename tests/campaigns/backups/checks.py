@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from dualmode.api import mvccpb
 from dualmode.backups.planning.points import AtRevision, AtTime
-from dualmode.backups.restoring.checking import check
+from dualmode.backups.restoring.freshness import check
 from dualmode.backups.restoring.past import Past
 from dualmode.errors import DualmodeError
 from dualmode.member.replica.free_space import reserve_bytes

@@ -10,7 +10,7 @@ from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from dualmode.api import mvccpb
 from dualmode.api.snapshot_epochs import EPOCH_REQUEST, NO_EPOCHS, SnapshotEpochs
-from dualmode.backups.format.folding import is_deletion, revision_in, row_name
+from dualmode.backups.format.folded_snapshots import is_deletion, revision_in, row_name
 from dualmode.client.status import CallError
 from dualmode.errors import Code
 from dualmode.runtime.varints import varint

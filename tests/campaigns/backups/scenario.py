@@ -14,7 +14,7 @@ import pytest
 from dualmode.api.snapshot_epochs import SnapshotEpochs
 from dualmode.backups.catalogue import accept, read_histories
 from dualmode.backups.planning.points import AtRevision
-from dualmode.backups.restoring.preparing import prepare
+from dualmode.backups.restoring.prepared_backup import prepare
 from dualmode.errors import DualmodeError
 from tests.campaigns.backups.checks import MARGIN_SECONDS, Checks, read_rows
 from tests.campaigns.backups.cluster import Life

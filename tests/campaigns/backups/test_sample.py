@@ -11,7 +11,7 @@ from dualmode.backups.catalogue import read_histories
 from dualmode.backups.locations import space
 from dualmode.backups.locations.bucket import Bucket
 from dualmode.backups.recording import upstream
-from dualmode.backups.recording.following import Follower, _Unconfirmed
+from dualmode.backups.recording.follower import Follower, _Unconfirmed
 from dualmode.backups.recording.status import JobStatus
 from tests.campaigns.backups.scenario import run, simulated
 from tests.campaigns.backups.world import DISK_BYTES

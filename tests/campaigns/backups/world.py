@@ -18,11 +18,11 @@ from dualmode.backups.format import listing
 from dualmode.backups.format.names import parse_name, parse_stem
 from dualmode.backups.format.segments import encode, parse_segment
 from dualmode.backups.locations import bucket
+from dualmode.backups.locations.addresses import open_location
 from dualmode.backups.locations.directory import Directory
-from dualmode.backups.locations.opening import open_location
 from dualmode.backups.planning import chains
-from dualmode.backups.recording import continuous, monitoring, recorder, spool, status
-from dualmode.backups.restoring import reading
+from dualmode.backups.recording import continuous, recorder, spool, status, status_server
+from dualmode.backups.restoring import reader
 from dualmode.client.core.link import finish
 from dualmode.client.core.snapshots import save_snapshot
 from dualmode.client.drivers.blocking import BlockingLink
@@ -102,9 +102,9 @@ class World:
         patch.setattr(time, "sleep", scheduler.sleep)
         patch.setattr(secrets, "token_hex", lambda size: self.random.randbytes(size).hex())
         patch.setattr(tempfile, "tempdir", str(directory))
-        for module in (monitoring, recorder, spool):
+        for module in (status_server, recorder, spool):
             patch.setattr(module, "threading", scheduler.threading)
-        patch.setattr(reading, "READ_AHEAD", 0)
+        patch.setattr(reader, "READ_AHEAD", 0)
         patch.setattr(termination, "_SIGNALS", ())
         patch.setattr(platform, "_are_syncs_enabled", False)
         patch.setattr(platform, "disk_status", self._disk_status)
@@ -114,7 +114,7 @@ class World:
                 patch.setattr(owner, name, self._fallible(getattr(owner, name)))
         patch.setattr(Session, "cluster", lambda _, link, *endpoints: Connection(self.server, link))
         patch.setattr(take, "save", self._download)
-        patch.setattr(monitoring, "show_status", lambda text: setattr(scheduler.process, "status", text))
+        patch.setattr(status_server, "show_status", lambda text: setattr(scheduler.process, "status", text))
         patch.setattr(recorder, "encode", self._encode)
         patch.setattr(continuous, "_AUTH_SNAPSHOT_SECONDS", AUTH_SNAPSHOT_SECONDS)
         patch.setattr(status, "_LASTING_LAG_SECONDS", LASTING_LAG_SECONDS)

@@ -8,9 +8,9 @@ from http.client import HTTPConnection
 
 import pytest
 
-from dualmode.backups.recording.monitoring import publishing
+from dualmode.backups.recording.full_backup import BackupResult
 from dualmode.backups.recording.status import JobStatus, Lag
-from dualmode.backups.recording.taking import BackupResult
+from dualmode.backups.recording.status_server import publishing
 from dualmode.errors import StartError
 from dualmode.urls import Url
 from tests.harness.processes import free_port

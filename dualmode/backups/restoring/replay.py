@@ -6,10 +6,10 @@ import pickle
 from collections.abc import Iterator
 from typing import IO
 
-from dualmode.backups.format.folding import Row, is_deletion, live_rows, row_name
+from dualmode.backups.format.folded_snapshots import Row, is_deletion, live_rows, row_name
 from dualmode.backups.locations.interface import Progress
 from dualmode.backups.planning.routes import PastState
-from dualmode.backups.restoring.reading import Reader
+from dualmode.backups.restoring.reader import Reader
 from dualmode.storage.bbolt.reader import BboltFile
 from dualmode.storage.mvcc.keyvalue import key_of
 

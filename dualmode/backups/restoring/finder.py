@@ -5,16 +5,16 @@ from __future__ import annotations
 from contextlib import suppress
 
 from dualmode.backups.errors import AmbiguousBackupsError, DamagedBackupError, UnrestorablePointError
-from dualmode.backups.format.folding import compacted_revision
+from dualmode.backups.format.folded_snapshots import compacted_revision
 from dualmode.backups.planning.chains import Chain
 from dualmode.backups.planning.histories import History
 from dualmode.backups.planning.plan import Plan
 from dualmode.backups.planning.points import AtBackup, AtRevision, AtTime, Point, format_time
 from dualmode.backups.planning.routes import PastState
 from dualmode.backups.planning.selection import searched_histories
-from dualmode.backups.restoring.comparing import Comparer
-from dualmode.backups.restoring.reading import UNUSABLE, Reader
-from dualmode.backups.restoring.timing import Moment, moment_in
+from dualmode.backups.restoring.comparer import Comparer
+from dualmode.backups.restoring.moments import Moment, moment_in
+from dualmode.backups.restoring.reader import UNUSABLE, Reader
 
 
 class Finder:

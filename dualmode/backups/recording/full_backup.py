@@ -27,14 +27,14 @@ from dualmode.backups.format.verification import verify_snapshot
 from dualmode.backups.locations.directory import SCRATCH_PREFIX
 from dualmode.backups.locations.interface import Location, Progress, no_progress
 from dualmode.backups.locations.space import require_space
+from dualmode.backups.planning.deletions import Deletions, deletions, is_replaced
 from dualmode.backups.planning.expiry import coverages
 from dualmode.backups.planning.histories import Histories
-from dualmode.backups.planning.placing import mergers, place
-from dualmode.backups.planning.pruning import Deletions, deletions, is_replaced
+from dualmode.backups.planning.history_reports import describe_doubt, problems_of
+from dualmode.backups.planning.placement import mergers, place
 from dualmode.backups.planning.relations import Origin
-from dualmode.backups.planning.reporting import describe_doubt, problems_of
 from dualmode.backups.planning.retention import KeepRule
-from dualmode.backups.recording.deleting import KeylessVerifier, delete_expired, digest_of, make_space
+from dualmode.backups.recording.cleanup import KeylessVerifier, delete_expired, digest_of, make_space
 from dualmode.errors import StorageError
 
 #: Saves a snapshot of a running member to the given path, and describes that member.

@@ -14,7 +14,7 @@ from dualmode.backups.format.names import SourceHealth
 from dualmode.backups.format.verification import verify_backup
 from dualmode.backups.locations.interface import Location
 from dualmode.backups.planning.chains import Chain
-from dualmode.backups.planning.pruning import Deletions, deletions
+from dualmode.backups.planning.deletions import Deletions, deletions
 from dualmode.backups.planning.retention import KeepRule
 
 #: The most objects that S3 deletes with one request.

@@ -7,7 +7,7 @@ from itertools import groupby
 from typing import NamedTuple
 
 from dualmode.api import mvccpb
-from dualmode.backups.format.folding import Row, compacted_revision, is_deletion, revision_in
+from dualmode.backups.format.folded_snapshots import Row, compacted_revision, is_deletion, revision_in
 from dualmode.backups.format.listing import Backup, RecordedBackup
 from dualmode.backups.planning.histories import History
 from dualmode.backups.planning.routes import Route

@@ -14,13 +14,13 @@ from typing import Any, NamedTuple
 
 from dualmode.backups.catalogue import publish, write_marker
 from dualmode.backups.format.encryption import encrypt
-from dualmode.backups.format.folding import KeyCounts
+from dualmode.backups.format.folded_snapshots import KeyCounts
 from dualmode.backups.format.lineage import Lineage, read_lineage
 from dualmode.backups.format.names import backup_name
 from dualmode.backups.format.verification import verify_snapshot
 from dualmode.backups.locations.directory import SCRATCH_PREFIX, Directory
 from dualmode.backups.planning.histories import Histories
-from dualmode.backups.planning.placing import place_above_all
+from dualmode.backups.planning.placement import place_above_all
 from dualmode.backups.planning.revisions import known_revisions, new_revision
 from dualmode.backups.planning.routes import PastState
 from dualmode.backups.restoring.past import Past

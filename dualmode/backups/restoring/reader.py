@@ -2,19 +2,34 @@
 
 from __future__ import annotations
 
+import tempfile
 from collections import deque
 from collections.abc import Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from dualmode.backups.errors import DamagedBackupError, WrongKeyError
-from dualmode.backups.format.listing import Backup
+from dualmode.backups.errors import (
+    DamagedBackupError,
+    LocationError,
+    MissingKeyError,
+    MissingSourceError,
+    WrongKeyError,
+)
+from dualmode.backups.format.encryption import decrypt
+from dualmode.backups.format.folded_snapshots import compacted_revision, is_folded
+from dualmode.backups.format.listing import Backup, Listing, read_listing
+from dualmode.backups.format.names import ENCRYPTED_SUFFIX, Record, SourceHealth, parse_name
 from dualmode.backups.format.segments import Contents, Segment, decode, verify
-from dualmode.backups.format.verification import check_not_truncated, reported_as_damage, verify_backup
-from dualmode.backups.locations.interface import Location, Progress
-from dualmode.backups.restoring.fetching import plaintext
+from dualmode.backups.format.verification import (
+    check_not_truncated,
+    newest_revision_in,
+    reported_as_damage,
+    verify_backup,
+)
+from dualmode.backups.locations.interface import Location, Progress, no_progress
 from dualmode.runtime.directories import make_private_directory
 from dualmode.storage.bbolt.files import MappedFile, open_mapped
 
@@ -25,7 +40,7 @@ UNUSABLE: Final = (DamagedBackupError, WrongKeyError)
 
 
 class Reader:
-    """A reader of one location. The arguments and errors are those of `fetching.plaintext`."""
+    """A reader of one location. The arguments and errors are those of `plaintext`."""
 
     def __init__(
         self, location: Location, identity: Path | None, scratch: Path | None, progress: Progress, verifies: bool
@@ -121,3 +136,54 @@ class Reader:
             if self._identity or name in self.optional or isinstance(error, DamagedBackupError):
                 self.failures[name] = error
             raise
+
+
+@contextmanager
+def plaintext(
+    location: Location, name: str, identity: Path | None, scratch: Path | None = None, progress: Progress = no_progress
+) -> Iterator[Path]:
+    """Yield the path of the file `name`, downloaded and decrypted if necessary, but not verified.
+
+    `identity` is a file of age secret keys. Temporary files are kept in the directory `scratch`, by default TMPDIR,
+    until the block ends. Raises LocationError, WrongKeyError, DamagedBackupError, and StartError for an invalid key.
+    """
+    if not name.endswith(ENCRYPTED_SUFFIX):
+        with location.local_file(name, scratch, progress) as path:
+            yield path
+        return
+    if identity is None:
+        raise MissingKeyError(f"{location.address_of(name)} is encrypted, and no secret key file was given")
+    with tempfile.TemporaryDirectory(prefix="dualmode-", dir=scratch) as directory:
+        decrypted = Path(directory) / name.removesuffix(ENCRYPTED_SUFFIX)
+        with location.local_file(name, scratch, progress) as path:
+            decrypt(path, decrypted, identity, location.address_of(name))
+        yield decrypted
+
+
+def listing_of_file(location: Location, name: str, reader: Reader) -> Listing:
+    """Return the listing that has only the file `name`. Raises MissingSourceError, and the errors of `Reader`.
+
+    Its date comes from its name, or else from the file system. In a bucket, it is then unknown, and 0.
+    """
+    address, parsed = location.address_of(name), parse_name(name)
+    taken_at = parsed.taken_at if parsed else 0.0
+    # A bucket reports a missing file when it is read, which needs no permission to list.
+    if location.path is not None:
+        if location.size_of(name) is None:
+            raise MissingSourceError(f"{address} has no backups: no such file or directory")
+        taken_at = taken_at or int((location.path / name).stat().st_mtime)
+    try:
+        mapped = reader.unverified(name)
+        with reported_as_damage(address, mapped.path):
+            revision, compacted = newest_revision_in(mapped.path), compacted_revision(mapped.bbolt)
+            health = SourceHealth.SOUND if is_folded(mapped.path) else SourceHealth.UNKNOWN
+    except BaseException:
+        reader.close()
+        raise
+    size_bytes = len(mapped.data)
+    if name.endswith(ENCRYPTED_SUFFIX):
+        with suppress(LocationError):
+            size_bytes = location.size_of(name) or size_bytes
+    backup = Backup(location, name, taken_at, revision, size_bytes)
+    record = Record(backup.stem, backup.stem, health, 0, max(revision, compacted))
+    return replace(read_listing(location, {}), backups=[backup], records=[record])

@@ -5,11 +5,11 @@ from __future__ import annotations
 import math
 
 from dualmode.backups.errors import CheckFailedError, DamagedBackupError
-from dualmode.backups.planning.explaining import warnings_for
 from dualmode.backups.planning.histories import MAX_CLOCK_SKEW_SECONDS, History
+from dualmode.backups.planning.history_reports import problems_of, stranded_notes
 from dualmode.backups.planning.plan import Plan
+from dualmode.backups.planning.plan_reports import warnings_for
 from dualmode.backups.planning.points import format_age, format_time
-from dualmode.backups.planning.reporting import problems_of, stranded_notes
 from dualmode.backups.planning.routes import PastState
 from dualmode.backups.restoring.past import Past
 

@@ -12,16 +12,23 @@ from itertools import takewhile
 
 from dualmode.api import mvccpb
 from dualmode.backups.errors import UnrestorablePointError
-from dualmode.backups.format.folding import Row, compacted_revision, is_deletion, revision_in, row_name, sub_revision_in
+from dualmode.backups.format.folded_snapshots import (
+    Row,
+    compacted_revision,
+    is_deletion,
+    revision_in,
+    row_name,
+    sub_revision_in,
+)
 from dualmode.backups.format.lineage import sample_of
 from dualmode.backups.format.listing import RecordedBackup
 from dualmode.backups.format.names import Record, Sample
 from dualmode.backups.format.segments import Segment
 from dualmode.backups.planning.chains import Chain
 from dualmode.backups.planning.histories import Histories, History
-from dualmode.backups.planning.reporting import command_for, describe_chain
+from dualmode.backups.planning.history_reports import command_for, describe_chain
 from dualmode.backups.planning.routes import Join, PastState
-from dualmode.backups.restoring.reading import UNUSABLE, Reader
+from dualmode.backups.restoring.reader import UNUSABLE, Reader
 from dualmode.storage.bbolt.reader import BboltFile
 from dualmode.storage.mvcc.keyvalue import key_of
 

@@ -33,7 +33,7 @@ from typing import Final, NamedTuple, Protocol
 
 from dualmode.api import mvccpb
 from dualmode.backups.errors import BrokenChainError, CompactedReadError
-from dualmode.backups.format.folding import Row, is_deletion, row_name
+from dualmode.backups.format.folded_snapshots import Row, is_deletion, row_name
 from dualmode.backups.format.names import Coverage
 from dualmode.backups.format.segments import Contents, Mark, Segment
 from dualmode.storage.bbolt.files import open_mapped

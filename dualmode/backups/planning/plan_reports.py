@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from dualmode.backups.planning.histories import DOUBTS, Histories, History
+from dualmode.backups.planning.history_reports import stranded_warnings
 from dualmode.backups.planning.plan import Plan
 from dualmode.backups.planning.points import format_time
-from dualmode.backups.planning.reporting import stranded_warnings
 from dualmode.backups.planning.routes import PastState
 
 

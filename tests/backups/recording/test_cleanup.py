@@ -14,7 +14,7 @@ from dualmode.backups.errors import DiskFullError
 from dualmode.backups.format.names import SourceHealth
 from dualmode.backups.locations.directory import Directory
 from dualmode.backups.planning.retention import KeepRule
-from dualmode.backups.recording.taking import BackupPlan
+from dualmode.backups.recording.full_backup import BackupPlan
 from dualmode.runtime import platform
 from tests.backups.scripted import flip_bit
 

@@ -12,7 +12,7 @@ pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'")
 from dualmode.api import mvccpb
 from dualmode.backups.errors import BrokenChainError
 from dualmode.backups.format.segments import Segment
-from dualmode.backups.recording.following import Follower
+from dualmode.backups.recording.follower import Follower
 from dualmode.backups.restoring.past import Past
 from dualmode.storage.bbolt.files import open_mapped
 from dualmode.storage.leases import decode_lease

@@ -11,7 +11,7 @@ from dualmode.backups.planning.chains import Chain
 from dualmode.backups.planning.histories import History
 from dualmode.backups.planning.plan import MAX_DATE_SHIFT_SECONDS, Plan
 from dualmode.backups.planning.points import format_time
-from dualmode.backups.restoring.reading import UNUSABLE, Reader
+from dualmode.backups.restoring.reader import UNUSABLE, Reader
 
 #: A job that made no mark for this long had lost contact with the cluster.
 _MAX_MARK_AGE_SECONDS: Final = 10.0
