@@ -19,10 +19,10 @@ from dualmode.proxy.cache.ranges import CacheEntry, ResponseCache, is_cacheable,
 from dualmode.proxy.forwarding.buffered_body import parsed_body, pass_on
 from dualmode.proxy.limits import SHARED_REQUEST_BYTES
 from dualmode.proxy.sharing.identities import Identity, identity_of
-from dualmode.proxy.sharing.responses import NO_WATCH
-from dualmode.proxy.sharing.shared_stream import SharedStream
+from dualmode.proxy.sharing.parsed_response import NO_WATCH
+from dualmode.proxy.sharing.upstream_stream import UpstreamStream
 from dualmode.proxy.sharing.watch_service import SharedWatchService
-from dualmode.proxy.sharing.watches import DownstreamWatches
+from dualmode.proxy.sharing.watch_state import DownstreamWatches
 from dualmode.rpc.grpc.framing import SharedMessage, refusal_of_size, unframed
 from dualmode.rpc.grpc.status import HEAD, OK_TRAILERS, error_only
 
@@ -117,7 +117,7 @@ class CachedRangeRoute:
 class _Listener:
     """The internal watch client that invalidates the entries of one identity."""
 
-    def __init__(self, route: CachedRangeRoute, identity: Identity, shared: SharedStream) -> None:
+    def __init__(self, route: CachedRangeRoute, identity: Identity, shared: UpstreamStream) -> None:
         self._route = route
         self.identity = identity
         self._shared = shared

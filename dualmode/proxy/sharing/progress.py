@@ -16,8 +16,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from dualmode.api import etcdserverpb
-from dualmode.proxy.sharing.responses import NO_WATCH, ParsedResponse
-from dualmode.proxy.sharing.watches import ClientWatch, DownstreamWatches
+from dualmode.proxy.sharing.parsed_response import NO_WATCH, ParsedResponse
+from dualmode.proxy.sharing.watch_state import ClientWatch, DownstreamWatches
 
 
 class ProgressRequests:

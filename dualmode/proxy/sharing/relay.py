@@ -21,10 +21,10 @@ from typing import Final
 
 from dualmode.api import etcdserverpb
 from dualmode.errors import Code, RpcError
-from dualmode.proxy.sharing.responses import ParsedResponse
+from dualmode.proxy.sharing.dispatcher import ResponseDispatcher
+from dualmode.proxy.sharing.parsed_response import ParsedResponse
 from dualmode.proxy.sharing.subscriptions import Subscriptions
-from dualmode.proxy.sharing.upstream_responses import UpstreamResponses
-from dualmode.proxy.sharing.watches import ClientWatch, DownstreamWatches, Kind, UpstreamWatch, WatchClient
+from dualmode.proxy.sharing.watch_state import ClientWatch, DownstreamWatches, Kind, UpstreamWatch, WatchClient
 from dualmode.runtime import log
 from dualmode.runtime.log_limiter import LogLimiter
 
@@ -100,7 +100,7 @@ def _filler(size_bytes: int) -> bytes:
 class Relays:
     """The relayed responses of one upstream stream. A `head` is a member's message without its events."""
 
-    def __init__(self, subscriptions: Subscriptions, responses: UpstreamResponses, refusals: Refusals) -> None:
+    def __init__(self, subscriptions: Subscriptions, responses: ResponseDispatcher, refusals: Refusals) -> None:
         self._subscriptions = subscriptions
         self._responses = responses
         self._refusals = refusals

@@ -1,6 +1,6 @@
 """The subscriptions of client watches to the upstream watches of one stream.
 
-`shared_watches.py` describes how watches are coalesced.
+`multiplexer.py` describes how watches are coalesced.
 """
 
 from __future__ import annotations
@@ -10,10 +10,10 @@ from typing import Final
 
 from dualmode.api import etcdserverpb
 from dualmode.errors import RpcError
+from dualmode.proxy.sharing.parsed_response import CANCELED, id_field
 from dualmode.proxy.sharing.progress import ProgressRequests
-from dualmode.proxy.sharing.responses import CANCELED, id_field
 from dualmode.proxy.sharing.upstream_table import UpstreamTable, resume_revision
-from dualmode.proxy.sharing.watches import ClientWatch, DownstreamWatches, UpstreamWatch, WatchClient
+from dualmode.proxy.sharing.watch_state import ClientWatch, DownstreamWatches, UpstreamWatch, WatchClient
 
 #: The kind of an upstream watch that no other watch can join.
 _NO_KIND: Final = b""

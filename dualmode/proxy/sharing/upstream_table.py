@@ -7,8 +7,8 @@ from collections import Counter
 from collections.abc import Callable
 
 from dualmode.api import etcdserverpb
-from dualmode.proxy.sharing.responses import ParsedResponse
-from dualmode.proxy.sharing.watches import Kind, UpstreamWatch
+from dualmode.proxy.sharing.parsed_response import ParsedResponse
+from dualmode.proxy.sharing.watch_state import Kind, UpstreamWatch
 
 
 def kind_of(request: etcdserverpb.WatchCreateRequest) -> Kind:

@@ -30,9 +30,9 @@ from dualmode.proxy.sharing.identities import (
     with_token,
 )
 from dualmode.proxy.sharing.relay import Refusals
-from dualmode.proxy.sharing.shared_stream import SharedStream
 from dualmode.proxy.sharing.token_users import TokenUsers
-from dualmode.proxy.sharing.watches import DownstreamWatches
+from dualmode.proxy.sharing.upstream_stream import UpstreamStream
+from dualmode.proxy.sharing.watch_state import DownstreamWatches
 from dualmode.rpc.calls import Kind, Method, ServerStream
 from dualmode.rpc.decode import decode
 from dualmode.runtime.memory_budget import Account, MemoryBudget
@@ -77,9 +77,9 @@ class SharedWatchService:
         self._upstreams = upstreams
         self._users = users
         self._inside = inside
-        self._shared: dict[Identity, SharedStream] = {}
+        self._shared: dict[Identity, UpstreamStream] = {}
         #: The streams that no new client may join. Most have a single client.
-        self._private: set[SharedStream] = set()
+        self._private: set[UpstreamStream] = set()
         self._attachments: dict[DownstreamWatches, _Attachment] = {}
         self._nursery: trio.Nursery | None = None
 
@@ -197,7 +197,7 @@ class SharedWatchService:
             private = attachment.shared = self._open_private(attachment.identity, shared.call.connection)
             private.watches.take_over(shared.watches, client)
 
-    def _open_private(self, identity: Identity, connection: UpstreamConnection) -> SharedStream:
+    def _open_private(self, identity: Identity, connection: UpstreamConnection) -> UpstreamStream:
         """Open an upstream stream that no other client joins."""
         assert self._nursery is not None, "run() has started"
         private = self._stream(connection, identity)
@@ -273,7 +273,7 @@ class SharedWatchService:
             if stream.watches.is_empty:
                 stream.end()
 
-    async def _end_stale_logins(self, shared: SharedStream) -> None:
+    async def _end_stale_logins(self, shared: UpstreamStream) -> None:
         """End the client streams that could not have resumed with their own token.
 
         The member has checked only the token with which `shared` was reopened. Some clients, such as Patroni 3.0.2,
@@ -300,7 +300,7 @@ class SharedWatchService:
             except RpcError:
                 await trio.sleep(RETRY_SECONDS)
 
-    async def _for(self, identity: Identity, *, is_isolated: bool = False) -> SharedStream:
+    async def _for(self, identity: Identity, *, is_isolated: bool = False) -> UpstreamStream:
         if is_isolated or not self._shares:
             return self._open_private(identity, await ready_connection(self._upstreams))
         user = self._users.user_of(identity)
@@ -313,7 +313,7 @@ class SharedWatchService:
                 shared = self._open(key, identity, connection)
         return shared
 
-    def shared_now(self, identity: Identity) -> SharedStream | None:
+    def shared_now(self, identity: Identity) -> UpstreamStream | None:
         """Return the stream of `identity`, opening it if that needs no waiting; otherwise return None."""
         shared = self._shared.get(identity)
         if shared is not None and not shared.call.is_over:
@@ -323,7 +323,7 @@ class SharedWatchService:
             return None
         return self._open(identity, identity, connection)
 
-    def _open(self, key: Identity, identity: Identity, connection: UpstreamConnection) -> SharedStream:
+    def _open(self, key: Identity, identity: Identity, connection: UpstreamConnection) -> UpstreamStream:
         assert self._nursery is not None, "run() has started"
         shared = self._stream(connection, identity)
         shared.watches.responses.on_future = self._on_future
@@ -332,11 +332,11 @@ class SharedWatchService:
         self._nursery.start_soon(shared.call.run)
         return shared
 
-    def _stream(self, connection: UpstreamConnection, identity: Identity) -> SharedStream:
+    def _stream(self, connection: UpstreamConnection, identity: Identity) -> UpstreamStream:
         assert self._nursery is not None, "run() has started"
         nursery = self._nursery
         rewrite = self._inside.on_response if self._inside is not None else None
-        stream = SharedStream(
+        stream = UpstreamStream(
             self._upstreams,
             connection,
             identity,
@@ -351,13 +351,13 @@ class SharedWatchService:
         stream.watches.relays.isolate = self._on_large_response
         return stream
 
-    def _make_private(self, stream: SharedStream) -> None:
+    def _make_private(self, stream: UpstreamStream) -> None:
         """Keep a stream for its current clients, and let no others join."""
         self._forget(stream)
         if not stream.call.is_over:
             self._private.add(stream)
 
-    def _forget(self, stream: SharedStream) -> None:
+    def _forget(self, stream: UpstreamStream) -> None:
         """Remove a stream from the tables, so that no client joins it."""
         self._private.discard(stream)
         if stream.key is not None and self._shared.get(stream.key) is stream:
@@ -369,7 +369,7 @@ class _Attachment:
 
     __slots__ = ("identity", "is_isolated", "is_leaving", "renew", "shared")
 
-    def __init__(self, identity: Identity, renew: Renew | None, shared: SharedStream) -> None:
+    def __init__(self, identity: Identity, renew: Renew | None, shared: UpstreamStream) -> None:
         self.identity = identity
         self.renew = renew
         self.shared = shared

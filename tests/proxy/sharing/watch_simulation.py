@@ -8,8 +8,8 @@ from typing import Any
 from dualmode.api import etcdserverpb as pb
 from dualmode.api import mvccpb
 from dualmode.errors import RpcError
-from dualmode.proxy.sharing.shared_watches import SharedWatches
-from dualmode.proxy.sharing.watches import DownstreamWatches
+from dualmode.proxy.sharing.multiplexer import WatchMultiplexer
+from dualmode.proxy.sharing.watch_state import DownstreamWatches
 from dualmode.rpc.grpc.framing import SharedMessage, unframed
 
 
@@ -117,7 +117,7 @@ class Simulation:
 
     def __init__(self) -> None:
         self.member = FakeMember()
-        self.shared = SharedWatches(lambda request: self.member.receive(request))
+        self.shared = WatchMultiplexer(lambda request: self.member.receive(request))
         self.lost_events: list[tuple[int, bytes]] = []
         self.clients: list[tuple[FakeClient, DownstreamWatches]] = []
 

@@ -375,7 +375,7 @@ FORMER_BUGS: Final = (
     ),
     Bug(
         "moved-watch-repeats-fragments",
-        "proxy/sharing/upstream_responses.py",
+        "proxy/sharing/dispatcher.py",
         "upstream.fragments.append(response)",
         "[watch.stream.client.send_now(part) for watch in upstream.members"
         " for part in response.addressed_above(watch.watch_id, watch.floor)]",
@@ -383,7 +383,7 @@ FORMER_BUGS: Final = (
     ),
     Bug(
         "long-key-cancels-quiet-watch",
-        "proxy/sharing/shared_stream.py",
+        "proxy/sharing/upstream_stream.py",
         "return error.message == COMPACTED.message",
         "return False",
         mode="program",
@@ -391,7 +391,7 @@ FORMER_BUGS: Final = (
     ),
     Bug(
         "paused-watch-skips-events-as-it-joins",
-        "proxy/sharing/upstream_responses.py",
+        "proxy/sharing/dispatcher.py",
         "if watch in watch.stream.paused:",
         "if False:",
         mode="program",
@@ -429,14 +429,14 @@ FORMER_BUGS: Final = (
     ),
     Bug(
         "shared-watch-skips-its-history",
-        "proxy/sharing/upstream_responses.py",
+        "proxy/sharing/dispatcher.py",
         "upstream.position = start - 1",
         "pass",
         mode="program",
     ),
     Bug(
         "progress-overtakes-missed-events",
-        "proxy/sharing/shared_watches.py",
+        "proxy/sharing/multiplexer.py",
         "self._subscriptions.progress.repeat_requests(stream)",
         "pass",
         mode="program",

@@ -7,21 +7,21 @@ from contextlib import contextmanager
 from unittest.mock import patch
 
 from dualmode.errors import RpcError
-from dualmode.proxy.sharing.shared_stream import SharedStream
+from dualmode.proxy.sharing.upstream_stream import UpstreamStream
 from tests.campaigns.sim.trace import Trace
 
 
 @contextmanager
 def noting_interrupted_relays(trace: Trace) -> Iterator[None]:
     """Note each response that the loss of a member interrupts during the block."""
-    on_loss = SharedStream.on_loss
+    on_loss = UpstreamStream.on_loss
 
-    def note_loss(stream: SharedStream, error: RpcError) -> None:
+    def note_loss(stream: UpstreamStream, error: RpcError) -> None:
         if stream.watches.relays.is_active:
             trace.note("interrupted relay", error.message)
         on_loss(stream, error)
 
-    with patch.object(SharedStream, "on_loss", note_loss):
+    with patch.object(UpstreamStream, "on_loss", note_loss):
         yield
 
 

@@ -35,14 +35,18 @@ THRESHOLDS: Final[dict[str, dict[str, tuple[int, ...]]]] = {
     "proxy.namespace.service": {"LARGE_MESSAGE_BYTES": (1, 200, 1000)},
     "proxy.sharing.keep_alive_service": {"QUEUED_REQUESTS": _REQUESTS},
     "proxy.sharing.resumable_call": {"QUEUED_REQUESTS": _REQUESTS, "UNSENT_BYTES": _BYTES},
-    "proxy.sharing.shared_stream": {"QUEUED_REQUESTS": _REQUESTS},
-    "proxy.sharing.upstream_responses": {"SHARED_BYTES": _BYTES},
+    "proxy.sharing.upstream_stream": {"QUEUED_REQUESTS": _REQUESTS},
+    "proxy.sharing.dispatcher": {"SHARED_BYTES": _BYTES},
     "proxy.sharing.watch_service": {"PROXY_SHARED_WATCHES": (6, 12, 24), "PROXY_PROGRESS_SECONDS": (1, 2)},
     "rpc.gateway.unary": {"LARGE_MESSAGE_BYTES": _BYTES},
     "rpc.grpc.unary": {"LARGE_MESSAGE_BYTES": _BYTES},
     "runtime.memory_budget": {"_MAX_POOL_BYTES": (100_000, 400_000)},
     # At the least memory limit, these divisors gather responses of 256 bytes to 8 KiB, and relay the others.
-    "proxy.sharing.watch_call": {"SMALL_BYTES": (200, 1000), "STEP_BYTES": _BYTES, "GATHERED_DIVISOR": (1024, 32_768)},
+    "proxy.sharing.response_reader": {
+        "SMALL_BYTES": (200, 1000),
+        "STEP_BYTES": _BYTES,
+        "GATHERED_DIVISOR": (1024, 32_768),
+    },
 }
 
 

@@ -13,7 +13,7 @@ from dualmode.proxy.limits import SHARED_REQUEST_BYTES
 from dualmode.proxy.namespace.key_space import KeySpace
 from dualmode.proxy.namespace.service import NamespacedWatches
 from dualmode.proxy.sharing.metered_input import READ_AHEAD_BYTES
-from dualmode.proxy.sharing.watch_call import GATHER_WAIT_SECONDS
+from dualmode.proxy.sharing.response_reader import GATHER_WAIT_SECONDS
 from dualmode.rpc.grpc.framing import frame
 from dualmode.rpc.large_response import READER_TIMEOUT_SECONDS
 from dualmode.runtime.memory_budget import Account, MemoryBudget

@@ -8,7 +8,7 @@ from typing import Protocol
 
 from dualmode.api import etcdserverpb
 from dualmode.errors import RpcError
-from dualmode.proxy.sharing.responses import ParsedResponse, id_field
+from dualmode.proxy.sharing.parsed_response import ParsedResponse, id_field
 from dualmode.rpc.grpc.framing import SharedMessage, by_length
 
 #: The key of equivalent watches: their range, filters, `prev_kv`, `fragment` and `progress_notify`.

@@ -18,8 +18,8 @@ from dualmode import limits
 from dualmode.api import etcdserverpb as pb
 from dualmode.api import mvccpb
 from dualmode.errors import Code, RpcError
-from dualmode.proxy.sharing.shared_watches import SharedWatches
-from dualmode.proxy.sharing.watches import DownstreamWatches
+from dualmode.proxy.sharing.multiplexer import WatchMultiplexer
+from dualmode.proxy.sharing.watch_state import DownstreamWatches
 from tests.proxy.sharing.watch_simulation import FakeClient, FakeMember, Simulation, create
 
 
@@ -137,7 +137,7 @@ def lose_member_twice(sim: Simulation) -> None:
 
 def move_to_another_stream(sim: Simulation) -> None:
     before, sim.member = sim.shared, FakeMember()
-    sim.shared = SharedWatches(sim.member.receive)
+    sim.shared = WatchMultiplexer(sim.member.receive)
     for _, stream in sim.clients:
         sim.shared.take_over(before, stream)
 
@@ -466,7 +466,9 @@ def test_cancelling_a_watch_does_not_affect_other_clients() -> None:
 def test_requests_reach_the_member_in_the_clients_order() -> None:
     """This includes cancelling an unconfirmed watch. Otherwise progress could overtake the cancel response."""
     sent = list[str]()
-    shared = SharedWatches(lambda data: sent.append(str(pb.WatchRequest.FromString(data).WhichOneof("request_union"))))
+    shared = WatchMultiplexer(
+        lambda data: sent.append(str(pb.WatchRequest.FromString(data).WhichOneof("request_union")))
+    )
     stream = shared.open(FakeClient())
     shared.create(stream, create(watch_id=1))
     for _ in range(2):
@@ -485,7 +487,7 @@ def test_a_client_that_watches_a_future_revision_gets_a_private_stream() -> None
     """
     sim = Simulation()
     private_member = FakeMember()
-    private = SharedWatches(private_member.receive)
+    private = WatchMultiplexer(private_member.receive)
     first_client, first = sim.client()
     second_client, second = sim.client()
     moved: list[DownstreamWatches] = []
@@ -534,10 +536,10 @@ def test_a_client_moved_to_a_private_stream_gets_pending_cancel_responses() -> N
     for is_unconfirmed in (True, False):
         sim = Simulation()
         private_member = FakeMember()
-        private = SharedWatches(private_member.receive)
+        private = WatchMultiplexer(private_member.receive)
         client, stream = sim.client()
 
-        def move(moved: DownstreamWatches, sim: Simulation = sim, private: SharedWatches = private) -> None:
+        def move(moved: DownstreamWatches, sim: Simulation = sim, private: WatchMultiplexer = private) -> None:
             private.take_over(sim.shared, moved)
 
         sim.shared.responses.on_future = move

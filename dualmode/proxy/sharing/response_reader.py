@@ -22,9 +22,9 @@ from google.protobuf.message import DecodeError
 from dualmode.api import etcdserverpb
 from dualmode.client.upstream.connection import UpstreamConnection
 from dualmode.errors import Code, RpcError
+from dualmode.proxy.sharing.dispatcher import ResponseDispatcher
 from dualmode.proxy.sharing.metered_input import READ_AHEAD_BYTES, MeteredInput
 from dualmode.proxy.sharing.relay import Relays
-from dualmode.proxy.sharing.upstream_responses import UpstreamResponses
 from dualmode.rpc.grpc.framing import PREFIX_BYTES
 from dualmode.rpc.large_response import READER_TIMEOUT_SECONDS
 from dualmode.runtime.memory_budget import Account
@@ -48,11 +48,11 @@ _KV_TAG: Final = 0x12
 _MOD_REVISION_TAG: Final = 0x18
 
 
-class WatchCall(MeteredInput):
+class ResponseReader(MeteredInput):
     """A Watch call at a member. `gathered` is the account that all such calls of the process have in common."""
 
     def __init__(
-        self, responses: UpstreamResponses, relays: Relays, gathered: Account, connection: UpstreamConnection
+        self, responses: ResponseDispatcher, relays: Relays, gathered: Account, connection: UpstreamConnection
     ) -> None:
         self._own = Account(gathered.budget, "upstream:relayed")
         super().__init__(connection, self._own.standing)

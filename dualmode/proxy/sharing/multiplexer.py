@@ -13,7 +13,7 @@ another separate watch. Both have then delivered everything up to that revision 
 A watch that is behind, or starts at a future revision, blocks progress responses for its whole upstream stream. A
 client that is kept waiting by this, or that creates such a future watch (`on_future`), is moved to a private stream
 with `take_over`. So is a client whose requests a member might refuse for the whole stream (see `watch_service.py`).
-A move recreates the client's watches, so it waits while their last known revision is compacted (`shared_stream.py`).
+A move recreates the client's watches, so it waits while their last known revision is compacted (`upstream_stream.py`).
 
 Responses that the proxy generates itself, such as the cancellation of a shared watch or a duplicate ID error, need the
 current revision in their header. The proxy obtains it by creating a watch and cancelling it immediately.
@@ -41,18 +41,18 @@ from dualmode.api import etcdserverpb
 from dualmode.errors import Code, RpcError
 from dualmode.proxy.limits import QUEUED_REQUESTS
 from dualmode.proxy.observability.containment import contained
+from dualmode.proxy.sharing.dispatcher import ResponseDispatcher
+from dualmode.proxy.sharing.parsed_response import refused
 from dualmode.proxy.sharing.relay import Refusals, Relays
-from dualmode.proxy.sharing.responses import refused
 from dualmode.proxy.sharing.subscriptions import Subscriptions
-from dualmode.proxy.sharing.upstream_responses import UpstreamResponses
 from dualmode.proxy.sharing.upstream_table import kind_of
-from dualmode.proxy.sharing.watches import ClientWatch, DownstreamWatches
+from dualmode.proxy.sharing.watch_state import ClientWatch, DownstreamWatches
 
 _DUPLICATE_ID: Final = "mvcc: duplicate watch ID provided on the WatchStream"
 _TOO_MANY: Final = "dualmode: too many watches on one stream"
 
 
-class SharedWatches:
+class WatchMultiplexer:
     """The watches of one user.
 
     `send` writes a serialized WatchRequest to the upstream stream. `on_message` may modify each WatchResponse before it
@@ -66,7 +66,7 @@ class SharedWatches:
         refusals: Refusals | None = None,
     ) -> None:
         self._subscriptions = Subscriptions(send)
-        self.responses = UpstreamResponses(self._subscriptions, on_message)
+        self.responses = ResponseDispatcher(self._subscriptions, on_message)
         self.relays = Relays(self._subscriptions, self.responses, refusals or Refusals())
         #: These operations are delegated unchanged.
         self.open, self.close = self._subscriptions.open, self._subscriptions.close
@@ -134,7 +134,7 @@ class SharedWatches:
         self.responses.inherit(self.responses)
         self._subscriptions.resend()
 
-    def take_over(self, other: SharedWatches, stream: DownstreamWatches) -> None:
+    def take_over(self, other: WatchMultiplexer, stream: DownstreamWatches) -> None:
         """Move a client from `other` to this stream, with its watches and pending responses."""
         if other.relays.client is stream.client:
             other.relays.interrupt(RpcError(Code.UNAVAILABLE, "dualmode: the stream had to move within a response"))

@@ -12,9 +12,9 @@ from typing import Final
 from dualmode import limits
 from dualmode.api import etcdserverpb
 from dualmode.errors import Code, RpcError
-from dualmode.proxy.sharing.responses import CANCELED, NO_WATCH, ParsedResponse, id_field
+from dualmode.proxy.sharing.parsed_response import CANCELED, NO_WATCH, ParsedResponse, id_field
 from dualmode.proxy.sharing.subscriptions import Subscriptions
-from dualmode.proxy.sharing.watches import ClientWatch, DownstreamWatches, UpstreamWatch, WatchBatch
+from dualmode.proxy.sharing.watch_state import ClientWatch, DownstreamWatches, UpstreamWatch, WatchBatch
 from dualmode.rpc.grpc.framing import frame
 from dualmode.runtime.memory_budget import (
     SHARED_BYTES,
@@ -93,7 +93,7 @@ class UpstreamDelivery:
                 stream.send_outgoing()
 
 
-class UpstreamResponses:
+class ResponseDispatcher:
     """Dispatches the responses of one upstream stream. `on_message` may modify each one before it is delivered."""
 
     def __init__(
@@ -120,7 +120,7 @@ class UpstreamResponses:
         upstream = self._subscriptions.upstream.fragmented
         return 0 if upstream is None else upstream.fragment_bytes
 
-    def inherit(self, earlier: UpstreamResponses) -> None:
+    def inherit(self, earlier: ResponseDispatcher) -> None:
         """Record that watches continue here from the positions that they reached on `earlier`."""
         self.inherited_revision = max(self.inherited_revision, earlier.inherited_revision, earlier.seen_revision)
 

@@ -17,12 +17,12 @@ from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.limits import QUEUED_REQUESTS, RETRY_SECONDS
 from dualmode.proxy.observability.containment import contained
 from dualmode.proxy.sharing.identities import Identity, Renew, identity_from, metadata_of
+from dualmode.proxy.sharing.multiplexer import WatchMultiplexer
 from dualmode.proxy.sharing.relay import Refusals
+from dualmode.proxy.sharing.response_reader import ResponseReader, malformed
 from dualmode.proxy.sharing.resumable_call import ResumableCall
-from dualmode.proxy.sharing.shared_watches import SharedWatches
 from dualmode.proxy.sharing.token_users import probe_token
-from dualmode.proxy.sharing.watch_call import WatchCall, malformed
-from dualmode.proxy.sharing.watches import DownstreamWatches
+from dualmode.proxy.sharing.watch_state import DownstreamWatches
 from dualmode.runtime.memory_budget import Account
 from dualmode.runtime.waking import Signal
 
@@ -35,7 +35,7 @@ _MOVE_SECONDS: Final = 30.0
 _ROLLBACK_CHECK_SECONDS: Final = 60.0
 
 
-class SharedStream:
+class UpstreamStream:
     """One user's watches and the resumable upstream stream that carries them. It is a `resumable_call.CallOwner`."""
 
     def __init__(
@@ -58,7 +58,7 @@ class SharedStream:
         self._is_resuming = self._is_checking_for_rollback = False
         #: The key under which new clients find this stream; None if it was private from the start.
         self.key: Identity | None = None
-        self.watches = SharedWatches(self._send, on_message, refusals)
+        self.watches = WatchMultiplexer(self._send, on_message, refusals)
         self.call = ResumableCall(
             upstreams,
             _PATH,
@@ -68,7 +68,7 @@ class SharedStream:
             renew=renew,
             before_move=self.until_movable,
             after_move=after_move,
-            new_call=partial(WatchCall, self.watches.responses, self.watches.relays, gathered),
+            new_call=partial(ResponseReader, self.watches.responses, self.watches.relays, gathered),
         )
         self._on_end = on_end
         self._caught_up = Signal()
