@@ -7,6 +7,7 @@ reading is paused.
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Final
 
 from dualmode import limits
@@ -93,26 +94,30 @@ class UpstreamDelivery:
                 stream.send_outgoing()
 
 
-class ResponseDispatcher:
-    """Dispatches the responses of one upstream stream. `on_message` may modify each one before it is delivered."""
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ResponseHooks:
+    """The functions through which the owner of an upstream stream takes part in handling its responses."""
 
-    def __init__(
-        self,
-        subscriptions: Subscriptions,
-        on_message: Callable[[etcdserverpb.WatchResponse], None] | None,
-    ) -> None:
+    #: May modify each response before it is delivered.
+    on_message: Callable[[etcdserverpb.WatchResponse], None] | None = None
+    #: Called for a client that watches from a future revision; None on a private stream.
+    on_future: Callable[[DownstreamWatches], None] | None = None
+    #: Called with the key of any watch that the member confirms below `ResponseDispatcher.inherited_revision`.
+    on_behind: Callable[[bytes], None] | None = None
+
+
+class ResponseDispatcher:
+    """Dispatches the responses of one upstream stream."""
+
+    def __init__(self, subscriptions: Subscriptions, hooks: ResponseHooks) -> None:
         self._subscriptions = subscriptions
-        self._on_message = on_message
+        self._hooks = hooks
         self._delivery = UpstreamDelivery(subscriptions.pause)
-        #: Called for a client that watches from a future revision; None on a private stream.
-        self.on_future: Callable[[DownstreamWatches], None] | None = None
         #: The highest revision that any member has reported on this stream.
         self.seen_revision = 0
         #: The highest revision of the upstream calls that carried these clients before. Every position that a watch has
         #: brought along is valid only in a cluster that has reached it.
         self.inherited_revision = 0
-        #: Called with the key of any watch that the member confirms below `inherited_revision`.
-        self.on_behind: Callable[[bytes], None] = lambda key: None
 
     @property
     def fragment_bytes(self) -> int:
@@ -133,8 +138,8 @@ class ResponseDispatcher:
     def parse(self, data: bytes) -> etcdserverpb.WatchResponse:
         """Return a serialized WatchResponse as clients see it. Raises `DecodeError`, and any error of `on_message`."""
         message = etcdserverpb.WatchResponse.FromString(data)
-        if self._on_message is not None:
-            self._on_message(message)
+        if self._hooks.on_message is not None:
+            self._hooks.on_message(message)
         return message
 
     def on_response(self, data: bytes) -> None:
@@ -168,8 +173,8 @@ class ResponseDispatcher:
             return
         if not message.canceled:
             self._subscriptions.upstream.confirmed_revision = response.revision
-            if response.revision < self.inherited_revision:
-                self.on_behind(upstream.request.key)
+            if response.revision < self.inherited_revision and self._hooks.on_behind is not None:
+                self._hooks.on_behind(upstream.request.key)
         if upstream.on_head is not None:
             self._subscriptions.upstream.forget(upstream)
             upstream.on_head(response.head)
@@ -217,8 +222,8 @@ class ResponseDispatcher:
         if start and start != response.revision + 1:
             upstream.position = start - 1  # the older events have not arrived yet
             self._subscriptions.upstream.mark_ungrouped(upstream)
-            if start > response.revision + 1 and self.on_future is not None and not is_known:
-                self.on_future(watch.stream)
+            if start > response.revision + 1 and self._hooks.on_future is not None and not is_known:
+                self._hooks.on_future(watch.stream)
         elif group is not None and group.resumed_after > response.revision:
             self._subscriptions.upstream.mark_ungrouped(upstream)  # this member lags behind the group's previous member
         elif group is None and start and not is_known:  # a future start would block progress responses

@@ -41,7 +41,7 @@ from dualmode.api import etcdserverpb
 from dualmode.errors import Code, RpcError
 from dualmode.proxy.limits import QUEUED_REQUESTS
 from dualmode.proxy.observability.containment import contained
-from dualmode.proxy.sharing.dispatcher import ResponseDispatcher
+from dualmode.proxy.sharing.dispatcher import ResponseDispatcher, ResponseHooks
 from dualmode.proxy.sharing.parsed_response import refused
 from dualmode.proxy.sharing.relay import Refusals, Relays
 from dualmode.proxy.sharing.subscriptions import Subscriptions
@@ -53,20 +53,16 @@ _TOO_MANY: Final = "dualmode: too many watches on one stream"
 
 
 class WatchMultiplexer:
-    """The watches of one user.
-
-    `send` writes a serialized WatchRequest to the upstream stream. `on_message` may modify each WatchResponse before it
-    is delivered.
-    """
+    """The watches of one user. `send` writes a serialized WatchRequest to the upstream stream."""
 
     def __init__(
         self,
         send: Callable[[bytes], None],
-        on_message: Callable[[etcdserverpb.WatchResponse], None] | None = None,
+        hooks: ResponseHooks | None = None,
         refusals: Refusals | None = None,
     ) -> None:
         self._subscriptions = Subscriptions(send)
-        self.responses = ResponseDispatcher(self._subscriptions, on_message)
+        self.responses = ResponseDispatcher(self._subscriptions, hooks or ResponseHooks())
         self.relays = Relays(self._subscriptions, self.responses, refusals or Refusals())
         #: These operations are delegated unchanged.
         self.open, self.close = self._subscriptions.open, self._subscriptions.close

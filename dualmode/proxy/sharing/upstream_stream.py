@@ -16,6 +16,7 @@ from dualmode.errors import COMPACTED, Code, LimitReached, RpcError
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.limits import QUEUED_REQUESTS, RETRY_SECONDS
 from dualmode.proxy.observability.containment import contained
+from dualmode.proxy.sharing.dispatcher import ResponseHooks
 from dualmode.proxy.sharing.identities import Identity, Renew, identity_from, metadata_of
 from dualmode.proxy.sharing.multiplexer import WatchMultiplexer
 from dualmode.proxy.sharing.relay import Refusals
@@ -43,10 +44,11 @@ class UpstreamStream:
         upstreams: Upstreams,
         connection: UpstreamConnection,
         identity: Identity,
+        key: Identity | None,
         renew: Renew | None,
         after_move: Callable[[], Awaitable[None]],
         on_end: Callable[[], None],
-        on_message: Callable[[etcdserverpb.WatchResponse], None] | None,
+        hooks: ResponseHooks,
         gathered: Account,
         refusals: Refusals,
     ) -> None:
@@ -57,8 +59,8 @@ class UpstreamStream:
         self._progress_noted_at = -math.inf
         self._is_resuming = self._is_checking_for_rollback = False
         #: The key under which new clients find this stream; None if it was private from the start.
-        self.key: Identity | None = None
-        self.watches = WatchMultiplexer(self._send, on_message, refusals)
+        self.key = key
+        self.watches = WatchMultiplexer(self._send, hooks, refusals)
         self.call = ResumableCall(
             upstreams,
             _PATH,

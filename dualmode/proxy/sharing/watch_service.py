@@ -20,6 +20,7 @@ from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.endpoints.internal_calls import ready_connection
 from dualmode.proxy.limits import RETRY_SECONDS, SHARED_REQUEST_BYTES
 from dualmode.proxy.observability.containment import contained
+from dualmode.proxy.sharing.dispatcher import ResponseHooks
 from dualmode.proxy.sharing.identities import (
     Identity,
     Renew,
@@ -200,7 +201,7 @@ class SharedWatchService:
     def _open_private(self, identity: Identity, connection: UpstreamConnection) -> UpstreamStream:
         """Open an upstream stream that no other client joins."""
         assert self._nursery is not None, "run() has started"
-        private = self._stream(connection, identity)
+        private = self._stream(connection, identity, key=None)
         self._private.add(private)
         self._nursery.start_soon(private.call.run)
         return private
@@ -325,29 +326,31 @@ class SharedWatchService:
 
     def _open(self, key: Identity, identity: Identity, connection: UpstreamConnection) -> UpstreamStream:
         assert self._nursery is not None, "run() has started"
-        shared = self._stream(connection, identity)
-        shared.watches.responses.on_future = self._on_future
-        shared.key = key
+        shared = self._stream(connection, identity, key)
         self._shared[key] = shared
         self._nursery.start_soon(shared.call.run)
         return shared
 
-    def _stream(self, connection: UpstreamConnection, identity: Identity) -> UpstreamStream:
+    def _stream(self, connection: UpstreamConnection, identity: Identity, key: Identity | None) -> UpstreamStream:
         assert self._nursery is not None, "run() has started"
         nursery = self._nursery
-        rewrite = self._inside.on_response if self._inside is not None else None
-        stream = UpstreamStream(
+        hooks = ResponseHooks(
+            on_message=None if self._inside is None else self._inside.on_response,
+            on_future=None if key is None else self._on_future,
+            on_behind=lambda watched_key: nursery.start_soon(stream.check_for_rollback, watched_key),
+        )
+        stream: UpstreamStream = UpstreamStream(
             self._upstreams,
             connection,
             identity,
+            key,
             self._users.renewal_of(identity),
             lambda: self._end_stale_logins(stream),
             lambda: self._forget(stream),
-            rewrite,
+            hooks,
             self._gathered,
             self._refusals,
         )
-        stream.watches.responses.on_behind = lambda key: nursery.start_soon(stream.check_for_rollback, key)
         stream.watches.relays.isolate = self._on_large_response
         return stream
 

@@ -485,13 +485,12 @@ def test_a_client_that_watches_a_future_revision_gets_a_private_stream() -> None
     `on_future` reports its client, and `take_over` moves it to a stream of its own, where its watches resume. Both fake
     members start at revision 10.
     """
-    sim = Simulation()
+    moved: list[DownstreamWatches] = []
+    sim = Simulation(on_future=moved.append)
     private_member = FakeMember()
     private = WatchMultiplexer(private_member.receive)
     first_client, first = sim.client()
     second_client, second = sim.client()
-    moved: list[DownstreamWatches] = []
-    sim.shared.responses.on_future = moved.append
     sim.shared.create(first, create(b"a", watch_id=1))
     sim.shared.create(second, create(b"a", watch_id=1))
     sim.deliver()
@@ -528,38 +527,34 @@ def test_a_client_that_watches_a_future_revision_gets_a_private_stream() -> None
     assert private_member.watches == {}
 
 
-def test_a_client_moved_to_a_private_stream_gets_pending_cancel_responses() -> None:
+@pytest.mark.parametrize("is_unconfirmed", [True, False])
+def test_a_client_moved_to_a_private_stream_gets_pending_cancel_responses(is_unconfirmed: bool) -> None:
     """A watch from the future revision 99 moves its client to an upstream stream of its own (`on_future`).
 
     Every earlier create and cancel still gets its response, whether or not the member had confirmed the first watch.
     """
-    for is_unconfirmed in (True, False):
-        sim = Simulation()
-        private_member = FakeMember()
-        private = WatchMultiplexer(private_member.receive)
-        client, stream = sim.client()
+    sim = Simulation(on_future=lambda moved: private.take_over(sim.shared, moved))
+    private_member = FakeMember()
+    private = WatchMultiplexer(private_member.receive)
+    client, stream = sim.client()
 
-        def move(moved: DownstreamWatches, sim: Simulation = sim, private: WatchMultiplexer = private) -> None:
-            private.take_over(sim.shared, moved)
-
-        sim.shared.responses.on_future = move
-        sim.shared.create(stream, create(watch_id=1))
-        if not is_unconfirmed:
-            sim.deliver()
-        sim.shared.cancel(stream, 1)
-        sim.shared.create(stream, create(watch_id=1 if not is_unconfirmed else 2))
-        sim.shared.cancel(stream, 2)
-        sim.shared.create(stream, create(watch_id=3, start_revision=99))
+    sim.shared.create(stream, create(watch_id=1))
+    if not is_unconfirmed:
         sim.deliver()
-        while private_member.control or private_member.events:
-            private.on_response((private_member.control or private_member.events).popleft())
-        received = sorted((response.watch_id, response.created, response.canceled) for response in client.received)
-        expected = [(3, True, False)]
-        if is_unconfirmed:
-            expected += [(1, True, False), (1, False, True), (2, True, False), (2, False, True)]
-        else:
-            expected += [(1, True, False), (1, False, True), (1, True, False)]
-        assert received == sorted(expected)
+    sim.shared.cancel(stream, 1)
+    sim.shared.create(stream, create(watch_id=1 if not is_unconfirmed else 2))
+    sim.shared.cancel(stream, 2)
+    sim.shared.create(stream, create(watch_id=3, start_revision=99))
+    sim.deliver()
+    while private_member.control or private_member.events:
+        private.on_response((private_member.control or private_member.events).popleft())
+    received = sorted((response.watch_id, response.created, response.canceled) for response in client.received)
+    expected = [(3, True, False)]
+    if is_unconfirmed:
+        expected += [(1, True, False), (1, False, True), (2, True, False), (2, False, True)]
+    else:
+        expected += [(1, True, False), (1, False, True), (1, True, False)]
+    assert received == sorted(expected)
 
 
 def test_progress_is_reported_after_all_earlier_events() -> None:

@@ -8,6 +8,7 @@ from typing import Any
 from dualmode.api import etcdserverpb as pb
 from dualmode.api import mvccpb
 from dualmode.errors import RpcError
+from dualmode.proxy.sharing.dispatcher import ResponseHooks
 from dualmode.proxy.sharing.multiplexer import WatchMultiplexer
 from dualmode.proxy.sharing.watch_state import DownstreamWatches
 from dualmode.rpc.grpc.framing import SharedMessage, unframed
@@ -115,9 +116,9 @@ class FakeClient:
 class Simulation:
     """A member, the shared watches and their clients, stepped by the test."""
 
-    def __init__(self) -> None:
+    def __init__(self, **hooks: Any) -> None:
         self.member = FakeMember()
-        self.shared = WatchMultiplexer(lambda request: self.member.receive(request))
+        self.shared = WatchMultiplexer(lambda request: self.member.receive(request), ResponseHooks(**hooks))
         self.lost_events: list[tuple[int, bytes]] = []
         self.clients: list[tuple[FakeClient, DownstreamWatches]] = []
 
