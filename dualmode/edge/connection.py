@@ -233,6 +233,11 @@ class Connection(FlusherMember):
             return max(queued_bytes - min(http.send_window(stream_id), _IN_TRANSIT_BYTES), 0)
         return queued_bytes + blocked_bytes
 
+    def queued_bytes(self, stream_id: int) -> int:
+        http = self._http
+        assert http is not None
+        return http.unsent_bytes(stream_id) + (0 if self._http1 is None else self._socket_stream.unsent_bytes)
+
     def attach(self, stream_id: int, sink: Sink) -> None:
         if self._is_open(stream_id):
             self._streams.sinks[stream_id] = sink

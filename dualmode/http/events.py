@@ -144,7 +144,7 @@ class StreamReset(_Value):
 
 
 class StreamDrained(_Value):
-    """A notice that the data queued for a stream has fallen below the low-water mark."""
+    """A notice that the data queued for a stream has fallen below the low-water mark, or to zero."""
 
     __slots__ = ("stream_id",)
     __match_args__: ClassVar = ("stream_id",)

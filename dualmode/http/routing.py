@@ -67,6 +67,9 @@ class Link(Protocol):
     def unsent_bytes(self, stream_id: int) -> int:
         """Return the bytes that the client has yet to read on a stream."""
 
+    def queued_bytes(self, stream_id: int) -> int:
+        """Return the output that is held for this stream alone. Its sink's `on_drained` is called when none is left."""
+
     def attach(self, stream_id: int, sink: Sink) -> None:
         """Make `sink` the receiver of a stream's events, for a response that starts after `Route.serve` has returned.
 
@@ -170,6 +173,9 @@ class LinkAround:
 
     def unsent_bytes(self, stream_id: int) -> int:
         return self._link.unsent_bytes(stream_id)
+
+    def queued_bytes(self, stream_id: int) -> int:
+        return self._link.queued_bytes(stream_id)
 
     def attach(self, stream_id: int, sink: Sink) -> None:
         self._link.attach(stream_id, sink)

@@ -189,6 +189,10 @@ class ServerStream(Protocol):
     def unsent_bytes(self) -> int: ...
 
     @property
+    def queued_bytes(self) -> int:
+        """The output that is held for this stream alone. `on_drained` reports when none is left."""
+
+    @property
     def is_open(self) -> bool:
         """False once the stream has ended or the client has left."""
 

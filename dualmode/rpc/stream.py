@@ -189,6 +189,10 @@ class StreamBase:
     def unsent_bytes(self) -> int:
         return self.link.unsent_bytes(self.stream_id)
 
+    @property
+    def queued_bytes(self) -> int:
+        return self.link.queued_bytes(self.stream_id)
+
     def on_drained(self, callback: Callable[[], None]) -> None:
         self._drained_callbacks.append(callback)
 

@@ -207,6 +207,14 @@ def test_a_local_reset_closes_only_its_stream(engine: str) -> None:
     assert wire.feed(reset(1)) == []  # it was never delivered
 
 
+def test_a_short_queue_reports_when_it_is_empty(engine: str) -> None:
+    wire = Wire(engine, auto_respond=False)
+    wire.feed(settings((4, 0)), headers(1))  # setting 4 is INITIAL_WINDOW_SIZE
+    wire.server.start_response(1, HEAD)
+    wire.server.send_data(1, bytes(10))
+    assert [wire.feed(window_update(1, 5)) for _ in range(3)] == [[], [StreamDrained(1)], []]
+
+
 def test_a_response_waits_for_the_window_and_reports_when_it_has_drained(engine: str) -> None:
     """The window is 10 bytes. StreamDrained is reported once the unsent data falls below the low-water mark."""
     wire = Wire(engine, auto_respond=False)

@@ -56,6 +56,8 @@ class FakeLink:
         self.acknowledged_bytes = 0
         #: The value that `unsent_bytes` returns.
         self.unsent = 0
+        #: The streams that have queued output.
+        self.blocked: set[int] = set()
         #: Streams that the client has reset.
         self.reset_by_client: set[int] = set()
         self._nursery = nursery
@@ -95,6 +97,9 @@ class FakeLink:
 
     def unsent_bytes(self, stream_id: int) -> int:
         return self.unsent
+
+    def queued_bytes(self, stream_id: int) -> int:
+        return int(stream_id in self.blocked)
 
     def attach(self, stream_id: int, sink: Sink) -> None:
         self.sinks[stream_id] = sink

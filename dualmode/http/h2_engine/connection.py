@@ -362,7 +362,7 @@ class H2EngineConnection:
         after = self.unsent_bytes(stream.stream_id)
         if stream.we_ended or after < before:
             self._note_useful_output()
-        if not stream.we_ended and before >= HTTP2_LOW_WATER_BYTES > after:
+        if not stream.we_ended and (before >= HTTP2_LOW_WATER_BYTES > after or before > after == 0):
             self._events.append(StreamDrained(stream.stream_id))
         return before - after
 

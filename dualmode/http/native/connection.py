@@ -261,7 +261,7 @@ class NativeConnection:
         if has_ended:
             self._our_half_ended(stream)
             return
-        if before >= HTTP2_LOW_WATER_BYTES > after:
+        if before >= HTTP2_LOW_WATER_BYTES > after or before > after == 0:
             self._events.append(StreamDrained(stream.stream_id))
 
     def _our_half_ended(self, stream: Stream) -> None:

@@ -190,6 +190,9 @@ class WebSocket:
     def unsent_bytes(self, stream_id: int) -> int:
         return self._link.unsent_bytes(self._stream_id)
 
+    def queued_bytes(self, stream_id: int) -> int:
+        return self._link.queued_bytes(self._stream_id)
+
     def attach(self, stream_id: int, sink: Sink) -> None:
         if self._is_over:
             sink.on_reset(ErrorCode.CANCEL)
