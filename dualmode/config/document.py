@@ -28,7 +28,9 @@ Flags override environment variables, which override the configuration file. (et
   write `--pre-vote=false`. If a flag is repeated, the last value wins.
 - **Environment**: `--initial-cluster` is `DUALMODE_INITIAL_CLUSTER` or, with lower precedence, `ETCD_INITIAL_CLUSTER`.
   Empty variables are ignored. Unknown ones cause only a warning, because Kubernetes sets names such as
-  `ETCD_SERVICE_HOST`.
+  `ETCD_SERVICE_HOST`. Scripts use some names for their own purposes, so these are ignored too: the variables for
+  `--version` and `--help`, those for an ignored option or for the other mode, and `ETCD_CLUSTER_SIZE` if the members
+  come from `--initial-cluster` or discovery.
 - **File**: `--config-file` names a YAML file in UTF-8 or UTF-16. Keys are the flag names, in any letter case; etcd's
   nested keys, listed below, work too. A list is a YAML sequence or a comma-separated string. Keys without a value are
   ignored, and strings are taken literally: `01` stays `01`.

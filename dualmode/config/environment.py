@@ -13,8 +13,10 @@ from dualmode.config.redaction import redacted
 from dualmode.config.wrapping import trim, unquote
 
 PREFIXES = ("ETCD_", "DUALMODE_")
-#: Variables that etcd reads although they match no flag. They are ignored without a warning.
-_KNOWN_ELSEWHERE = frozenset({"ETCD_UNSUPPORTED_ARCH"})
+#: Variables that etcd or the build reads although they match no flag. They are ignored without a warning.
+_KNOWN_ELSEWHERE = frozenset({"ETCD_UNSUPPORTED_ARCH", "DUALMODE_COMPILED", "DUALMODE_REPOSITORY"})
+#: As in etcd, no variable sets these options. Images and CI jobs export ETCD_VERSION to select a download.
+_FLAGS_ONLY = ("help", "version")
 
 
 def _intended_name(name: str, known: set[str]) -> str:
@@ -49,7 +51,9 @@ def read_environment(environ: Mapping[str, str]) -> ReadResult:
         known.update(option.variables)
         for variable in reversed(option.variables):
             text = environ.get(variable, "")
-            if not option.is_secret and (problem := _problem(trim(text))):
+            if text and option.name in _FLAGS_ONLY:
+                result.notices.append(f"{variable} is ignored: --{option.name} is only a flag")
+            elif not option.is_secret and (problem := _problem(trim(text))):
                 result.errors.append(f"{variable}: {problem}")
             elif unquote(trim(text)):
                 result.given.append(RawValue(option, text, Source("environment", variable)))

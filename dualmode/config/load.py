@@ -29,6 +29,7 @@ from dualmode.runtime.ownership import permission_advice
 
 #: Maximum size of a configuration file.
 CONFIG_FILE_BYTES: Final = 1024 * 1024
+_MEMBER_SOURCES: Final = ("initial-cluster", "discovery", "discovery-srv", "discovery-endpoints")
 
 
 @dataclass(slots=True)
@@ -55,7 +56,8 @@ class Loaded:
 
     def settings(self, mode: Mode) -> MemberSettings | ProxySettings:
         """Validate the options and return the settings for `mode`. Raises ConfigError listing every error."""
-        errors = self.errors + check(self.values, mode)
+        tolerated = [error for name, error in self.values.invalid.items() if self._is_unused_variable(name, mode)]
+        errors = [error for error in self.errors if error not in tolerated] + check(self.values, mode)
         errors += [
             f"{override.variable} turns off the TLS setting of {override.replaced}. {override.remedy}"
             for override in self.overrides(mode)
@@ -66,6 +68,15 @@ class Loaded:
         if mode is not Mode.MEMBER:
             return proxy_settings(self.values)
         return replace(member_settings(self.values), ineffective_options=(*self.misspelt, *ineffective(self.values)))
+
+    def _is_unused_variable(self, name: str, mode: Mode) -> bool:
+        """Return whether a variable sets the option `name` although no value of it has an effect in `mode`.
+
+        Scripts use names such as ETCD_SNAPSHOT and ETCD_MODE for their own purposes.
+        """
+        option = BY_NAME[name]
+        is_used = not option.ignored and (mode in option.modes or name in PEER_TLS_OF_PROXIES)
+        return not is_used and self.values.source(name).kind == "environment"
 
     def overrides(self, mode: Mode) -> list[OverriddenOption]:
         """Return the options that ETCD_* variables change although a configuration file is given."""
@@ -111,6 +122,9 @@ def load(
     extra_values = Values(_own_name(command), extra_flags, tuple(extra_options.values()))
     option_flags = [raw for raw in flags.given if raw.option.name not in extra_options]
     given = [*default_file, *file.given, *environment.given, *option_flags]
+    if size := _size_of_manual_cluster(given):
+        given.remove(size)
+        environment.notices.append(f"{size.source} is ignored: it applies only with --cluster-hosts")
     configured = _parse(command, given)
 
     # The other defaults depend on the mode and the TLS that the user has configured.
@@ -154,7 +168,23 @@ def _read_flags(command: str, arguments: Sequence[str], extra: Mapping[str, Opti
 def _read_variables(command: str, environ: Mapping[str, str]) -> ReadResult:
     """Read the environment. etcd's proxy commands ignore a member's variables."""
     environment = read_environment(environ)
+    if command == "grpc-proxy" and any(raw.source.text == "ETCD_NAMESPACE" for raw in environment.given):
+        environment.notices.append(
+            "ETCD_NAMESPACE puts every key under a prefix, although etcd's proxy ignores it; "
+            "unset it, or rename it to DUALMODE_NAMESPACE if you want that prefix"
+        )
     return without_member_variables(environment) if command in ETCD_COMMANDS else environment
+
+
+def _size_of_manual_cluster(given: Sequence[RawValue]) -> RawValue | None:
+    """Return ETCD_CLUSTER_SIZE if the members are given as for etcd, whose start scripts use that name themselves.
+
+    Without any members, it remains an error, because each machine would start a cluster of its own.
+    """
+    names = {raw.option.name for raw in given if raw.text}
+    if "cluster-hosts" in names or names.isdisjoint(_MEMBER_SOURCES):
+        return None
+    return next((raw for raw in given if raw.source.text == "ETCD_CLUSTER_SIZE"), None)
 
 
 def _parse(command: str, given: Sequence[RawValue]) -> Values:

@@ -30,7 +30,8 @@ class Values:
         #: Whether the command is one of etcd's: `grpc-proxy start` or `gateway start`.
         self.is_etcd_command = is_etcd_command
         self.errors: list[str] = []
-        self.invalid: set[str] = set()
+        #: The error of each option whose value could not be parsed.
+        self.invalid: dict[str, str] = {}
         self._values: dict[str, Any] = {}
         self._sources: dict[str, Source] = {}
         self._given: dict[str, RawValue] = {}
@@ -50,7 +51,7 @@ class Values:
             self._values[name] = raw.option.parse(raw.text)
         except ValueError as error:
             self.errors.append(f"{raw.source}: {reason_for(raw.text, error)}")
-            self.invalid.add(name)
+            self.invalid[name] = self.errors[-1]
 
     def __getitem__(self, name: str) -> Any:
         return self._values[name]
@@ -72,7 +73,7 @@ class Values:
 
     def are_valid(self, *names: str) -> bool:
         """Return whether all the named options parsed successfully."""
-        return not self.invalid.intersection(names)
+        return self.invalid.keys().isdisjoint(names)
 
     def show(self, option: Option) -> str:
         """Format the option's value as text, hiding secrets."""

@@ -5,6 +5,9 @@ from __future__ import annotations
 import pytest
 
 from dualmode.config.environment import read_environment
+from dualmode.config.load import load
+from dualmode.config.option import Mode
+from dualmode.errors import ConfigError
 
 
 def _effective_texts(environ: dict[str, str]) -> dict[str, str]:
@@ -79,3 +82,53 @@ def test_a_quoted_hash_sign_is_not_a_comment() -> None:
 
 def test_a_byte_order_mark_before_a_variable_is_ignored() -> None:
     assert _effective_texts({"\ufeffETCD_NAME": "a"}) == {"name": "a"}
+
+
+@pytest.mark.parametrize("command", ["", "member", "proxy", "grpc-proxy", "gateway"])
+@pytest.mark.parametrize(
+    "assignment",
+    [
+        "ETCD_VERSION=v3.5.21",
+        "ETCD_VERSION=1",
+        "DUALMODE_VERSION=0.6.0",
+        "ETCD_HELP=1",
+        "ETCD_H=10.0.0.1",
+        "ETCD_V=3.5",
+        "ETCD_SNAPSHOT=/backups/snapshot.db",
+        "ETCD_FORCE=--force",
+    ],
+)
+def test_a_variable_of_a_script_causes_only_a_warning(command: str, assignment: str) -> None:
+    variable, text = assignment.split("=")
+    mode = Mode.MEMBER if command in ("", "member") else Mode.PROXY
+    loaded = load(command, [], {variable: text})
+    assert loaded.settings(mode) == load(command, [], {}).settings(mode)
+    assert not loaded.has_flag("version")
+    assert not loaded.has_flag("help")
+    assert sum(notice.startswith(f"{variable} is ignored") for notice in loaded.notices_for(mode)) == 1
+
+
+@pytest.mark.parametrize(("name", "text"), [("mode", "cluster"), ("endpoints", "tcp://etcd"), ("workers", "a,b")])
+def test_an_invalid_variable_stops_only_the_mode_that_uses_it(name: str, text: str) -> None:
+    environ = {f"ETCD_{name.upper()}": text}
+    assert load("", [], environ).settings(Mode.MEMBER) == load("", [], {}).settings(Mode.MEMBER)
+    with pytest.raises(ConfigError, match=name.upper()):
+        load("proxy", [], environ).settings(Mode.PROXY)
+    with pytest.raises(ConfigError, match=name):
+        load("member", [f"--{name}={text}"], {}).settings(Mode.MEMBER)
+
+
+def test_a_scripts_cluster_size_is_ignored_only_where_the_members_are_given_as_for_etcd() -> None:
+    manual = ["--initial-cluster=default=http://localhost:2380"]
+    loaded = load("", manual, {"ETCD_CLUSTER_SIZE": "3"})
+    assert loaded.settings(Mode.MEMBER) == load("", manual, {}).settings(Mode.MEMBER)
+    assert loaded.notices[0].startswith("ETCD_CLUSTER_SIZE is ignored")
+    for flags, variable in (([], "ETCD_CLUSTER_SIZE"), (manual, "DUALMODE_CLUSTER_SIZE")):
+        with pytest.raises(ConfigError, match="--cluster-hosts"):
+            load("", flags, {variable: "3"}).settings(Mode.MEMBER)
+
+
+def test_etcds_proxy_command_warns_of_a_namespace_that_etcd_would_not_apply() -> None:
+    [notice] = load("grpc-proxy", [], {"ETCD_NAMESPACE": "kube-system"}).notices_for(Mode.PROXY)
+    assert notice.startswith("ETCD_NAMESPACE puts every key under a prefix")
+    assert not load("grpc-proxy", [], {"DUALMODE_NAMESPACE": "a/"}).notices_for(Mode.PROXY)
