@@ -80,7 +80,7 @@ member: $(READY) ## run one member on 127.0.0.1:2379, with its data in default.e
 	$(if $(COMPILED),PYTHONPATH=build/compiled $(BIN)/python -P -m dualmode,$(BIN)/dualmode) member $(ARGS)
 
 cluster: $(READY) ## run three members with mutual TLS and authentication, with their data in cluster.etcd
-	@$(BIN)/python -m tools.local_cluster $(ARGS)
+	@$(BIN)/dualmode cluster $(ARGS)
 
 proxy: $(READY) ## run a proxy in front of 127.0.0.1:2379
 	$(BIN)/dualmode proxy $(ARGS)

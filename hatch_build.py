@@ -1,4 +1,4 @@
-"""The build hook that adds the recovery pages to a wheel, and compiles the hot path when `DUALMODE_COMPILED` is set.
+"""The build hook that adds the manual to a wheel, and compiles the hot path when `DUALMODE_COMPILED` is set.
 
 `DUALMODE_COMPILED=1` builds for this machine with the compiler that built Python, and with `CFLAGS`. `x86_64` and
 `aarch64` cross-compile a wheel for any Linux on that architecture, using zig's compiler and the symbols of glibc 2.17.
@@ -59,10 +59,11 @@ class CompiledHotPath(BuildHookInterface):
         return [*locked(Path(self.root), [*TOOLS, *project.dependencies, *optional]), *zig]
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
-        """Add the recovery pages and any compiled modules to the wheel. An editable one uses the checkout's files."""
+        """Add the manual and any compiled modules to the wheel. An editable one uses the checkout's files."""
         if version == "editable":
             return
-        build_data["force_include"]["docs/recover"] = "dualmode/diagnosis/recover"
+        for page in Path(self.root).glob("docs/**/*.md"):
+            build_data["force_include"][str(page)] = f"dualmode/{page.relative_to(self.root).as_posix()}"
         if not self.wanted:
             return
         toolchain = Portable(self.wanted) if self.wanted in MACHINES else Toolchain()

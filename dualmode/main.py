@@ -138,18 +138,21 @@ def _intended_command(word: str) -> str:
 def _help(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
     if arguments and arguments[0] in TOOLS.keys() - {"config", "help", "version"}:
         return TOOLS[arguments[0]]([*arguments[1:], "--help"], environ)
+    from dualmode import manual
     from dualmode.config.help import help_text
-    from dualmode.diagnosis.pages import page_text, topics_text
 
     topic = next(iter(arguments), "")
-    if topic == "problems":
-        print(topics_text())
-    elif page := page_text(topic):
+    if not topic or topic.startswith("-") or topic in (*_MODES, *_ETCD_PROXIES, *TOOLS):
+        print(help_text(topic))
+    elif topic == "problems":
+        print(manual.problems_text())
+    elif topic == "manual":
+        print(manual.contents_text())
+    elif page := manual.page_text(topic):
         print(page, end="")
     else:
         print(help_text(topic))
-        if topic and not topic.startswith("-") and topic not in (*_MODES, *_ETCD_PROXIES, *TOOLS):
-            print("dualmode: no such help topic; `dualmode help problems` lists the problems", file=sys.stderr)
+        print("dualmode: no such help topic; see `dualmode help problems` and `dualmode help manual`", file=sys.stderr)
     return EXIT_SUCCESS
 
 
@@ -182,6 +185,12 @@ def _certs(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
     return certs_main(list(arguments))
 
 
+def _cluster(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
+    from dualmode import local_cluster
+
+    return local_cluster.main(arguments, environ)
+
+
 def _link_etcd(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
     from dualmode.ctl.etcd_links import LINK_ETCD
     from dualmode.ctl.invocation.local_tools import run_tool
@@ -210,6 +219,7 @@ def _load_data_dirs() -> DataDirs:
 TOOLS: dict[str, Callable[[Sequence[str], Mapping[str, str]], int]] = {
     "backup": lambda arguments, environ: _ctl(["backup", *arguments], "dualmode"),
     "certs": _certs,
+    "cluster": _cluster,
     "config": _config,
     "ctl": lambda arguments, environ: _ctl(arguments, "dualmode ctl"),
     "help": _help,

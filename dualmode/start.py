@@ -152,7 +152,7 @@ def _apply_packaged_data_dir(loaded: Loaded) -> None:
             )
         loaded.notices.append(
             f"{not_used}, because this member's data is in {packaged}. "
-            "Remove the setting, or stop the member and move its data; see docs/upgrading.md"
+            "Remove the setting, or stop the member and move its data; see `dualmode help upgrading`"
         )
     elif is_configured:
         if exists or os.getcwd() != "/" or os.path.exists(configured.parts[0]):

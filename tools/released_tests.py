@@ -156,7 +156,6 @@ _MOVED_MODULES: Final = {
 #: The files that come from the release, and those that come from this checkout.
 _RELEASED_PATHS: Final = ("tests", "tools", "docs", "examples", "conf", "README.md")
 _CURRENT_PATHS: Final = ("dualmode", "requirements", "pyproject.toml", "hatch_build.py", "hatch_readme.py", "LICENSE")
-_PACKAGED_PAGES: Final = "docs/recover"
 _TIER_MARKER: Final = re.compile(r"^@pytest\.mark\.(slow|full)\n", re.MULTILINE)
 #: These files test the release's documents, so they must run even if the same file is in this checkout.
 _TESTS_OF_EXAMPLES: Final = ("test_examples.py", "test_projects.py")
@@ -189,7 +188,6 @@ def _extract(commit: str, directory: Path) -> None:
     subprocess.run(["tar", "-x"], input=archive, cwd=directory, check=True)
     for name in _CURRENT_PATHS:
         (shutil.copytree if (ROOT / name).is_dir() else shutil.copy)(ROOT / name, directory / name)
-    shutil.copytree(ROOT / _PACKAGED_PAGES, directory / _PACKAGED_PAGES, dirs_exist_ok=True)
 
 
 @cache

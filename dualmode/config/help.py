@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import platform
 import textwrap
-from importlib.util import find_spec
 from typing import Final
 
 from dualmode.config.option import DUALMODE, Mode, Option
 from dualmode.config.options import GROUPS
+from dualmode.runtime.installation import is_compiled
 from dualmode.version import ETCD_VERSION, __version__
 
 _WIDTH: Final = 100
@@ -21,6 +21,7 @@ Usage:
   dualmode [flags]           run like `etcd [flags]`; the data directory selects the mode
   dualmode member [flags]    run a server with storage, Raft and the v3 API
   dualmode proxy [flags]     run a gateway in front of dualmode or etcd members
+  dualmode cluster           run three members with mutual TLS and authentication on this machine
   dualmode config [member|proxy] [flags] [-w json]
                              print every option with its value and source
   dualmode certs create      generate certificates for development
@@ -40,17 +41,18 @@ Usage:
   dualmode link-etcd         provide the commands etcd, etcdctl and etcdutl
   dualmode version           print dualmode's version and the etcd version it reports
   dualmode help member       list a member's options (or: help proxy, help backup, help ctl, ...)
+  dualmode help tutorial     print the ten-minute tutorial (help manual lists the other pages)
   dualmode help PROBLEM      print the recovery page for a finding (help problems lists them)
 
 Examples:
   dualmode                                        one member on localhost:2379, data in default.etcd
-  dualmode --config-file conf/member.yml          the same, from a file
+  dualmode --config-file FILE                     a member with the options in a YAML file
   dualmode proxy --endpoints 10.0.0.1:2379,10.0.0.2:2379
   ETCD_LISTEN_CLIENT_URLS=http://127.0.0.1:4001 dualmode --advertise-client-urls http://127.0.0.1:4001
-  dualmode config -w json --config-file conf/member.yml
+  dualmode config -w json --config-file FILE
 
 For a cluster that forms and repairs itself, give every member --cluster-hosts m1,m2,m3 and
---cluster-size 3. docs/tutorial.md starts one on this machine.
+--cluster-size 3. The tutorial starts one on this machine.
 
 Flags override environment variables (DUALMODE_NAME, then ETCD_NAME), which override the configuration
 file. Exit codes: 0 after a graceful shutdown, 1 on an error, 2 if the configuration is invalid."""
@@ -62,7 +64,8 @@ dualmode member: a full etcd v3 server.
 Examples:
   dualmode member --data-dir /var/lib/dualmode
   dualmode member --listen-client-urls http://0.0.0.0:2379 --advertise-client-urls http://10.0.0.1:2379
-  dualmode certs create && dualmode member --config-file conf/member-tls.yml
+  dualmode certs create && dualmode member --cert-file certs/server.pem --key-file certs/server-key.pem \\
+      --listen-client-urls https://127.0.0.1:2379 --advertise-client-urls https://127.0.0.1:2379
   etcdctl put hello world        (etcdctl, curl and every etcd v3 client work unchanged)""",
     Mode.PROXY: """\
 dualmode proxy: a gateway in front of dualmode or etcd members.
@@ -106,15 +109,9 @@ def version_text() -> str:
         f"etcd Version: {ETCD_VERSION}\n"
         f"dualmode Version: {__version__}\n"
         f"Python Version: {platform.python_version()}\n"
-        f"Hot path: {_hot_path()}\n"
+        f"Hot path: {'compiled' if is_compiled() else 'plain Python'}\n"
         f"OS/Arch: {platform.system().lower()}/{platform.machine()}"
     )
-
-
-def _hot_path() -> str:
-    """Return whether the hot path is compiled or plain Python, as text for --version."""
-    spec = find_spec("dualmode.http.native.server")
-    return "plain Python" if spec is None or str(spec.origin).endswith(".py") else "compiled"
 
 
 def _option(option: Option, command: str) -> str:
@@ -139,7 +136,7 @@ def _ignored(mode: Mode) -> str:
         f"--{option.name}" for group in GROUPS for option in group.options if option.ignored and mode in option.modes
     ]
     return textwrap.fill(
-        f"etcd flags that are accepted but ignored (see docs/configuration.md): {', '.join(names)}.",
+        f"etcd flags that are accepted but ignored (see `dualmode help configuration`): {', '.join(names)}.",
         _WIDTH,
         break_on_hyphens=False,
     )

@@ -257,7 +257,7 @@ class Server:
                 listener=listener.address,
                 client=_address_text(address),
                 refused=admission.refused,
-                remedy="stop the clients that leak connections, or raise the limit; see docs/limits.md",
+                remedy="stop the clients that leak connections, or raise the limit; see `dualmode help limits`",
             )
 
     def _warn(self, event: str, **fields: object) -> None:

@@ -42,7 +42,7 @@ from dualmode.peer.dial import Dialer, local_address, peer_client_tls
 from dualmode.peer.interface import MemberIdentity
 from dualmode.peer.routes import Endpoint
 from dualmode.peer.transport import PeerTransport
-from dualmode.runtime import log
+from dualmode.runtime import installation, log
 from dualmode.runtime.frozen import frozen
 from dualmode.runtime.memory_budget import cache_scale
 from dualmode.serving import Serving, until_cancelled
@@ -72,6 +72,7 @@ async def run(
     `show_status` receives a line about the member's state or its most urgent problem whenever that changes.
     """
     _log_start(settings)
+    _warn_of_pure_python_packages()
     starter = _starter(settings)
     await starter.run_process(partial(_run_once, settings, starter, ready, show_status))
 
@@ -83,6 +84,21 @@ def _log_start(settings: MemberSettings) -> None:
     _log.info(
         f"starting dualmode {__version__}", name=settings.name, data_dir=str(settings.data_dir.absolute()), **page
     )
+
+
+def _warn_of_pure_python_packages() -> None:
+    for package in installation.pure_python_packages():
+        _log.warning(
+            f"the package {package} runs as pure Python, which makes large writes many times slower",
+            remedy="use its C extension, which needs a Linux with glibc; see `dualmode help installation`",
+        )
+
+
+def _log_plain_build(cluster: ClusterSettings, member_count: int) -> None:
+    """Point out the compiled build, unless the member has no peers, as in most tests and first trials."""
+    size = cluster.unattended.size if cluster.unattended else member_count
+    if size > 1 and not installation.is_compiled():
+        _log.info("running plain Python; the compiled build needs less CPU time, see `dualmode help installation`")
 
 
 def _starter(settings: MemberSettings) -> Starter:
@@ -282,6 +298,7 @@ async def _serve_until_stopped(
         await peering.checks.check_after_catching_up()
         await supervision.until_ready()
         observer.serving.set()
+        _log_plain_build(settings.cluster, len(member.membership))
         _log.info("ready to serve client requests")
         on_tick, on_reset = (routes.deadlines.tick,), member.replica.pending.note_reset
         client_mux = routes.client_mux(serving.audit_guard(member.access.name_of))

@@ -84,7 +84,7 @@ class LimitFollower:
                 "the memory limit is below the supported minimum, so load may get this process killed",
                 limit_bytes=self._budget.limit_bytes,
                 minimum_bytes=self._least_bytes,
-                remedy="raise the limit; see docs/limits.md",
+                remedy="raise the limit; see `dualmode help limits`",
             )
 
 

@@ -52,5 +52,5 @@ def root_warning(directory: Path) -> str:
     owner = f"{status.st_uid}:{status.st_gid}"
     return (
         f"running as root, but {path} belongs to {owner}, who cannot use the files that root writes there. Stop the "
-        f"member, run `chown -R {owner}` on its data dir, and start it as that user; see docs/containers.md#the-user"
+        f"member, run `chown -R {owner}` on its data dir, and start it as that user; see `dualmode help containers`"
     )

@@ -40,9 +40,10 @@ def test_example_tests_pass(installed: Path, tmp_path: Path) -> None:
     assert "4 passed" in output
 
 
-def test_the_wheel_has_the_recovery_pages(installed: Path, tmp_path: Path) -> None:
+def test_the_wheel_has_the_manual(installed: Path, tmp_path: Path) -> None:
     output = _run(["-m", "dualmode", "help", "disk-hung"], installed, tmp_path)
     assert output == (ROOT / "docs" / "recover" / "slow.md").read_text()
+    assert _run(["-m", "dualmode", "help", "tutorial"], installed, tmp_path).startswith("# Tutorial")
 
 
 def _run(arguments: list[str], installed: Path, directory: Path) -> str:

@@ -40,7 +40,7 @@ def test_help_takes_what_logs_and_links_call_a_page(topic, capsys):
 
 
 def test_an_unknown_topic_leads_to_the_list(capsys):
-    main(["help", "../index"], {})
+    main(["help", "../README"], {})
     overview = capsys.readouterr()
     assert "backup prepare" in overview.out
     main(overview.err.split("`")[1].split()[1:], {})

@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from dualmode.backups.errors import DamagedBackupError, WrongKeyError
 from dualmode.errors import StartError, StorageError
+from dualmode.runtime.installation import install_command
 
 _MAGIC: Final = b"age-encryption.org/v1\n"
 #: The last line of the header. It follows one or two lines per recipient.
@@ -35,7 +36,7 @@ def _pyrage() -> Any:
     try:
         import pyrage
     except ImportError:
-        raise StartError("encrypted backups need the package pyrage: pip install 'dualmode[backup]'") from None
+        raise StartError(f"encrypted backups need the package pyrage: {install_command('pyrage')}") from None
     return pyrage
 
 

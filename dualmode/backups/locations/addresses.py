@@ -13,6 +13,7 @@ from dualmode.backups.format.names import ENCRYPTED_SUFFIX
 from dualmode.backups.locations.directory import Directory
 from dualmode.backups.locations.interface import Location
 from dualmode.errors import StartError
+from dualmode.runtime.installation import install_command
 
 _URL: Final = re.compile(r"([A-Za-z][A-Za-z0-9+]*)://([^/]*)/*(.*?)/*", re.DOTALL)
 _SCHEMES: Final = ("s3", "gs", "az")
@@ -35,9 +36,7 @@ def open_location(text: str) -> Location:
     try:
         from dualmode.backups.locations.bucket import Bucket
     except ImportError:
-        raise StartError(
-            f"{scheme}:// locations need the package obstore: pip install 'dualmode[object-storage]'"
-        ) from None
+        raise StartError(f"{scheme}:// locations need the package obstore: {install_command('obstore')}") from None
     return Bucket(scheme, bucket, prefix)
 
 

@@ -68,7 +68,7 @@ def _create(words: Sequence[str], dir: Path, hosts: str, client_cn: str, days: i
     if (expiry := authority.certificate.not_valid_after_utc) < now + datetime.timedelta(days=days):
         print(
             f"warning: {dir / 'ca.pem'} is valid only until {expiry:%Y-%m-%d}, and so is every certificate that it "
-            "signs; to replace the CA, see docs/tls.md",
+            "signs; to replace the CA, see `dualmode help tls`",
             file=sys.stderr,
         )
     trusted = _read_certificates(str(dir / "ca.pem"))  # two CAs, while one replaces the other

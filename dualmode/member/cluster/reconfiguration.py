@@ -103,7 +103,7 @@ class Roster:
             return (
                 f"only {len(self.voters & self.connected)} of {len(self.voters)} voters are connected, and "
                 f"{quorum_of(len(self.voters))} are needed. Start the other members; if they are permanently lost, see "
-                "docs/clusters.md"
+                "`dualmode help clusters`"
             )
         return ""
 

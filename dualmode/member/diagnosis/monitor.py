@@ -63,7 +63,14 @@ class Monitor:
         if urgency(found) > logged_urgency or now - logged_at >= REPEAT_SECONDS[found.severity]:
             self._logged[key] = now, urgency(found)
             write = {CRITICAL: _log.error, WARNING: _log.warning, NOTE: _log.info}[found.severity]
-            write(found.summary, problem=found.problem, error=found.evidence, remedy=found.remedy, manual=found.page)
+            write(
+                found.summary,
+                problem=found.problem,
+                error=found.evidence,
+                remedy=found.remedy,
+                manual=found.page,
+                help=found.help_command,
+            )
 
     def _log_recoveries(self, diagnosis: Diagnosis, ended: Sequence[_Key]) -> None:
         for problem, member in ended:

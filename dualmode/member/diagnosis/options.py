@@ -18,7 +18,7 @@ from dualmode.urls import Url
 
 #: The interval between two comparisons with the member list.
 CHECK_SECONDS: Final = 5.0
-_BITNAMI: Final = "docs/containers.md#replacing-bitnamis-image"
+_BITNAMI: Final = "the section on Bitnami's image in `dualmode help containers`"
 
 
 def report_ineffective(settings: MemberSettings) -> None:
@@ -91,7 +91,7 @@ async def _check_peer_urls(settings: MemberSettings, membership: Membership, own
     ):
         evidence += f", and --initial-advertise-peer-urls {','.join(advertised)} counts only at the first start"
         remedy = f"If it has moved, run {update} {','.join(advertised)}` while a quorum is connected."
-        remedy += " If most members have moved, follow docs/clusters.md#changing-all-addresses instead."
+        remedy += ' If most members have moved, follow "Changing all addresses" in `dualmode help clusters` instead.'
     elif await unserved_urls(registered, cluster.advertise_peer_urls, cluster.peer_urls):
         evidence += f", and it listens on {','.join(map(str, cluster.peer_urls))}"
         remedy = f"Correct --listen-peer-urls and restart it. If it has moved, run {update} URL` instead."

@@ -72,7 +72,7 @@ def without_leader(own: Report, survey: Survey) -> Advice:
             WaitKind.NOT_ADMITTED,
             f"etcd or an earlier release runs at {', '.join(unknown)}, and cannot admit this member. Move the "
             "leadership to a current dualmode member, or add this one with `member add` and start it without "
-            "--cluster-hosts; see docs/migrating.md",
+            "--cluster-hosts; see `dualmode help migrating`",
         )
     text, kind = "the cluster has no leader", RemedyKind.START_MEMBERS if survey.silent else RemedyKind.OTHER
     if survey.silent:

@@ -133,4 +133,6 @@ class Waiting:
         explanation = self.explanation()
         [found] = diagnose(Observation("", explanation, is_serving=False))
         logs = f"\nmembers: {self._logs}" if self._logs else ""
-        return http_error(503, f"waiting to start: {explanation.advice}{logs}\nmanual: {found.page}")
+        return http_error(
+            503, f"waiting to start: {explanation.advice}{logs}\nmanual: {found.page} ({found.help_command})"
+        )

@@ -20,7 +20,7 @@ from tests.backups.listing import list_backups
         ("https://127.0.0.1/bucket", "use a directory, s3://, gs:// or az://"),
         ("s3://", "expected s3://BUCKET/PREFIX"),
         ("s3://key:hunter2@bucket/prefix", "credentials belong in the environment"),
-        ("s3://bucket", r"pip install 'dualmode\[object-storage\]'"),
+        ("s3://bucket", "pip install .*obstore"),
     ],
 )
 def test_an_unusable_url_is_refused(monkeypatch, text, expected):

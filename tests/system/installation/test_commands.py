@@ -51,7 +51,7 @@ def test_each_install_command_of_the_manual_has_a_test():
 def clone(tmp_path):
     """A git repository with the current state of the files that packages and make targets need."""
     directory = tmp_path / "clone"
-    for name in ("docs/recover", "dualmode", "packages", "requirements", "tools"):
+    for name in ("docs", "dualmode", "packages", "requirements", "tools"):
         shutil.copytree(ROOT / name, directory / name, ignore=shutil.ignore_patterns("__pycache__"))
     for file in (file for file in ROOT.iterdir() if file.is_file() and file.name != ".git"):
         shutil.copy(file, directory)
