@@ -1,10 +1,12 @@
 # On a fresh machine with Python 3.11 or later and make:
 #   make member   sets up and runs one member on 127.0.0.1:2379, with its data in default.etcd
 #   make test     sets up and runs the fast tests
-# PYTHON=path selects an interpreter. The default is the first supported one on the PATH, or else one that uv provides.
-IS_SUPPORTED := import sys; sys.exit(not (3, 11) <= sys.version_info[:2] <= (3, 14) or "t" in sys.abiflags)
-INTERPRETER = $(or $(PYTHON),$(shell for name in python3 python3.14 python3.13 python3.12 python3.11; do \
-  $$name -c '$(IS_SUPPORTED)' 2>/dev/null && echo $$name && break; done))
+# PYTHON=path selects an interpreter. The default is one on the PATH, preferably with RocksDB, or else one that uv provides.
+IS_SUPPORTED := import sys; sys.exit(sys.version_info < (3, 11) or "t" in sys.abiflags)
+HAS_ROCKSDB := import sys; sys.exit(not (3, 11) <= sys.version_info < (3, 15) or "t" in sys.abiflags)
+first-python = $(shell for name in python3 python3.14 python3.13 python3.12 python3.11 python3.15; do \
+  $$name -c '$(1)' 2>/dev/null && echo $$name && break; done)
+INTERPRETER = $(or $(PYTHON),$(call first-python,$(HAS_ROCKSDB)),$(call first-python,$(IS_SUPPORTED)))
 # uv's installer puts it in ~/.local/bin, which is on the PATH only in the next shell.
 UV = $(firstword $(shell command -v uv) $(wildcard $(HOME)/.local/bin/uv))
 OWN_UV := build/uv
@@ -30,7 +32,7 @@ PYTEST = -m pytest -q -n $(JOBS) --dist worksteal
 # pytest recompiles the whole package of each plugin that it finds by itself, in every worker of a first run.
 NAMED_PLUGINS = --disable-plugin-autoload -p xdist.plugin -p pytest_timeout -p pytest_trio.plugin -p hypothesispytest -p dualmode.testing.plugin
 
-.PHONY: member cluster proxy wheel image release ci-wheel compile-if-possible test test-slow test-incidents test-full test-all test-compiled test-image test-platforms test-platforms-long test-python test-new-user test-released test-lowest docs lint lint-workflows guard sim sim-planted comparison-programs compare judge fuzz bench bench-workloads bench-proxies bench-networks bench-large bench-sustained bench-all protos clean help
+.PHONY: member cluster proxy wheel image release ci-wheel compile-if-possible test test-slow test-incidents test-full test-all test-compiled test-image test-platforms test-platforms-long test-python test-newest-python test-new-user test-released test-lowest docs lint lint-workflows guard sim sim-planted comparison-programs compare judge fuzz bench bench-workloads bench-proxies bench-networks bench-large bench-sustained bench-all protos clean help
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 21
@@ -41,7 +43,7 @@ uv-venv = echo "Getting Python 3.13 through uv."; $(1) venv --quiet --seed --all
 
 define install-uv
 $(if $(shell command -v python3),,$(error $(NO_PYTHON)))
-@echo "dualmode needs Python 3.11 to 3.14. Installing uv into $(OWN_UV), to download one."
+@echo "dualmode needs Python 3.11 or later. Installing uv into $(OWN_UV), to download one."
 @$(call python-venv,python3,--clear $(OWN_UV))
 $(OWN_UV)/bin/python $(PIP_INSTALL) uv
 endef
@@ -154,6 +156,9 @@ test-platforms-long: $(READY_DEV) $(READY_PLATFORMS)-docker ## the same, and the
 
 test-python: $(READY_DEV) ## run the end-to-end and client tests on another Python (VENV=build/venv-3.14 PYTHON=python3.14)
 	$(BIN)/python $(PYTEST) tests/test_end_to_end.py tests/edge/tls tests/client/public $(ARGS)
+
+test-newest-python: $(READY_DEV) ## install the wheel on the Python in build/python-3.15, and run a member, a proxy and the README's tests
+	$(BIN)/python -m pytest -q -ra $(NAMED_PLUGINS) tests/system/installation/test_newest_python.py -k "wheel and not cluster"
 
 test-new-user: $(READY_DEV) ## run `make member` and, offline, `make test` as an ordinary user of Debian's Python (needs root)
 	$(BIN)/python -m tests.system.installation.new_user

@@ -17,7 +17,7 @@ from hatchling.builders.wheel import WheelBuilder  # noqa: E402
 
 from hatch_build import MACHINES, CompiledHotPath, Portable  # noqa: E402
 from hatch_readme import absolute  # noqa: E402
-from tools import release  # noqa: E402
+from tools import lowest_versions, release  # noqa: E402
 
 
 def test_readme_links_and_images_use_absolute_urls() -> None:
@@ -51,5 +51,27 @@ def test_a_compiled_build_requires_the_optional_dependencies_at_their_locked_ver
 
 def test_the_supported_versions_of_python_are_those_that_the_package_declares() -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-    assert project["requires-python"] == f">=3.{release.SUPPORTED.start},<3.{release.SUPPORTED.stop}"
+    assert project["requires-python"] == f">=3.{release.SUPPORTED.start}"
     assert re.findall(r"Python :: 3\.(\d+)", " ".join(project["classifiers"])) == list(map(str, release.SUPPORTED))
+
+
+@pytest.mark.parametrize(
+    ("platform", "has_wheel"),
+    [
+        ("cpython 3.11 linux x86_64", True),
+        ("cpython 3.14 linux aarch64", True),
+        ("cpython 3.14 darwin arm64", True),
+        ("cpython 3.14 win32 AMD64", True),
+        ("pypy 3.11 linux x86_64", True),
+        ("pypy 3.12 linux x86_64", False),
+        ("cpython 3.15 linux x86_64", False),
+        ("cpython 3.15 darwin arm64", False),
+        ("cpython 3.14 linux armv7l", False),
+        ("cpython 3.14 win32 ARM64", False),
+        ("cpython 3.14 freebsd14 amd64", False),
+    ],
+)
+def test_rocksdict_is_required_where_it_has_a_wheel(platform: str, has_wheel: bool) -> None:
+    [marker] = [one.marker for one in lowest_versions.declared() if one.name == "rocksdict"]
+    names = ("implementation_name", "python_version", "sys_platform", "platform_machine")
+    assert marker.evaluate(dict(zip(names, platform.split(), strict=True))) == has_wheel

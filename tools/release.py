@@ -28,7 +28,7 @@ from tests.embed.matrix import pythons
 
 DIST = ROOT / "dist"
 #: The supported minor versions of Python 3.
-SUPPORTED = range(11, 15)
+SUPPORTED = range(11, 16)
 #: The values of `DUALMODE_COMPILED` for portable wheels; see hatch_build.py.
 MACHINES = ("x86_64", "aarch64")
 CLIENT = ROOT / "packages" / "client"

@@ -152,7 +152,7 @@ KINDS: Final = (
 def pythons() -> Iterator[tuple[str, str]]:
     """Yield the version and path of this Python, and of those from 3.11 on the PATH or of pyenv, uv and conda."""
     interpreters = [Path(sys.executable)]
-    interpreters += [Path(path) for minor in range(11, 15) if (path := shutil.which(f"python3.{minor}"))]
+    interpreters += [Path(path) for minor in range(11, 16) if (path := shutil.which(f"python3.{minor}"))]
     for root, pattern in (
         (os.environ.get("PYENV_ROOT", ""), "versions/*/bin/python3"),
         (os.environ.get("UV_PYTHON_INSTALL_DIR", str(Path.home() / ".local/share/uv/python")), "*/bin/python3"),

@@ -90,7 +90,7 @@ def test_the_client_package_works_standalone(installed: Path) -> None:
     assert result.stdout == "Member is not part of dualmode-client; install the dualmode package\n"
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.plain
 @pytest.mark.skipif(not NEWEST_PYTHON.exists(), reason="needs Python 3.15 from conda-forge, which .ci/run installs")
 def test_the_client_package_installs_and_runs_on_the_newest_python(installed: Path, tmp_path: Path) -> None:

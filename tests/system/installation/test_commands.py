@@ -2,28 +2,15 @@
 
 import os
 import re
-import shutil
 import subprocess
 import sys
 
 import pytest
 
-from tests.harness.processes import environment, free_port, is_http_ok, is_listening
+from tests.harness.processes import free_port, is_http_ok, is_listening
 from tests.system.installation.make_targets import ROOT, TIMEOUT_SECONDS, making
+from tests.system.installation.users import USE_BOTH_MODES, make_clone, new_users_environment
 
-USE_BOTH_MODES = """
-import dualmode, subprocess, sys
-with dualmode.Member() as member:
-    subprocess.run(["dualmode", "link-etcd", "--shadow"], check=True)
-    subprocess.run(["etcdctl", "--endpoints", member.url, "put", "hello", "world"], check=True)
-    url = f"http://127.0.0.1:{sys.argv[1]}"
-    with subprocess.Popen(["dualmode", "proxy", "--endpoints", member.url, "--listen-client-urls", url]) as proxy:
-        try:
-            assert dualmode.Client(url, timeout=60).get("hello").text == "world"
-        finally:
-            proxy.terminate()
-assert b"quorum" in subprocess.check_output(["dualmode", "help", "no-leader"])
-"""
 #: A program that uses what each command has installed. Commands in one group run in the same environment.
 GROUPS = {
     "checkout": {
@@ -49,21 +36,7 @@ def test_each_install_command_of_the_manual_has_a_test():
 
 @pytest.fixture
 def clone(tmp_path):
-    """A git repository with the current state of the files that packages and make targets need."""
-    directory = tmp_path / "clone"
-    for name in ("docs", "dualmode", "packages", "requirements", "tools"):
-        shutil.copytree(ROOT / name, directory / name, ignore=shutil.ignore_patterns("__pycache__"))
-    for file in (file for file in ROOT.iterdir() if file.is_file() and file.name != ".git"):
-        shutil.copy(file, directory)
-    commit = "git init -q && git add . && git -c user.name=test -c user.email=test@example.org commit -qm test"
-    subprocess.run(commit, shell=True, cwd=directory, env=new_users_environment(), check=True)
-    return directory
-
-
-def new_users_environment():
-    inherited = ("PYTHONPATH", "MAKE", "MFLAGS", "GIT_DIR", "GIT_INDEX_FILE", "VENV", "ARGS")
-    variables = {name: value for name, value in environment().items() if not name.startswith(inherited)}
-    return variables | {"PIP_COMPILE": "false"}  # Bytecode for every module would double the time.
+    return make_clone(tmp_path / "clone")
 
 
 @pytest.mark.full
@@ -83,7 +56,7 @@ def test_pip_installs_a_working_package(group, clone, tmp_path):
 def fake_pythons(directory, **targets):
     """Return an environment whose PATH starts with each name of Python, failing unless `targets` has a program."""
     directory.mkdir()
-    for name in ("python3", *(f"python3.{minor}" for minor in range(11, 15))):
+    for name in ("python3", *(f"python3.{minor}" for minor in range(11, 16))):
         (directory / name).write_text(f'#!/bin/sh\nexec {targets.get(name, "false")} "$@"\n')
         (directory / name).chmod(0o755)
     return new_users_environment() | {"PATH": f"{directory}:{os.environ['PATH']}", "PYTHON": ""}
@@ -137,3 +110,23 @@ def test_make_repeats_a_finished_set_up_only_if_its_python_is_gone(has_python, t
     command = ["make", "--dry-run", "member", f"VENV={tmp_path}", f"PYTHON={sys.executable}"]
     planned = subprocess.check_output(command, cwd=ROOT, env=new_users_environment(), text=True)
     assert ("-m venv" in planned) != has_python
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("minors", "chosen"),
+    [
+        ({"python3": 15, "python3.12": 12}, "python3.12"),
+        ({"python3": 12, "python3.14": 14}, "python3"),
+        ({"python3": 15}, "python3"),
+        ({"python3": 10, "python3.15": 15}, "python3.15"),
+    ],
+)
+def test_make_prefers_a_python_with_rocksdb_and_otherwise_downloads_none(minors, chosen, tmp_path):
+    program = "{} -S -c 'import sys; sys.version_info = 3, {}; exec(sys.argv[2])'"
+    variables = fake_pythons(
+        tmp_path / "bin", **{name: program.format(sys.executable, minors[name]) for name in minors}
+    )
+    command = ["make", "--dry-run", "member", f"VENV={tmp_path}/venv"]
+    planned = subprocess.check_output(command, cwd=ROOT, env=variables, text=True)
+    assert re.findall(r"^(\S+) -m venv (\S+)", planned, re.MULTILINE) == [(chosen, f"{tmp_path}/venv")]

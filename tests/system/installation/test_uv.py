@@ -12,7 +12,7 @@ import dualmode
 
 ROOT = Path(__file__).parents[3]
 PYTHON = ROOT / "build" / "python-3.13"
-UNSUPPORTED_PYTHON = ROOT / "build" / "python-3.15" / "bin" / "python3"
+UNSUPPORTED_PYTHON = ROOT / "build" / "python-3.10" / "bin" / "python3"
 pytestmark = [pytest.mark.full, pytest.mark.plain]
 needs_uv = pytest.mark.skipif(
     not (shutil.which("uv") and PYTHON.exists()), reason="needs uv and Python 3.13, which `.ci/run --full` installs"
@@ -57,8 +57,8 @@ def test_make_member_gets_its_python_through_uv(tmp_path):
     assert dualmode.__version__ in result.stdout, result.stderr
 
 
-@pytest.mark.skipif(not UNSUPPORTED_PYTHON.exists(), reason="needs Python 3.15, which `.ci/run --full` installs")
-def test_make_member_installs_uv_with_a_python_that_is_too_new(tmp_path):
+@pytest.mark.skipif(not UNSUPPORTED_PYTHON.exists(), reason="needs Python 3.10, which `.ci/run --full` installs")
+def test_make_member_installs_uv_with_a_python_that_is_too_old(tmp_path):
     directories = [f"VENV={tmp_path}/venv", f"HOME={tmp_path}", f"OWN_UV={tmp_path}/uv"]
     variables = environment(tmp_path, [])
     (tmp_path / "bin" / "python3").symlink_to(UNSUPPORTED_PYTHON)
