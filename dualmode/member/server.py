@@ -10,6 +10,7 @@ import trio
 
 from dualmode.config.settings import CoreSettings
 from dualmode.edge.flusher import Flusher
+from dualmode.edge.polling import Polling
 from dualmode.member.auth.assembly import make_management
 from dualmode.member.auth.call_access import Access
 from dualmode.member.auth.method_rules import after_pending_login, guarded
@@ -92,8 +93,12 @@ class MemberServer:
         watch_bounds: WatchBounds = DEFAULT_BOUNDS,
         apply_budget: ApplyBudget = DEFAULT_BUDGET,
         epoch: Callable[[], Epoch | None] = lambda: None,
+        polling: Polling | None = None,
     ) -> None:
-        """`peers` is the transport to the other members. Without it, the member has no peers."""
+        """`peers` is the transport to the other members. Without it, the member has no peers.
+
+        `polling` is the poller of the listeners, which also reports the ends of disk syncs.
+        """
         self.settings = settings
         self.peers = peers or NoPeers()
         self.environment = environment or Environment()
@@ -109,7 +114,7 @@ class MemberServer:
         #: leader may still replace the store, because it cannot wait that long.
         self.store_guard = trio.Lock()
         self.wal_sync_seconds = Histogram(exponential_buckets(0.001, 2, 14))
-        self.disk_sync = self.environment.make_disk_sync(self.wal_sync_seconds.observe)
+        self.disk_sync = self.environment.make_disk_sync(self.wal_sync_seconds.observe, polling or Polling(flusher))
 
         # Each step uses the components of the earlier ones.
         self._load_state(watch_bounds)

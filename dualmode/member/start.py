@@ -210,6 +210,7 @@ async def _run_member(
             peers=transport,
             peer_client=network.client,
             epoch=lambda: data.data_dirs.epoch,
+            polling=network.serving.polling,
         )
         network.serving.follow_memory_limit(lambda limit_bytes: member.scale_caches(cache_scale(limit_bytes)))
         supervision = starter.supervise(member, data)

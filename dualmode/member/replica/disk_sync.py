@@ -9,12 +9,17 @@ changes nothing but two in quick succession do. After a slow sync, time spent wa
 because the thread would wait just as long. Timings from the thread include waiting for the GIL, so they can only show
 that the disk has become fast again. A sync is then tried inline.
 
+The thread reports the end of an operation through a socket, which the poller watches like a peer's. A write on a slow
+disk therefore needs trio's scheduler no more than a write on a quick disk does.
+
 A busy loop can starve the thread of the GIL, so incremental work calls `let_finish` before each step.
 """
 
 from __future__ import annotations
 
+import contextlib
 import queue
+import socket
 import threading
 import time
 from collections.abc import Callable
@@ -22,6 +27,7 @@ from typing import Final
 
 import trio
 
+from dualmode.edge.polling import Polling
 from dualmode.member.replica.disk_watch import DiskWatch
 from dualmode.runtime.platform import ProcessorWaits
 from dualmode.runtime.waking import Signal
@@ -37,11 +43,6 @@ LET_FINISH_SECONDS: Final = 0.002
 _TOO_SLOW: Final = 32
 #: The points for a slow sync, where a fast one subtracts 1, so that 1 slow sync in 17 is tolerated.
 _SLOW_POINTS: Final = 16
-
-
-def _defer_cancellation(_: object) -> trio.lowlevel.Abort:
-    """Defer a cancellation to the next checkpoint."""
-    return trio.lowlevel.Abort.FAILED
 
 
 class _Score:
@@ -80,19 +81,27 @@ class DiskSync:
     def __init__(
         self,
         observe: Callable[[float], None],
+        polling: Polling,
         quick_seconds: float = INLINE_SYNC_SECONDS,
         processor_waits: ProcessorWaits | None = None,
     ) -> None:
         self._processor_waits = processor_waits or ProcessorWaits()
         self._observe = observe
+        self._polling = polling
         self._quick = _Score(quick_seconds)
         self._until_probe = 0
         #: The duration of the thread's last operation.
         self._thread_seconds = 0.0
-        self._work: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
+        self._work: queue.SimpleQueue[Callable[[], object] | None] = queue.SimpleQueue()
         self._worker: threading.Thread | None = None
-        #: Whether a task is waiting for the thread, and the signal that the thread has finished.
-        self._is_busy = False
+        #: The thread sends one byte after each operation. It has stored `_failure` by then.
+        self._loop_end, self._thread_end = socket.socketpair()
+        self._loop_end.setblocking(False)
+        self._failure: BaseException | None = None
+        #: The callback of the operation that the thread has been given, or None if the thread is idle.
+        self._on_done: Callable[[BaseException | None], None] | None = None
+        #: When that operation was started, if it is a sync.
+        self._sync_started_at: float | None = None
         self._finished = Signal()
         #: When the current disk operation began, or 0 if there is none.
         self._busy_since = 0.0
@@ -118,60 +127,76 @@ class DiskSync:
         self._until_probe = SYNCS_BETWEEN_PROBES
         self._quick.note(seconds)
 
-    async def sync(self, sync: Callable[[], None]) -> None:
-        """Run `sync` in the thread and record its duration."""
+    def start_sync(self, sync: Callable[[], None], on_done: Callable[[BaseException | None], None]) -> None:
+        """Start `sync` as `start` does, and record its duration."""
         self._until_probe -= 1
-        started = time.perf_counter()
-        await self.run(sync)
-        self._observe(time.perf_counter() - started)
+        self._sync_started_at = time.perf_counter()
+        self.start(sync, on_done)
 
-    async def run(self, function: Callable[[], object]) -> None:
-        """Run a blocking function in the thread, and raise what it raises.
+    def start(self, function: Callable[[], object], on_done: Callable[[BaseException | None], None]) -> None:
+        """Start a blocking function in the thread, which must be idle.
 
-        This cannot be cancelled, because the outcome of a write must be known before anything else touches the log.
+        Once the function has ended, the poller calls `on_done` with its exception or None. `on_done` must not raise.
         """
-        failure: list[BaseException] = []
-        token, task = trio.lowlevel.current_trio_token(), trio.lowlevel.current_task()
-
-        def work() -> None:
-            self._busy_since = time.perf_counter()
-            try:
-                function()
-            except BaseException as error:  # The waiting task raises it.
-                failure.append(error)
-            self._thread_seconds, self._busy_since = time.perf_counter() - self._busy_since, 0.0
-            try:
-                token.run_sync_soon(trio.lowlevel.reschedule, task)
-            except trio.RunFinishedError:
-                return  # The event loop has ended, so no task is waiting.
-
+        assert self._on_done is None, "the thread performs one operation at a time"
         if self._worker is None:
-            self._worker = threading.Thread(target=self._serve, name="disk-sync", daemon=True)
+            self._worker = threading.Thread(target=self._work_until_closed, name="disk-sync", daemon=True)
             self._worker.start()
-        self._is_busy = True
-        self._work.put(work)
-        # This runs for every batch, and is cheaper than a shielded scope with an event.
-        await trio.lowlevel.wait_task_rescheduled(_defer_cancellation)
-        self._is_busy = False
-        self._finished.set()
-        if failure:
-            raise failure[0]
+        self._on_done = on_done
+        self._work.put(function)
+
+    async def run(self) -> None:
+        """Report the ends of operations until cancelled. Then wait for the current operation, without reporting it."""
+        with contextlib.suppress(trio.ClosedResourceError):  # The member is already shutting down.
+            self._polling.watch(self._loop_end, self._report_end, is_urgent=True)
+        try:
+            await self._polling.run()
+        except BaseException as error:  # mypyc does not support awaiting in a `finally` block.
+            self._polling.forget(self._loop_end)
+            if self._on_done is not None:
+                with trio.CancelScope(shield=True):
+                    await trio.lowlevel.wait_readable(self._loop_end)
+            raise error
 
     async def let_finish(self) -> None:
         """Wait until the thread has finished its current operation, for at most `LET_FINISH_SECONDS`."""
-        if self._is_busy:
+        if self._on_done is not None:
             with trio.move_on_after(LET_FINISH_SECONDS):
                 await self._finished.wait()
 
     def close(self) -> None:
         """Stop the sync thread and the disk watchdog."""
-        self._watch.close()
-        self._processor_waits.close()
         if self._worker is not None:
             self._work.put(None)
             self._worker.join()
             self._worker = None
+        self._watch.close()
+        self._processor_waits.close()
+        self._loop_end.close()
+        self._thread_end.close()
 
-    def _serve(self) -> None:
-        while (work := self._work.get()) is not None:
-            work()
+    def _report_end(self) -> None:
+        try:
+            self._loop_end.recv(1)
+        except BlockingIOError:
+            return  # A busy poller calls urgent sockets without checking them.
+        on_done, failure, started_at = self._on_done, self._failure, self._sync_started_at
+        assert on_done is not None
+        self._on_done = self._failure = self._sync_started_at = None
+        if started_at is not None:
+            self._observe(time.perf_counter() - started_at)
+        self._finished.set()
+        on_done(failure)
+
+    def _work_until_closed(self) -> None:
+        while (function := self._work.get()) is not None:
+            self._perform(function)
+            self._thread_end.send(b"\0")
+
+    def _perform(self, function: Callable[[], object]) -> None:
+        began = self._busy_since = time.perf_counter()
+        try:
+            function()
+        except BaseException as error:
+            self._failure = error
+        self._thread_seconds, self._busy_since = time.perf_counter() - began, 0.0

@@ -13,6 +13,7 @@ from typing import Any, Protocol
 
 import trio
 
+from dualmode.edge.polling import Polling
 from dualmode.member.replica.disk_sync import DiskSync
 from dualmode.member.replica.free_space import StatVfs
 from dualmode.runtime import platform
@@ -27,9 +28,11 @@ class DiskSyncing(Protocol):
 
     def sync_inline(self, sync: Callable[[], None]) -> None: ...
 
-    async def sync(self, sync: Callable[[], None]) -> None: ...
+    def start_sync(self, sync: Callable[[], None], on_done: Callable[[BaseException | None], None]) -> None: ...
 
-    async def run(self, function: Callable[[], object]) -> None: ...
+    def start(self, function: Callable[[], object], on_done: Callable[[BaseException | None], None]) -> None: ...
+
+    async def run(self) -> None: ...
 
     async def let_finish(self) -> None: ...
 
@@ -53,6 +56,6 @@ class Environment:
 
     rng: random.Random = field(default_factory=random.SystemRandom)
     unix_seconds: Callable[[], float] = time.time
-    make_disk_sync: Callable[[Callable[[float], None]], DiskSyncing] = DiskSync
+    make_disk_sync: Callable[[Callable[[float], None], Polling], DiskSyncing] = DiskSync
     run_blocking: RunBlocking = run_in_thread
     statvfs: StatVfs = platform.disk_status

@@ -8,7 +8,9 @@ A change of the commit index alone is deferred to the next write, because recove
 commit index that commits a membership change. A removed member cannot confirm the commit again, so the remaining one of
 two members, if killed before writing it, would wait for the other's vote forever.
 
-The writer's task and the log compactor share a lock, so nothing touches the log while a sync is in progress.
+`_advance` performs every write: it appends, and then syncs either on the event loop or in the disk's thread. While the
+thread works, nothing else touches the log, and the thread's callback calls `_advance` again. The writer's own task only
+times the retries on a full disk and raises errors.
 """
 
 from __future__ import annotations
@@ -55,8 +57,10 @@ class LogWrite:
         self.responses = responses
         #: Whether it is in the log's file, and only its sync remains.
         self.is_appended = False
-        #: The size of its entry data, which is only counted if it has to wait.
+        #: The size of its entry data.
         self.queued_bytes = 0
+        for entry in entries:
+            self.queued_bytes += len(entry.data)
         self.trace = Trace()
 
     def absorb(self, later: LogWrite) -> None:
@@ -70,6 +74,15 @@ class LogWrite:
         self.must_sync = self.must_sync or later.must_sync
         self.queued_bytes += later.queued_bytes
         self.responses += later.responses
+
+
+class _Operation:
+    """A change of the log other than a write, such as a snapshot record, for which a task is waiting."""
+
+    def __init__(self, function: Callable[[], object]) -> None:
+        self.function = function
+        self.failure: BaseException | None = None
+        self.ended = trio.Event()
 
 
 class LogWriter:
@@ -93,7 +106,18 @@ class LogWriter:
         if not fsync:
             wal.disable_sync()
         self._full_retry_seconds = full_retry_seconds
+        #: Keeps the log compactor's operations from coming between those that install a snapshot.
         self._lock = trio.Lock()
+        #: The operations that have not ended. They go before the queued writes.
+        self._operations: list[_Operation] = []
+        #: Whether the thread is working on the log.
+        self._is_busy = False
+        #: Whether the first write has found the disk full, and it is too early to try again.
+        self._awaits_retry = False
+        #: Whether the writer has failed or been cancelled, and the error that its task has to raise.
+        self._is_stopped = False
+        self._error: BaseException | None = None
+        self._on_written: Callable[[], None] = lambda: None
         #: The submitted writes that are not durable yet. Only the first can be in progress.
         self._queue: deque[LogWrite] = deque()
         self._queued_bytes = 0
@@ -114,11 +138,6 @@ class LogWriter:
     def written_bytes(self) -> int:
         """The number of bytes written to the log since the start."""
         return self._wal.written_bytes
-
-    @property
-    def has_queued(self) -> bool:
-        """Whether a submitted write is not durable yet."""
-        return bool(self._queue)
 
     @property
     def is_backlog_full(self) -> bool:
@@ -144,13 +163,9 @@ class LogWriter:
 
     def submit(self, write: LogWrite) -> None:
         """Queue `write`, which appears in `written` once it is durable. On a quick disk it is so on return."""
-        if not self._queue and self._write_inline(write):
-            self._complete(write)
-        else:
-            write.queued_bytes = sum([len(entry.data) for entry in write.entries])
-            self._queued_bytes += write.queued_bytes
-            self._queue.append(write)
-            self._wake.set()
+        self._queued_bytes += write.queued_bytes
+        self._queue.append(write)
+        self._advance()
 
     def tick(self) -> None:
         """Advance `waiting_ticks`."""
@@ -163,17 +178,23 @@ class LogWriter:
             await self._completed.wait()
 
     async def run(self, on_written: Callable[[], None]) -> None:
-        """Perform the queued writes until cancelled, calling `on_written` after each. Raises `StorageError`."""
-        queue = self._queue
+        """Run until cancelled. `on_written` is called when `written` has grown other than during `submit`.
+
+        Raises `StorageError` if the disk fails.
+        """
+        self._on_written = on_written
         try:
-            while True:
-                await self._wake.wait()
-                while queue:
-                    await self._write_first()
-                    self._complete(queue.popleft())
-                    self._completed.set()
-                    on_written()
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._disk_sync.run)
+                while True:
+                    await self._wake.wait()
+                    if self._error is not None:
+                        raise self._error
+                    await trio.sleep(self._full_retry_seconds)  # Nothing signals that space has been freed.
+                    self._awaits_retry = False
+                    self._resume()
         finally:
+            self._is_stopped = True
             with contextlib.suppress(StorageError):
                 self._wal.append([], self._unsaved)
 
@@ -197,49 +218,115 @@ class LogWriter:
         Raises `NoSpaceError`, without writing anything, if the disk is full.
         """
         async with self._lock:
-            await self._disk_sync.run(partial(self._wal.save_snapshot, index, term))
+            await self._perform(partial(self._wal.save_snapshot, index, term))
 
     async def release(self, index: int, segments_kept: int) -> None:
         """Release the segments that recovery from `index` does not need, keeping `segments_kept` of them."""
         async with self._lock:
-            await self._disk_sync.run(partial(self._wal.release, index, segments_kept))
+            await self._perform(partial(self._wal.release, index, segments_kept))
 
-    def _write_inline(self, write: LogWrite) -> bool:
-        """Perform `write` on the event loop if that is expected to be quick, and return whether it is complete."""
-        if not write.must_sync:
-            return True
-        if self._lock.locked() or not self._disk_sync.is_quick or not self._append(write):
-            return False
-        if self._wal.is_full:  # Starting the next segment is slow.
-            return False
-        if self._fsync:
-            try:
-                self._disk_sync.sync_inline(self._wal.sync)
-            except NoSpaceError as error:  # Some file systems report a full disk only now.
-                self._log_disk_space(error)
-                return False
-        return True
+    async def _perform(self, function: Callable[[], object]) -> None:
+        """Run `function` in the thread between two writes, and raise what it raises. Cancelling ends only the wait."""
+        await trio.lowlevel.checkpoint_if_cancelled()
+        operation = _Operation(function)
+        self._operations.append(operation)
+        self._resume()
+        await operation.ended.wait()
+        if operation.failure is not None:
+            raise operation.failure
 
-    async def _write_first(self) -> None:
-        """Make the first write durable, waiting for the disk and, for as long as it takes, for free space on it."""
+    def _advance(self) -> None:
+        """Work through the operations and writes until none is left, or the next step has to wait."""
+        queue = self._queue
+        while not self._is_stopped:
+            if queue and not queue[0].must_sync:
+                self._complete(queue.popleft())
+            elif self._is_busy:
+                return
+            elif self._operations:
+                self._is_busy = True
+                self._disk_sync.start(self._operations[0].function, self._on_operation_ended)
+            elif queue and not self._awaits_retry:
+                try:
+                    self._write_first()
+                except NoSpaceError as error:
+                    self._retry_later(error)
+            else:
+                return
+
+    def _write_first(self) -> None:
+        """Append the first write, and sync it or start its sync. After a `NoSpaceError` the call can be repeated."""
         write = self._queue[0]
-        if not write.must_sync:
-            return
-        if self._lock.locked():
-            await self._lock.acquire()
-        else:
-            self._lock.acquire_nowait()
-        try:
-            if not write.is_appended:
+        if not write.is_appended:
+            if len(self._queue) > 1:
                 self._merge_into_first()
-                while not self._append(write):  # noqa: ASYNC110 - nothing signals that space has been freed
-                    await trio.sleep(self._full_retry_seconds)
-            if self._fsync:
-                await self._sync()
-            if self._wal.is_full:
-                await self._rotate()
-        finally:
-            self._lock.release()
+            self._wal.append(write.entries, self._unsaved if write.hard_state is None else write.hard_state)
+            self._unsaved, write.is_appended = None, True
+        if not self._fsync:
+            self._finish_first()
+        elif self._disk_sync.is_quick:
+            self._disk_sync.sync_inline(self._wal.sync)
+            self._finish_first()
+        else:
+            self._is_busy = True
+            self._disk_sync.start_sync(self._wal.sync, self._on_synced)
+
+    def _finish_first(self) -> None:
+        """Complete the first write, which is durable, and start a new segment if the write has filled this one."""
+        if self.is_disk_full:
+            self.is_disk_full = False
+            _log.info("disk space for the write-ahead log is available again")
+        self._complete(self._queue.popleft())
+        if self._wal.is_full:
+            self._is_busy = True
+            self._disk_sync.start(self._wal.rotate_if_full, self._on_rotated)
+
+    def _on_synced(self, failure: BaseException | None) -> None:
+        self._is_busy = False
+        if isinstance(failure, NoSpaceError):  # Some file systems report a full disk only now.
+            self._retry_later(failure)
+        elif failure is not None:
+            self._fail(failure)
+        self._resume(is_first_synced=failure is None)
+
+    def _on_rotated(self, failure: BaseException | None) -> None:
+        self._is_busy = False
+        if isinstance(failure, NoSpaceError):  # The current segment keeps growing, and the next write tries again.
+            _log.error(
+                "no disk space for a new write-ahead log segment: continuing with the current one", error=str(failure)
+            )
+        elif failure is not None:
+            self._fail(failure)
+        self._resume()
+
+    def _on_operation_ended(self, failure: BaseException | None) -> None:
+        self._is_busy = False
+        operation = self._operations.pop(0)
+        operation.failure = failure
+        operation.ended.set()
+        self._resume()
+
+    def _resume(self, is_first_synced: bool = False) -> None:
+        """Advance after a wait. The next sync starts before the replica is notified, and so overlaps its work."""
+        try:
+            if is_first_synced:
+                self._finish_first()
+            self._advance()
+        except Exception as error:  # A polling callback must not raise.
+            self._fail(error)
+        if self.written:
+            self._on_written()
+
+    def _fail(self, error: BaseException) -> None:
+        self._error, self._is_stopped = error, True
+        self._wake.set()
+
+    def _retry_later(self, error: NoSpaceError) -> None:
+        """Keep the writes queued on a full disk. Their requests may time out meanwhile."""
+        if not self.is_disk_full:
+            _log.error("no disk space for the write-ahead log: writes wait until space is freed", error=str(error))
+        self.is_disk_full = self._awaits_retry = True
+        self._wake.set()
 
     def _merge_into_first(self) -> None:
         queue = self._queue
@@ -247,21 +334,6 @@ class LogWriter:
         while queue and first.queued_bytes < MERGED_WRITE_BYTES:
             first.absorb(queue.popleft())
         queue.appendleft(first)
-
-    async def _sync(self) -> None:
-        while True:
-            try:
-                if self._disk_sync.is_quick:
-                    self._disk_sync.sync_inline(self._wal.sync)
-                else:
-                    await self._disk_sync.sync(self._wal.sync)
-            except NoSpaceError as error:
-                self._log_disk_space(error)
-                await trio.sleep(self._full_retry_seconds)
-            else:
-                if self.is_disk_full:
-                    self._log_disk_space(None)
-                return
 
     def _complete(self, write: LogWrite) -> None:
         if write.must_sync:
@@ -272,6 +344,7 @@ class LogWriter:
         self._queued_bytes -= write.queued_bytes
         self.waiting_ticks = 0
         self.written.append(write)
+        self._completed.set()
 
     def _keep(self, entries: list[Entry], hard_state: HardState | None) -> None:
         """Add what was written to Raft's in-memory storage, and drop the cached encoding of the entries."""
@@ -281,47 +354,16 @@ class LogWriter:
         if hard_state is not None:
             self._storage.set_hard_state(hard_state)
 
-    def _append(self, write: LogWrite) -> bool:
-        """Append `write` to the log's file, and return False if the disk is full.
-
-        On a full disk, the entries stay in Raft's memory and are appended later, so their requests may time out.
-        """
-        try:
-            self._wal.append(write.entries, self._unsaved if write.hard_state is None else write.hard_state)
-        except NoSpaceError as error:
-            self._log_disk_space(error)
-            return False
-        if self.is_disk_full:
-            self._log_disk_space(None)
-        self._unsaved, write.is_appended = None, True
-        return True
-
-    def _log_disk_space(self, error: NoSpaceError | None) -> None:
-        if error is None:
-            _log.info("disk space for the write-ahead log is available again")
-        elif not self.is_disk_full:
-            _log.error("no disk space for the write-ahead log: writes wait until space is freed", error=str(error))
-        self.is_disk_full = error is not None
-
     async def _retry_while_full(self, write: Callable[[], object]) -> None:
         while True:
             try:
-                await self._disk_sync.run(write)
+                await self._perform(write)
                 return
             except NoSpaceError as error:
                 _log.error(
                     "no disk space for the write-ahead log: this member waits until space is freed", error=str(error)
                 )
                 await trio.sleep(self._full_retry_seconds)
-
-    async def _rotate(self) -> None:
-        try:
-            await self._disk_sync.run(self._wal.rotate_if_full)
-        except NoSpaceError as error:
-            # The current segment keeps growing, and the next batch tries again.
-            _log.error(
-                "no disk space for a new write-ahead log segment: continuing with the current one", error=str(error)
-            )
 
 
 def _changes(entries: list[Entry]) -> list[int]:

@@ -313,13 +313,6 @@ class Replica:
     def _is_backlog_full(self) -> bool:
         return self._log_writer.is_backlog_full and self.is_leader
 
-    def _on_written(self) -> None:
-        """Have a completed write processed. If another is waiting, its sync starts first and overlaps that work."""
-        if self._log_writer.has_queued:
-            self._wake.set()
-        else:
-            self._process_inline()
-
     def _process_inline(self) -> None:
         """Process pending work in the calling task, and wake the replica's own task only for what is left."""
         if not self._is_running or self._is_blocked:
@@ -337,7 +330,7 @@ class Replica:
         """Drive consensus until cancelled. Raises `StorageError` if the disk fails."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._tick)
-            nursery.start_soon(self._log_writer.run, self._on_written)
+            nursery.start_soon(self._log_writer.run, self._wake_up)
             nursery.start_soon(self.peer_messages.run)
             try:
                 # The node does not know that it is a voter until the committed entries have been applied.

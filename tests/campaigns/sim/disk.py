@@ -17,6 +17,7 @@ import trio
 
 from tests.campaigns.sim import system_calls
 from tests.campaigns.sim.files import FileSystem
+from tests.member.threadless_disk import OnDone, ThreadlessDiskSync
 
 
 class Disk:
@@ -99,23 +100,24 @@ class Disk:
         self.files.before_change = count_down
 
 
-class SimulatedDiskSync:
-    """A simulated `DiskSync`. Unlike the real one it can be cancelled, which models a crash."""
+class SimulatedDiskSync(ThreadlessDiskSync):
+    """A simulated `DiskSync`. `read` runs a function as the poller would run the callback of a socket."""
 
-    def __init__(self, disk: Disk, observe: Callable[[float], None]) -> None:
+    def __init__(self, disk: Disk, read: Callable[[Callable[[], None]], None]) -> None:
+        super().__init__()
+        self._read = read
         self._disk = disk
+        self._files = disk.files
 
     @property
     def is_quick(self) -> bool:
         return self._disk.is_quick
 
-    def sync_inline(self, sync: Callable[[], None]) -> None:
-        sync()
+    def report(self, on_done: OnDone, failure: BaseException | None) -> None:
+        if not self._files.is_gone:
+            self._read(lambda: on_done(failure))
 
-    async def sync(self, sync: Callable[[], None]) -> None:
-        await self.run(sync)
-
-    async def run(self, function: Callable[[], object]) -> None:
+    async def perform(self, function: Callable[[], object], is_sync: bool) -> None:
         await self._disk.wait()
         function()
         await self._disk.wait()
@@ -124,9 +126,6 @@ class SimulatedDiskSync:
         """Let the time of one step of incremental work pass. The member calls this before each step."""
         if self._disk.step_seconds:
             await trio.sleep(self._disk.step_seconds)
-
-    def close(self) -> None:
-        """Do nothing."""
 
 
 def make_run_blocking(disk: Disk) -> Any:

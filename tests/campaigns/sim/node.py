@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import random
 from collections.abc import Callable
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -78,7 +77,7 @@ class MemberProcess:
         environment = Environment(
             rng=rng,
             unix_seconds=lambda: _DATE_SECONDS + node.date_offset_seconds + trio.current_time(),
-            make_disk_sync=partial(SimulatedDiskSync, node.disk),
+            make_disk_sync=lambda observe, polling: SimulatedDiskSync(node.disk, self.read),
             run_blocking=make_run_blocking(node.disk),
             statvfs=os.statvfs,
         )

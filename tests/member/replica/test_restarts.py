@@ -26,6 +26,7 @@ from dualmode.storage.backend import Backend
 from dualmode.storage.wal.records import SNAPSHOT
 from tests.member.cluster.group import until
 from tests.member.harness import BOOTSTRAP, running_member, submit
+from tests.member.threadless_disk import ThreadlessDiskSync
 from tests.storage.wal.disk import FaultyDisk, no_space_error
 
 SMALL_SEGMENTS = 1 << 20
@@ -206,40 +207,17 @@ async def test_a_follower_stopped_with_entries_that_did_not_fit_on_disk_restarts
 
 async def test_no_other_wal_operation_overlaps_a_sync(tmp_path: Path) -> None:
     """Concurrent syncs of a file share one error, so the sync that misses it would treat its entries as durable."""
-    in_flight = max_in_flight = 0
 
-    def enter() -> None:
-        nonlocal in_flight, max_in_flight
-        in_flight += 1
-        max_in_flight = max(max_in_flight, in_flight)
+    class SlowDisk(ThreadlessDiskSync):
+        """A disk that fails the member if an operation starts during another."""
 
-    class SlowDisk:
-        """A disk whose syncs are slow and run in a thread."""
-
-        is_quick = False
-
-        def __init__(self, observe: object) -> None: ...
-
-        async def run(self, function: object) -> None:
-            enter()
+        async def perform(self, function, is_sync) -> None:
             await trio.sleep(0.002)
-            function()  # type: ignore[operator]
-            nonlocal in_flight
-            in_flight -= 1
+            function()
 
-        sync = run
-
-        def sync_inline(self, sync: object) -> None:
-            raise AssertionError("a slow disk must not be synced on the event loop")
-
-        async def let_finish(self) -> None: ...
-
-        def close(self) -> None: ...
-
-    environment = Environment(make_disk_sync=SlowDisk)
+    environment = Environment(make_disk_sync=lambda observe, polling: SlowDisk())
     async with running_member(tmp_path, environment=environment, snapshot_count=10) as member:
         for _ in range(10):
             await put_many(member, 11)
         await member.log_compactor.wait_until_taken()
         assert member.log_compactor.newest.index > 0
-    assert max_in_flight == 1

@@ -22,6 +22,7 @@ from dualmode.peer.renewal_batches import NOT_FOUND
 from dualmode.raft import Entry, Message, MessageType
 from dualmode.rpc.local_calls import AwaitableReply
 from tests.member.harness import QUICK_DISK, RecordingPeers, read_round, running_member, submit
+from tests.member.threadless_disk import ThreadlessDiskSync
 from tests.storage.wal.disk import FaultyDisk, io_error, no_space_error
 
 PUT = pb.PutRequest(key=b"a", value=b"v")
@@ -112,13 +113,12 @@ async def test_writes_survive_a_restart(tmp_path: Path) -> None:
         assert member.replica.node.core.log.term(committed) < member.replica.node.term
 
 
-class HeldDisk:
+class HeldDisk(ThreadlessDiskSync):
     """A slow disk, each of whose syncs ends only when the test calls `finish_sync`."""
 
-    is_quick = False
-
     def __init__(self) -> None:
-        self.environment = Environment(make_disk_sync=lambda observe: self)
+        super().__init__()
+        self.environment = Environment(make_disk_sync=lambda observe, polling: self)
         self.is_holding = False
         self._permits = trio.Semaphore(0)
 
@@ -126,17 +126,10 @@ class HeldDisk:
         self._permits.release()
         await trio.testing.wait_all_tasks_blocked()
 
-    async def sync(self, sync: Callable[[], None]) -> None:
-        if self.is_holding:
+    async def perform(self, function: Callable[[], object], is_sync: bool) -> None:
+        if self.is_holding and is_sync:
             await self._permits.acquire()
-        sync()
-
-    async def run(self, function: Callable[[], object]) -> None:
         function()
-
-    async def let_finish(self) -> None: ...
-
-    def close(self) -> None: ...
 
 
 async def put_and_settle(member: MemberServer) -> AwaitableReply:
@@ -170,10 +163,10 @@ async def test_the_next_sync_starts_before_the_previous_write_is_applied(tmp_pat
     revisions = []
 
     class ObservingDisk(HeldDisk):
-        async def sync(self, sync: Callable[[], None]) -> None:
+        def start_sync(self, sync: Callable[[], None], on_done: Any) -> None:
             if self.is_holding:
                 revisions.append(member.store.revision)
-            await super().sync(sync)
+            super().start_sync(sync, on_done)
 
     disk = ObservingDisk()
     async with running_member(tmp_path, environment=disk.environment) as member:
