@@ -70,6 +70,32 @@ UNNOTICED_BUGS: Final = (
     Bug("failed-revocation-stays-in-flight", "member/lease/expiry.py", 'self.reply(b"")', "self._wake.set()"),
 )
 
+#: Bugs that dualmode never had, in which a member acknowledges, votes or completes a write before its sync has ended.
+SYNC_BUGS: Final = (
+    Bug(
+        "write-completes-when-its-sync-starts",
+        _LOG_WRITER,
+        "start_sync(self._wal.sync, self._on_synced)",
+        "start_sync(self._wal.sync, self._on_rotated); self._complete(self._queue.popleft())",
+    ),
+    Bug("vote-is-not-synced", _LOG_WRITER, "if not self._fsync:", "if not self._fsync or not write.entries:"),
+    Bug(
+        "acknowledgement-joins-a-running-sync",
+        _LOG_WRITER,
+        "self._queue.append(write)",
+        "if self._queue: self._queue[0].responses += write.responses; write.responses = []\n"
+        "        self._queue.append(write)",
+    ),
+    Bug("failed-sync-completes-its-write", _LOG_WRITER, "is_first_synced=failure is None", "is_first_synced=True"),
+    Bug(
+        "sync-thread-reports-before-it-syncs",
+        "member/replica/disk_sync.py",
+        'self._perform(function)\n            self._thread_end.send(b"\\0")',
+        'self._thread_end.send(b"\\0")\n            self._perform(function)',
+        mode="program",
+    ),
+)
+
 FORMER_BUGS: Final = (
     # --- Raft and the replica -----------------------------------------------------------------------------------
     Bug(
@@ -607,4 +633,4 @@ FORMER_BUGS: Final = (
     ),
 )
 
-BUGS: Final = (*INVENTED_BUGS, *RECIPE_BUGS, *UNNOTICED_BUGS, *FORMER_BUGS)
+BUGS: Final = (*INVENTED_BUGS, *RECIPE_BUGS, *UNNOTICED_BUGS, *SYNC_BUGS, *FORMER_BUGS)

@@ -22,6 +22,7 @@ from tests.campaigns.sim.program.plan import make_plan
 from tests.campaigns.sim.program.procedures import Operator
 from tests.campaigns.sim.program.relays import noting_interrupted_relays
 from tests.campaigns.sim.program.servers import Servers, memory_limits, used_by_proxy
+from tests.campaigns.sim.program.synced_writes import checking_synced_writes
 from tests.campaigns.sim.program.system.install import seed_system
 from tests.campaigns.sim.program.system.kernel import KERNEL
 from tests.campaigns.sim.program.thresholds import shrunk_for
@@ -47,6 +48,7 @@ def simulate(seed: int, changes: dict[str, Any], echo: Callable[[str], None] | N
             memory_limits(plan),
             world.pausing_entries(),
             Witnesses(world).observed(),
+            checking_synced_writes(),
             redirect_stderr(world.standard_error),
         ):
             KERNEL.run(spawn("operator", world.operator_host, lambda: _run(world)))
@@ -67,8 +69,11 @@ async def _run(world: World) -> None:
         trio.fail_after(_LONGEST_RUN_SECONDS),
         with_certificates(world),
         connections.observed(),
+        checking_synced_writes(),
         budgets.observed(),
+        checking_synced_writes(),
         servers.observed(),
+        checking_synced_writes(),
         noting_interrupted_relays(world.trace),
     ):
         operator, faults = Operator(world), Faults(world)
