@@ -45,6 +45,10 @@ class ClusterLeader:
         replica.leadership.on_leader.append(self._cancel_calls)
 
     @property
+    def is_known(self) -> bool:
+        return self._replica.has_leader_for_keep_alives
+
+    @property
     def is_confirmed(self) -> bool:
         replica = self._replica
         if replica.pending.can_read_now:

@@ -22,6 +22,10 @@ class Leader(Protocol):
     """The cluster's leader. Forwarding methods make one attempt and raise `RpcError` if it fails."""
 
     @property
+    def is_known(self) -> bool:
+        """Whether this member knows of a leader."""
+
+    @property
     def is_confirmed(self) -> bool:
         """Whether a quorum has confirmed this member as leader within the last election timeout.
 

@@ -17,7 +17,7 @@ from typing import Final
 
 import trio
 
-from dualmode import errors, limits
+from dualmode import limits
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import RpcError
 from dualmode.member.lease.keep_alive_responses import KeepAliveResponse
@@ -55,16 +55,19 @@ class RenewalQueue:
     """The member's unfinished renewals.
 
     `renew` takes lease IDs and returns a result for each (see `peer.renewal_batches`), or raises `RpcError`.
+    `timeout_error` returns the error for a renewal that has timed out.
     """
 
     def __init__(
         self,
         renew: Callable[[list[int]], Awaitable[list[int]]],
+        timeout_error: Callable[[], RpcError],
         flusher: Flusher,
         timeout_seconds: float,
         max_renewals: int = MEMBER_RENEWALS,
     ) -> None:
         self.timeout_seconds = timeout_seconds
+        self.timeout_error = timeout_error
         #: How many more renewals may be added.
         self.capacity = max_renewals
         self._renew = renew
@@ -203,5 +206,5 @@ class StreamRenewals:
             self._sent.set()
         if unsent and unsent[0].has_timed_out:
             unsent.clear()
-            self._stream.end(errors.TIMEOUT())
+            self._stream.end(self._queue.timeout_error())
             self._sent.set()

@@ -107,7 +107,9 @@ class LeaseService:
         self._now = now
         self._guard: Access | Guard = guard or NoGuard()
         self._responses = KeepAliveResponses()
-        self._renewals = RenewalQueue(self._renew, flusher, request_timeout_seconds, max_member_renewals)
+        self._renewals = RenewalQueue(
+            self._renew, self._timeout_error, flusher, request_timeout_seconds, max_member_renewals
+        )
         self._max_stream_renewals = max_stream_renewals
         self._batches_waiting_for_log = 0
         self._ttl_slots = trio.Semaphore(CONCURRENT_TTL_QUERIES)
@@ -127,6 +129,10 @@ class LeaseService:
     async def run(self) -> None:
         """Process queued keep-alives until cancelled."""
         await self._renewals.run()
+
+    def _timeout_error(self) -> RpcError:
+        """Return etcd's error for a keep-alive or a TTL query whose time has run out."""
+        return errors.TIMEOUT() if self._leader.is_known else errors.NO_LEADER()
 
     # --- Grant and revoke ----------------------------------------------------------------------------------------
 
@@ -371,7 +377,7 @@ class LeaseService:
         finally:
             self._ttl_capacity += 1
         if response is None:
-            raise errors.TIMEOUT
+            raise self._timeout_error()
         readable = self._guard.readable_keys(call) if response.keys else None
         if readable is not None:
             party = self._guard.party_of(call)

@@ -145,6 +145,7 @@ class FakeLeader:
     """A leader with preset results, which stands for either a remote leader or this member's quorum."""
 
     def __init__(self) -> None:
+        self.is_known = True
         self.is_confirmed = True
         self.is_caught_up = True
         self.may_follow_etcd = False

@@ -180,7 +180,7 @@ async def test_keep_alive_on_a_follower_is_forwarded_to_the_leader(
 ) -> None:
     """The client gets (lease ID, the leader's TTL).
 
-    Without a leader, the follower retries until the request times out.
+    If the leader is unreachable, the follower retries until the request times out.
     """
     leases = LeaseHarness(is_primary=False)
     leases.leader.keep_alive_result = leader_result
@@ -190,6 +190,18 @@ async def test_keep_alive_on_a_follower_is_forwarded_to_the_leader(
         assert caught.value == expected
     else:
         assert await keep_alive(leases, 9) == expected
+
+
+async def test_lease_requests_that_time_out_without_a_leader_fail_with_no_leader(autojump_clock: Any) -> None:
+    leases, call = LeaseHarness(is_primary=False), FakeCall()
+    leases.leader.is_known = False
+    leases.leader.keep_alive_result = leases.leader.time_to_live_result = errors.NO_LEADER
+    with pytest.raises(RpcError, match="no leader"):
+        await keep_alive(leases, 9)
+    assert trio.current_time() == pytest.approx(7, abs=0.1)
+    leases.service.time_to_live(call, pb.LeaseTimeToLiveRequest(ID=9).SerializeToString())
+    await call.run_spawned()
+    assert call.error == errors.NO_LEADER
 
 
 async def test_keep_alive_on_an_unconfirmed_leader_requires_a_quorum(autojump_clock: Any) -> None:
@@ -316,7 +328,7 @@ async def test_time_to_live_on_a_follower_is_forwarded_to_the_leader(
 ) -> None:
     """`expected` is (ID, TTL, granted TTL).
 
-    An unknown lease has a TTL of -1, and without a leader the query times out.
+    An unknown lease has a TTL of -1, and with an unreachable leader the query times out.
     """
     leases = LeaseHarness(is_primary=False)
     leases.leader.time_to_live_result = leader_result
