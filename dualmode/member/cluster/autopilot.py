@@ -13,6 +13,7 @@ import trio
 
 from dualmode.config.settings import AutopilotSettings
 from dualmode.errors import RpcError
+from dualmode.member.cluster.absence_clock import AbsenceClock
 from dualmode.member.cluster.reconfiguration import Roster, is_caught_up
 from dualmode.member.cluster.service import ClusterService
 from dualmode.member.replica.replica import Replica
@@ -76,17 +77,20 @@ class AutopilotTask:
 
     def __init__(self, settings: AutopilotSettings, replica: Replica, cluster: ClusterService) -> None:
         self._pilot = Autopilot(settings)
+        self._clock = AbsenceClock()
         self._replica = replica
         self._cluster = cluster
         replica.leadership.on_change.append(lambda is_leading: self._pilot.reset())
 
     async def run(self) -> None:
         """Evaluate the cluster periodically while this member is the leader, until cancelled."""
-        while True:
-            await trio.sleep(AUTOPILOT_SECONDS)
-            if self._replica.is_leader:
-                async with self._cluster.deciding:
-                    await self.evaluate()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._clock.run)
+            while True:
+                await trio.sleep(AUTOPILOT_SECONDS)
+                if self._replica.is_leader:
+                    async with self._cluster.deciding:
+                        await self.evaluate()
 
     async def evaluate(self) -> None:
         """Examine the cluster once, and propose the change that the autopilot chooses, if any."""
@@ -96,7 +100,7 @@ class AutopilotTask:
         if own is None:
             return
         caught_up = {member_id for member_id, one in progress.items() if is_caught_up(one.match, own.match)}
-        decision = self._pilot.decide(self._cluster.roster, caught_up, trio.current_time())
+        decision = self._pilot.decide(self._cluster.roster, caught_up, self._clock.now())
         if decision is None:
             return
         try:

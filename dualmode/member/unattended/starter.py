@@ -27,6 +27,7 @@ from dualmode.errors import (
     StorageError,
     reason_of,
 )
+from dualmode.member.cluster.absence_clock import AbsenceClock
 from dualmode.member.cluster.admission import Applicant, request_admission
 from dualmode.member.directory.dropped_writes import save_dropped_writes
 from dualmode.member.directory.epoch_record import read_epoch
@@ -106,6 +107,7 @@ class UnattendedStarter:
         self._settings = settings
         self._unattended = unattended
         self._process = ProcessState(settings, unattended)
+        self._clock = AbsenceClock()
         self._waiting = self._process.waiting
         self.explanation = self._waiting.explanation
         self.addresses = self._process.hosts
@@ -159,6 +161,7 @@ class UnattendedStarter:
             override.discard(self._settings.data_dir, "it was created before this wait")
         with ExitStack() as on_failure:
             async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._clock.run)
                 nursery.start_soon(serving.run_interim_peers, self._process.peer_mux())
                 data = await self._get_data(surveyor, client, on_failure)
                 nursery.cancel_scope.cancel()
@@ -224,7 +227,7 @@ class UnattendedStarter:
     async def _decisions(self, surveyor: Surveyor) -> AsyncGenerator[tuple[Decision, Survey], None]:
         """Yield a decision after each survey, and one when the wait for witnesses times out."""
         process, data_dir = self._process, self._settings.data_dir
-        deadline = trio.current_time() + self._unattended.witness_timeout_seconds
+        timeout_at = self._clock.now() + self._unattended.witness_timeout_seconds
         known, progress = Circumstances(is_forked=self._is_forked), None
         if process.own.has_usable_data:
             progress = ProgressRecord(self._settings.member_dir, process.own)
@@ -242,7 +245,8 @@ class UnattendedStarter:
             if not self._waiting.has_lost_writes:
                 Override.JOIN.discard(data_dir, "this member does not wait to give up writes")
             may_discard = Override.JOIN.take(data_dir) or known.may_discard
-            known = replace(known, has_timed_out=trio.current_time() >= deadline, may_discard=may_discard)
+            now, deadline = trio.current_time(), self._clock.trio_time_of(timeout_at)
+            known = replace(known, has_timed_out=now >= deadline, may_discard=may_discard)
             yield self._decide(survey, known), survey
             with trio.move_on_at(math.inf if known.has_timed_out or not has_usable_data else deadline):
                 await self._pause()

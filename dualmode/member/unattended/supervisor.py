@@ -13,6 +13,7 @@ from dualmode.api import etcdserverpb
 from dualmode.config.settings import MemberSettings
 from dualmode.diagnosis.waits import WaitKind
 from dualmode.errors import OtherHistoryError, RpcError
+from dualmode.member.cluster.absence_clock import AbsenceClock
 from dualmode.member.directory.vote_floor import is_election, unused_term
 from dualmode.member.peering import Peering
 from dualmode.member.server import MemberServer
@@ -79,7 +80,8 @@ class Supervisor:
         self._progress.successors = frozenset()
         self._surveyor = Surveyor(process.hosts, member.peer_client)
         self._has_waived = process.is_described and process.own.has_waived
-        self._leader_seen_at = trio.current_time()
+        self._clock = AbsenceClock()
+        self._leader_seen_at = self._clock.now()
         self._saved_at = -math.inf
         self._absent_since: dict[int, float] = {}
         #: The members for which the operator gave this one's size, and those of them that are at its hosts.
@@ -152,6 +154,7 @@ class Supervisor:
         """Survey the members until cancelled. Raises `OtherHistoryError` or `SupersededError` to end the run."""
         try:
             async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._clock.run)
                 nursery.start_soon(peering.become_voter)
                 await self._survey_repeatedly(peering)
         finally:
@@ -214,7 +217,7 @@ class Supervisor:
 
     def _note_absences(self, survey: Survey) -> None:
         """Track which members and whether the leader are missing, and whether the operator has given up on them."""
-        roster, now = self._member.cluster.roster, trio.current_time()
+        roster, now = self._member.cluster.roster, self._clock.now()
         absent = [member for member in roster.members if member.id not in roster.connected]
         self._absent_since = {one.id: self._absent_since.get(one.id, now) for one in absent}
         data_dir = self._settings.data_dir
@@ -252,7 +255,7 @@ class Supervisor:
             # The corruption check reads an etcd member's metrics at its client URLs.
             if any(report.state is State.UNKNOWN and report.is_from(member) for report in survey.reports):
                 self._process.hosts.trust(member.client_urls)
-        has_timed_out = trio.current_time() - self._leader_seen_at >= self._process.witness_timeout_seconds
+        has_timed_out = self._clock.now() - self._leader_seen_at >= self._process.witness_timeout_seconds
         if self._floor and isinstance(decision := decide(own, survey, Circumstances(has_timed_out)), Start):
             self._follow(decision)
 
@@ -262,7 +265,7 @@ class Supervisor:
         if survey.outcasts:
             waiting.warn("two clusters share --cluster-hosts", advice.beside_outcast(survey.outcasts[0]))
         patience_seconds = _EXPLAIN_AFTER_ELECTIONS * self._settings.core.election_seconds
-        if trio.current_time() - self._leader_seen_at < patience_seconds:
+        if self._clock.now() - self._leader_seen_at < patience_seconds:
             if rival := find_rival(own, survey):
                 waiting.warn("two clusters share --cluster-hosts", advice.in_other_cluster(own, rival))
             return
@@ -274,7 +277,7 @@ class Supervisor:
 
     async def _keep_up(self, peering: Peering, own: Report, survey: Survey) -> bool:
         """Make the next change as the leader, and return whether there was one."""
-        cluster, term, now = self._member.cluster, self._member.replica.node.term, trio.current_time()
+        cluster, term, now = self._member.cluster, self._member.replica.node.term, self._clock.now()
         change = next_change(own, survey, {one: now - since for one, since in self._absent_since.items()})
         try:
             for member_id in own.removed.intersection(self._corrupt_ids()):
