@@ -165,7 +165,8 @@ class _IncomingSnapshot:
             await self._fill(temporary, rest)
             await trio.to_thread.run_sync(os.replace, temporary, path)
         except BaseException:
-            temporary.unlink(missing_ok=True)
+            with trio.CancelScope(shield=True):  # Freeing gigabytes would block the event loop for seconds.
+                await trio.to_thread.run_sync(temporary.unlink, True)
             raise
         return path
 
