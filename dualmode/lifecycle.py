@@ -15,6 +15,7 @@ SIGHUP stops nothing. It reopens the log files and reloads the TLS files, also d
 from __future__ import annotations
 
 import os
+import select
 import signal
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from types import FrameType
@@ -24,7 +25,7 @@ import trio
 
 from dualmode.errors import DualmodeError
 from dualmode.rpc.loop_monitor import LOOP_MONITOR
-from dualmode.runtime import log, reloading
+from dualmode.runtime import log, log_backlog, reloading
 from dualmode.runtime.name_lookups import SharedLookups
 from dualmode.runtime.ownership import permission_advice
 from dualmode.runtime.systemd import notify_systemd
@@ -33,6 +34,8 @@ EXIT_ORDERLY: Final = 0
 EXIT_ERROR: Final = 1
 
 _SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
+#: How long an immediate exit waits for the reader of the log.
+_LAST_LINES_SECONDS: Final = 0.2
 _log = log.get("main")
 
 
@@ -121,5 +124,7 @@ async def _reload_on(hangups: AsyncIterator[int]) -> None:
 
 
 def _exit_immediately(number: int, frame: FrameType | None) -> None:
-    os.write(2, b"received a second signal; exiting without a graceful shutdown\n")
+    log_backlog.drain(_LAST_LINES_SECONDS)
+    if select.select([], [2], [], 0)[1]:  # A stalled reader of the log must not prevent the exit.
+        os.write(2, b"received a second signal; exiting without a graceful shutdown\n")
     os._exit(EXIT_ERROR)

@@ -66,16 +66,19 @@ def serve(command: str, arguments: Sequence[str], environ: Mapping[str, str], ru
         raise
     with collector_paused():
         import_structlog_alone()
-        from dualmode.runtime import log, python_reports
+        from dualmode.runtime import log, log_backlog, python_reports
 
     logging = choice.settings.log
-    log.configure(logging.level, logging.form, logging.outputs, logging.rotation)
+    log.configure(logging.level, logging.form, logging.outputs, logging.rotation, has_backlog=True)
     for notice in choice.notices:
         log.log.warning(notice)
     if isinstance(choice.settings, MemberSettings) and (warning := root_warning(choice.settings.member_dir)):
         log.log.warning(warning)
-    with python_reports.logged():
-        code = run_mode(choice.settings)
+    try:
+        with python_reports.logged():
+            code = run_mode(choice.settings)
+    finally:
+        log_backlog.drain()
     if code and LOG_STREAMS.isdisjoint(logging.outputs):
         print(f"dualmode: exited with an error; see {', '.join(logging.outputs)}", file=sys.stderr)
     return code
@@ -216,12 +219,16 @@ def _run_workers(settings: ProxySettings, on_ready: Callable[[], None]) -> int:
     with collector_paused():
         from dualmode import lifecycle
         from dualmode.proxy.workers.supervisor import WorkerSupervisor, check_ports_are_free
+        from dualmode.runtime import log_backlog
         from dualmode.runtime.systemd import notify_systemd
 
         run_mode = _import_mode(shared)  # before forking, so that the workers share the memory
 
     def run_worker(worker: Worker) -> int:
-        return lifecycle.run(partial(worker.run, partial(run_mode, worker=worker)), environ={})
+        try:
+            return lifecycle.run(partial(worker.run, partial(run_mode, worker=worker)), environ={})
+        finally:
+            log_backlog.drain()
 
     def notify(state: str) -> None:
         if address := os.environ.get("NOTIFY_SOCKET"):

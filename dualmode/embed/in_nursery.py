@@ -41,7 +41,9 @@ async def run_member(
         if plan.directory:
             os.mkdir(plan.directory, 0o700)
         if not structlog.is_configured():
-            log.configure(settings.log.level, settings.log.form, settings.log.outputs, settings.log.rotation)
+            log.configure(
+                settings.log.level, settings.log.form, settings.log.outputs, settings.log.rotation, has_backlog=True
+            )
         await run(settings, ready=lambda: task_status.started(plan.url))
     finally:
         plan.release()

@@ -26,7 +26,7 @@ import structlog
 from structlog.typing import FilteringBoundLogger
 
 from dualmode.errors import StartError
-from dualmode.runtime import conditions, log_text
+from dualmode.runtime import conditions, log_backlog, log_text
 from dualmode.runtime.conditions import Problem
 from dualmode.runtime.log_files import LogFile, RotatingLogFile
 from dualmode.runtime.log_limiter import LogLimiter
@@ -69,12 +69,18 @@ log: Final = get("server")
 
 
 def configure(
-    level: str = "info", form: str = "json", outputs: Sequence[str] = ("stderr",), rotation: Rotation | None = None
+    level: str = "info",
+    form: str = "json",
+    outputs: Sequence[str] = ("stderr",),
+    rotation: Rotation | None = None,
+    *,
+    has_backlog: bool = False,
 ) -> None:
     """Set the level, the format and the destinations of the log for this process.
 
     `form` is `json`, `console` or `auto`; `auto` writes short human-readable lines if every destination is a terminal,
     and JSON otherwise. `outputs` are `stderr`, `stdout` or paths of files to append to, to which `rotation` applies.
+    A server sets `has_backlog`, so that it never waits for the reader of its log (see `log_backlog`).
     Raises `StartError` if a file cannot be opened.
     """
     streams = _open(outputs, rotation)
@@ -83,12 +89,18 @@ def configure(
         render = _terminal()
     elif form == "console":
         render = _console(has_colours=all(stream.isatty() for stream in streams))
+    if has_backlog:
+        streams = [log_backlog.with_backlog(stream, partial(_describe_gap, render)) for stream in streams]
     structlog.configure(
         processors=[partial(_limit_tracebacks, LogLimiter()), _bound_fields, render],
         wrapper_class=structlog.make_filtering_bound_logger(LEVELS[level]),
         logger_factory=lambda name="": _Lines(streams, str(name), _compiled_source(getattr(name, "module", ""))),
         cache_logger_on_first_use=True,
     )
+
+
+def _describe_gap(render: Callable[..., str], count: int) -> str:
+    return render(_Lines((), "server", ""), "warning", {"event": log_backlog.DROPPED_MESSAGE, "dropped": count})
 
 
 def _limit_tracebacks(

@@ -29,6 +29,7 @@ from dualmode.ctl.output.go_strings import format_size
 from dualmode.ctl.terminal.progress import ProgressPrinter, print_status
 from dualmode.ctl.terminal.termination import clean_up_on_signal
 from dualmode.errors import DualmodeError
+from dualmode.runtime import log_backlog
 from dualmode.urls import Url, parse_url
 
 #: The delay before a failed backup is retried, unless the next one is due sooner.
@@ -80,6 +81,7 @@ def _take(
     from dualmode.backups.recording.status_server import publishing  # Other commands need no HTTP server.
 
     with ExitStack() as stack:
+        stack.enter_context(log_backlog.for_standard_streams())
         wait, lag = _sleep_until, None
         if continuous:
             job = stack.enter_context(closing(ContinuousBackup(source, plan, upload_every or _UPLOAD_SECONDS, _log)))
