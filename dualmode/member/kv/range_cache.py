@@ -119,6 +119,8 @@ class RangeCache:
             if limit and is_past and revision < self._past.start and not self._is_same(segment, revision):
                 page = self._views.read(low, high, limit + 1, revision)
                 if page is not None:
+                    if self.size_bytes > self.budget_bytes:
+                        self._evict()
                     return self._framed(page, limit)
             if is_past:
                 chunk, count, rest = self._old_part_of(segment, position, high, maximum - total, revision)
