@@ -1,27 +1,30 @@
 """The cache of newest versions stays within its budget and never returns a stale value."""
 
-import pytest
-from hypothesis import given
-from hypothesis import strategies as st
+from random import Random
 
+import pytest
+
+from dualmode.storage.mvcc import rows
 from dualmode.storage.mvcc.head_cache import ENTRY_OVERHEAD_BYTES, HeadCache
 
-ROWS = st.sampled_from([b"a", b"b", b"c", b"d"])
-STEPS = st.lists(st.tuples(st.sampled_from(["remember", "forget", "get"]), ROWS, st.integers(0, 900)), max_size=60)
+KEYS = [b"%d" % number for number in range(8)]
 
 
-@pytest.mark.slow
-@given(STEPS)
-def test_get_returns_the_latest_value_or_none(steps: list[tuple[str, bytes, int]]) -> None:
-    cache = HeadCache(2 * (ENTRY_OVERHEAD_BYTES + 400))
-    latest: dict[bytes, bytes | None] = {}
-    for number, (step, row, size) in enumerate(steps):
+@pytest.mark.parametrize("budget_bytes", [0, 1200, 3000])
+def test_get_returns_the_latest_value_or_none(budget_bytes: int) -> None:
+    rng, cache, latest = Random(0), HeadCache(budget_bytes), {}
+    for number in range(5000):
+        step, row = rng.choice(["remember", "get"] * 3 + ["forget", "forget_keys"]), rows.HEAD + rng.choice(KEYS)
         if step == "remember":
-            latest[row] = b"%d " % number + bytes(size)
-            cache.remember(row, latest[row] or b"")
+            latest[row] = b"%d " % number + bytes(rng.choice([0, 0, 50, 300, 900]))
+            cache.remember(row, latest[row])
         elif step == "forget":
             latest[row] = None
             cache.forget(row)
+        elif step == "forget_keys":
+            keys = rng.sample(KEYS, 2)
+            latest.update(dict.fromkeys(rows.HEAD + key for key in keys))
+            cache.forget_keys(keys)
         else:
             assert cache.get(row) in (None, latest.get(row))
 
