@@ -2,6 +2,7 @@
 
 import random
 from contextlib import asynccontextmanager
+from itertools import accumulate
 
 import pytest
 import trio
@@ -327,3 +328,28 @@ async def test_a_second_loss_during_the_check_for_a_rollback_is_checked_too(auto
         first_check.respond(pb.RangeResponse(header={"revision": 40}).SerializeToString())
         await answer_rollback_check(proxy, 40)
         assert output.is_ended
+
+
+@pytest.mark.parametrize("ending", ["lost member", "failed call", "client leaves", "watch cancelled"])
+@pytest.mark.parametrize("counts", [(8,), (4, 4, 1), (4, 30, 1)], ids=["whole", "gathered", "relayed"])
+async def test_a_response_that_ends_halfway_returns_its_memory(counts, ending, autojump_clock):
+    """`counts` has the number of events in each fragment. The response is cut inside and between all of them."""
+    parts = [framed(response(events([6] * count), fragment=at < len(counts))) for at, count in enumerate(counts, 1)]
+    data = b"".join(parts)
+    for start in accumulate(map(len, parts[:-1]), initial=0):
+        for cut in (start, start + 3, start + 4000):
+            async with limited_proxy() as proxy:
+                sink, _ = await watch(proxy)
+                member = proxy.member
+                await feed(member, data[:cut], len(data))
+                if ending == "lost member":
+                    member.lose(may_have_left=True)
+                elif ending == "failed call":
+                    member.end(Code.INTERNAL, b"failed")
+                elif ending == "client leaves":
+                    sink.on_reset(8)
+                else:
+                    sink.on_data(framed(pb.WatchRequest(cancel_request={"watch_id": 0})), 0)
+                    await feed(member, data[cut:], len(data))
+                await trio.sleep(1)
+                assert held_bytes(proxy) == 0, cut
