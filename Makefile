@@ -32,7 +32,7 @@ PYTEST = -m pytest -q -n $(JOBS) --dist worksteal
 # pytest recompiles the whole package of each plugin that it finds by itself, in every worker of a first run.
 NAMED_PLUGINS = --disable-plugin-autoload -p xdist.plugin -p pytest_timeout -p pytest_trio.plugin -p hypothesispytest -p dualmode.testing.plugin
 
-.PHONY: member cluster proxy wheel image release ci-wheel compile-if-possible test test-slow test-incidents test-full test-all test-compiled test-image test-platforms test-platforms-long test-python test-newest-python test-new-user test-released test-lowest docs lint lint-workflows guard sim sim-planted comparison-programs compare judge fuzz bench bench-workloads bench-proxies bench-networks bench-large bench-sustained bench-all protos clean help
+.PHONY: member cluster proxy wheel image release ci-wheel compile-if-possible test test-slow test-incidents test-full test-all test-compiled test-image test-platforms test-platforms-long test-python test-newest-python test-new-user test-released test-lowest docs lint lint-workflows guard sim sim-planted comparison-programs compare judge fuzz mutation bench bench-workloads bench-proxies bench-networks bench-large bench-sustained bench-all protos clean help
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 21
@@ -225,6 +225,14 @@ judge: $(READY_DEV) ## check linearizability for an hour while members fail (ARG
 fuzz: $(READY_DEV) ## fuzz each parser for five minutes with atheris (ARGS="--seconds 20 peer_codec")
 	$(BIN)/python $(PIP_INSTALL) 'atheris>=3'
 	$(BIN)/python -m tests.campaigns.fuzz $(ARGS)
+
+build/.ready-mutmut: requirements/mutation.txt requirements/locked.txt | $(READY_DEV)
+	rm -rf build/mutmut
+	$(BIN)/python $(PIP_INSTALL) --no-compile --target build/mutmut -c requirements/locked.txt -r requirements/mutation.txt
+	touch $@
+
+mutation: build/.ready-mutmut ## list small changes to the source that no test notices (ARGS="authorization", or ARGS=--report)
+	PYTHONPATH=$(CURDIR)/build/mutmut $(BIN)/python -m tests.campaigns.mutation $(ARGS)
 
 guard: $(READY_DEV) ## compare the CPU cost of the hot path with the recorded values
 	$(BIN)/python -m benchmarks guard $(ARGS)

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 import structlog
-from hypothesis import HealthCheck, settings
+from hypothesis import HealthCheck, Phase, settings
 
 from tests.compiled import IS_COMPILED
 from tests.harness import forked
@@ -42,6 +42,8 @@ settings.register_profile("same-examples", settings.get_profile("any-machine"), 
 settings.register_profile("search", settings.get_profile("any-machine"), max_examples=1000, print_blob=True)
 # The plain modules establish the properties. A smaller sample shows that the compiled ones behave alike.
 settings.register_profile("compiled", settings.get_profile("same-examples"), max_examples=25)
+# `make mutation` needs to know only whether a test fails, not its smallest example.
+settings.register_profile("mutation", settings.get_profile("same-examples"), phases=[Phase.explicit, Phase.generate])
 settings.load_profile("compiled" if IS_COMPILED else "same-examples")
 
 # A shell starts `make test &` with SIGINT ignored. Child processes would inherit that, and an interrupted etcdctl would

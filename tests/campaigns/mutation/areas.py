@@ -1,0 +1,42 @@
+"""The modules to mutate, and the tests that should notice."""
+
+from typing import NamedTuple
+
+
+class Area(NamedTuple):
+    """Modules with their nearest tests. Both are glob patterns, separated by spaces."""
+
+    #: Relative to dualmode/.
+    modules: str
+    #: Relative to tests/. A survivor runs every test that calls its function, so distant tests cost more than they add.
+    tests: str
+    #: Whether to drop arguments too, which doubles the mutants. Most of them are type errors, but a dropped range end
+    #: is the typical slip in a permission check.
+    drops_arguments: bool = False
+
+
+#: In the order in which they run.
+AREAS = {
+    "authorization": Area(
+        "member/state/auth/authorization.py member/state/auth/*permissions.py member/auth/call_access.py",
+        "member/state/auth member/auth/test_call_access.py member/state/test_missing_checks.py "
+        "member/auth/test_pending_logins.py member/lease/test_listing.py",
+        drops_arguments=True,
+    ),
+    "head-cache": Area("storage/mvcc/head_cache.py", "storage/mvcc/test_head_cache.py storage/mvcc/test_store.py"),
+    "proxy-cache": Area("proxy/cache/*.py", "proxy/cache"),
+    "accounts": Area(
+        "member/state/auth/accounts.py member/state/auth/management.py member/auth/*_tokens.py",
+        "member/state/auth member/auth/test_*_tokens.py member/auth/test_call_access.py",
+    ),
+    "range-cache": Area(
+        "member/kv/range_cache.py member/kv/segment.py member/kv/undo_log.py member/kv/read_caches.py",
+        "member/kv/test_*cache*.py member/kv/test_staged_changes.py",
+    ),
+    "leases": Area(
+        "member/lease/lessor.py member/lease/expiry.py member/lease/renewals.py member/state/leases.py",
+        "member/lease/test_lessor*.py member/lease/test_expiry.py member/lease/test_renewals.py "
+        "member/lease/test_service.py member/state/test_leases.py",
+    ),
+    "log-compaction": Area("member/replica/log_compaction.py", "member/replica/test_log_compaction.py"),
+}
