@@ -9,7 +9,7 @@ pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'")
 
 from dualmode.backups.errors import BrokenChainError
 from dualmode.backups.format.segments import Segment
-from dualmode.backups.recording.following import Follower
+from dualmode.backups.recording.follower import Follower
 from tests.backups.disasters import Cluster
 from tests.backups.rewinds import ModelUpstream
 
