@@ -19,8 +19,6 @@ PYTEST_ARGUMENTS = (
     "--disable-plugin-autoload",
     *(f"-p{name}" for name in ("pytest_timeout", "pytest_trio.plugin", "_hypothesis_pytestplugin", "no:cacheprovider")),
     "--hypothesis-profile=mutation",
-    # pytest escapes an ID again each time that one process collects it, after which mutmut cannot select the test.
-    "--override-ini=disable_test_id_escaping_and_forfeit_all_rights_to_community_support=true",
     "--assert=plain",
     "--tb=line",
     "-mnot full",

@@ -67,6 +67,11 @@ FORBIDDEN_READS = [read(b"w1"), read(b"s1"), read(b"r", b"\0"), read(b"a", b"s")
 ALLOWED_READS = [read(b"r1"), read(b"r", b"s"), read(b"b1")]
 
 
+def describe(request: Any) -> str:
+    """Return a test ID without backslashes, which pytest would double each time that mutmut collects the test."""
+    return str(request).replace("\n", " ").replace("\\", "")
+
+
 def kind_of(request: Any) -> int:
     return requests.PUT if isinstance(request, pb.PutRequest) else requests.DELETE_RANGE
 
@@ -96,7 +101,7 @@ def nestings(inner: Any) -> list[Any]:
     ]
 
 
-@pytest.mark.parametrize("inner", [*FORBIDDEN, *FORBIDDEN_READS], ids=lambda request: str(request).replace("\n", " "))
+@pytest.mark.parametrize("inner", [*FORBIDDEN, *FORBIDDEN_READS], ids=describe)
 def test_nesting_does_not_bypass_authorization(auth: AuthHarness, inner: Any) -> None:
     """`inner` is an operation that alice may not perform. `nestings` places it in each branch, at several depths."""
     revision = auth.harness.store.revision
@@ -105,7 +110,7 @@ def test_nesting_does_not_bypass_authorization(auth: AuthHarness, inner: Any) ->
     assert auth.harness.store.revision == revision
 
 
-@pytest.mark.parametrize("inner", [*ALLOWED, *ALLOWED_READS], ids=lambda request: str(request).replace("\n", " "))
+@pytest.mark.parametrize("inner", [*ALLOWED, *ALLOWED_READS], ids=describe)
 def test_permitted_operations_are_allowed_at_every_depth(auth: AuthHarness, inner: Any) -> None:
     for request in nestings(inner):
         assert not isinstance(auth.apply(requests.TXN, request, "alice"), RpcError)
