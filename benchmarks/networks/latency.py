@@ -148,7 +148,7 @@ def _measure(clusters: dict[str, list[Member]], has_failover: bool, run: RunLoad
 
 def _launch(site: Site, programs: list[str], size: int, stack: contextlib.ExitStack) -> dict[str, list[Member]]:
     """Start a cluster of each program, whose members are killed when `stack` is closed."""
-    site.set_delays(0, 0)
+    site.delays.set(0, 0)
     clusters = {
         label(program): [Member(site, program, host, size, 2379 + 10 * number) for host in range(size)]
         for number, program in enumerate(programs)
@@ -183,7 +183,7 @@ def main(programs: list[str], generator: str | None, seconds: float, only: str) 
                 for condition in group:
                     for members in clusters.values():
                         leader_first(members)
-                    site.set_delays(condition.round_trip_ms, condition.sync_ms)
+                    site.delays.set(condition.round_trip_ms, condition.sync_ms)
                     run = functools.partial(_run_loads, site, go_program, seconds * (1 + (condition.sync_ms >= 100)))
                     rows = figures[str(condition)] = _measure(clusters, condition.has_failover, run)
                     click.echo(_condition_table(str(condition), rows) + "\n", err=True)

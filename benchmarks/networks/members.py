@@ -37,7 +37,7 @@ class Member:
         ]
         if self._http_port != port:
             flags.append(f"--listen-client-http-urls=https://{client_address(host)}:{self._http_port}")
-        command = site.with_slow_disk([*member_command(program), *flags])
+        command = [*site.delays.command("disk"), *member_command(program), *flags]
         self.process = ServerProcess(name, command, site.directory, lambda: self.call("kv/range", KEY) is not None)
 
     def launch(self) -> None:

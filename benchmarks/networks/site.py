@@ -11,12 +11,13 @@ import fcntl
 import os
 import struct
 import subprocess
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
 import trustme
 
+from tests.harness.delays import Delays
 from tests.harness.servers import Certificates
 
 _CLONE_NEWNET: Final = 0x40000000
@@ -45,25 +46,13 @@ class Site:
         self.directory = directory
         self.tls = _make_certificates(hosts, directory)
         self._stack = stack
-        self._helper, self._control = str(directory / "delay"), directory / "control"
-        subprocess.run(["cc", "-O2", "-pthread", Path(__file__).with_name("delay.c"), "-o", self._helper], check=True)
-        self._control.touch()
-        self.set_delays(0, 0)
+        self.delays = Delays(directory)
         stack.callback(_enter_namespace, self._open("/proc/thread-self/ns/net"))
         self._clients = self._new_namespace()
         self._namespaces, devices = zip(*map(self._add_host, range(hosts)), strict=True)
-        links = subprocess.Popen([self._helper, "links", self._control, *map(str, devices)], pass_fds=devices)
+        links = subprocess.Popen([*self.delays.command("links"), *map(str, devices)], pass_fds=devices)
         stack.enter_context(links)
         stack.callback(links.kill)
-
-    def set_delays(self, round_trip_ms: float, sync_ms: float) -> None:
-        """Set the round-trip time between any two hosts, and the duration of a sync."""
-        with self._control.open("r+b") as control:  # The helper has mapped the file, so it must not be truncated.
-            control.write(struct.pack("qq", int(round_trip_ms * 500), int(sync_ms * 1000)))
-
-    def with_slow_disk(self, command: Sequence[str]) -> list[str]:
-        """Return a command line that runs `command` with delayed syncs."""
-        return [self._helper, "disk", str(self._control), *command]
 
     @contextlib.contextmanager
     def on(self, host: int) -> Iterator[None]:

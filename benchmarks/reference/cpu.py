@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import subprocess
 import tempfile
 import time
 from pathlib import Path
@@ -15,6 +16,7 @@ from benchmarks.options import ONLY_OPTION, REPETITIONS_OPTION, SECONDS_OPTION, 
 from benchmarks.publishing import Measured, published
 from benchmarks.reference.loads import Load
 from benchmarks.tables import Row, Rows, comparison_of_runs, median_ratio
+from tests.harness.delays import Delays
 from tests.harness.deployment import Deployment, deployed
 from tests.harness.programs import label
 
@@ -46,22 +48,41 @@ Run = dict[str, Rows]
 @SECONDS_OPTION
 @REPETITIONS_OPTION
 @click.option("--runs", type=click.IntRange(1), default=1, help="Complete runs, each with new clusters.")
+@click.option("--sync-ms", type=click.FloatRange(0), default=2.0, help="Duration of each sync; 0 uses the real disk.")
 def main(
-    programs: list[str], generator: str | None, only: tuple[str, ...], seconds: float, repetitions: int, runs: int
+    programs: list[str],
+    generator: str | None,
+    only: tuple[str, ...],
+    seconds: float,
+    repetitions: int,
+    runs: int,
+    sync_ms: float,
 ) -> Measured:
     """Measure the CPU time per operation of three members with mutual TLS and authentication."""
     names, go_program = selected(list(LOADS), only), find_generator(generator)
     source = "etcd's Go client" if go_program else "the Python generator"
     click.echo(f"The load comes from {source}.", err=True)
-    figures = [_run(programs, names, seconds, repetitions, go_program) for _ in range(runs)]
-    return figures, f"load from {source}; a run takes the median of {repetitions} samples of {seconds:g} s"
+    figures = [_run(programs, names, seconds, repetitions, go_program, sync_ms) for _ in range(runs)]
+    syncs = f"syncs of {sync_ms:g} ms" if sync_ms else "the machine's disk"
+    return figures, f"load from {source}; {syncs}; a run takes the median of {repetitions} samples of {seconds:g} s"
 
 
-def _run(programs: list[str], names: list[str], seconds: float, repetitions: int, go_program: str | None) -> Run:
+def _disk_wrapper(directory: Path, sync_ms: float) -> tuple[str, ...]:
+    """Return the command that gives a member's syncs their duration."""
+    try:
+        return Delays(directory, sync_ms).command("disk") if sync_ms else ()
+    except (OSError, subprocess.CalledProcessError) as error:
+        raise click.UsageError(f"fixed sync times need cc and Linux 5.19 ({error}); pass --sync-ms 0") from error
+
+
+def _run(
+    programs: list[str], names: list[str], seconds: float, repetitions: int, go_program: str | None, sync_ms: float
+) -> Run:
     """Start a cluster of each program, and measure the named loads."""
     with tempfile.TemporaryDirectory(prefix="bench-") as root, contextlib.ExitStack() as stack:
+        wrapper = _disk_wrapper(Path(root), sync_ms)
         clusters = {
-            label(program): stack.enter_context(deployed([program] * 3, Path(root, str(number))))
+            label(program): stack.enter_context(deployed([program] * 3, Path(root, str(number)), wrapper=wrapper))
             for number, program in enumerate(programs)
         }
         idle, costs, memory = _idle_cost(clusters, 12 * seconds), {}, dict.fromkeys(clusters, 0.0)

@@ -94,9 +94,10 @@ def deployed(
     flags: Sequence[str] = (),
     client_is_root: bool = False,
     snapshot: Path | None = None,
+    wrapper: Sequence[str] = (),
 ) -> Iterator[Deployment]:
     """Run the reference deployment with one member for each of `programs`, as `tests.harness.programs` names them."""
-    with started(programs, directory, flags, make_certificates(directory / "tls"), snapshot) as deployment:
+    with started(programs, directory, flags, make_certificates(directory / "tls"), snapshot, wrapper) as deployment:
         _prepare(deployment, client_is_root)
         yield deployment
 
@@ -108,8 +109,12 @@ def started(
     flags: Sequence[str] = (),
     tls: Certificates | None = None,
     snapshot: Path | None = None,
+    wrapper: Sequence[str] = (),
 ) -> Iterator[Deployment]:
-    """Run a cluster without authentication, with one member for each of `programs`, empty or from `snapshot`."""
+    """Run a cluster without authentication, with one member for each of `programs`, empty or from `snapshot`.
+
+    `wrapper` is a command that runs each member.
+    """
     directory.mkdir(exist_ok=True)
     named = {f"m{number}": program for number, program in enumerate(programs)}
 
@@ -131,7 +136,10 @@ def started(
     with Cluster(
         directory, (*FLAGS, *flags), tls, has_relays=False, has_metrics_ports=True, probe="/health"
     ) as cluster:
-        members = [cluster.prepare(name, member_command(program), own_flags(name)) for name, program in named.items()]
+        members = [
+            cluster.prepare(name, (*wrapper, *member_command(program)), own_flags(name))
+            for name, program in named.items()
+        ]
         if snapshot is not None:
             with ThreadPoolExecutor() as pool:
                 list(pool.map(restore, members))

@@ -1,10 +1,11 @@
-/* Adds the delays of real disks and networks, for site.py.
+/* Adds the delays of real disks and networks, for delays.py.
  *
  *     delay links CONTROL FD...      forward packets between the TUN devices of the hosts, after a delay
  *     delay disk CONTROL COMMAND...  run COMMAND, whose syncs take a fixed time and do not reach the disk
+ *     delay durable-disk ...         the same, but each sync is performed after the delay
  *
  * CONTROL is a file with the two delays, which may change at any time. Syncs are intercepted with seccomp, because
- * LD_PRELOAD has no effect on a Go program. That needs root and Linux 5.19.
+ * LD_PRELOAD has no effect on a Go program. That needs Linux 5.19.
  */
 #define _GNU_SOURCE
 #include <fcntl.h>
@@ -29,7 +30,7 @@
 #define CONCURRENT_SYNCS 6
 
 static volatile struct { int64_t one_way_us, sync_us; } *control;
-static int listener;
+static int listener, response_flags;
 
 static int fail(const char *operation) {
     perror(operation);
@@ -79,7 +80,7 @@ static void *complete_syncs(void *unused) {
         pthread_mutex_unlock(&receiving);
         if (failed) continue;
         usleep(control->sync_us);
-        ioctl(listener, SECCOMP_IOCTL_NOTIF_SEND, &(struct seccomp_notif_resp){.id = call.id});
+        ioctl(listener, SECCOMP_IOCTL_NOTIF_SEND, &(struct seccomp_notif_resp){.id = call.id, .flags = response_flags});
     }
     return unused;
 }
@@ -95,12 +96,15 @@ static int delay_disk(char **command) {
     };
     int flags = SECCOMP_FILTER_FLAG_NEW_LISTENER | SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV | SECCOMP_FILTER_FLAG_SPEC_ALLOW;
     struct sock_fprog program = {sizeof filter / sizeof *filter, filter};
+    prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); /* Without this, only root may install a filter. */
     if ((listener = syscall(SYS_seccomp, SECCOMP_SET_MODE_FILTER, flags, &program)) < 0) return fail("seccomp");
+    pid_t parent = getpid();
     if (fork()) {
         execvp(command[0], command);
         return fail(command[0]);
     }
     prctl(PR_SET_PDEATHSIG, SIGKILL);
+    if (getppid() != parent) return 0; /* The command has already ended. */
     prctl(PR_SET_TIMERSLACK, 1);
     pthread_t thread;
     for (int n = 1; n < CONCURRENT_SYNCS; n++) pthread_create(&thread, NULL, complete_syncs, NULL);
@@ -111,12 +115,13 @@ static int delay_disk(char **command) {
 int main(int argc, char **argv) {
     int is_links = argc > 1 && !strcmp(argv[1], "links");
     if (argc < 4 || (is_links && argc - 3 > MAX_HOSTS)) {
-        fputs("usage: delay links CONTROL FD... | delay disk CONTROL COMMAND...\n", stderr);
+        fputs("usage: delay links CONTROL FD... | delay [durable-]disk CONTROL COMMAND...\n", stderr);
         return 2;
     }
     control = mmap(NULL, sizeof *control, PROT_READ, MAP_SHARED, open(argv[2], O_RDONLY | O_CLOEXEC), 0);
     if (control == MAP_FAILED) return fail(argv[2]);
     prctl(PR_SET_PDEATHSIG, SIGKILL);
     if (is_links) delay_links(argc - 3, argv + 3);
+    if (!strcmp(argv[1], "durable-disk")) response_flags = SECCOMP_USER_NOTIF_FLAG_CONTINUE;
     return delay_disk(argv + 3);
 }
