@@ -37,14 +37,26 @@ from tests.harness.processes import ServerProcess
     help="Request rate of each of the eight clients.",
 )
 @click.option("--proxy", is_flag=True, help="Put a proxy in front of the members.")
+@click.option("--sync-ms", default=0.0, help="Delay every sync by this time. Needs cc and Linux 5.19.")
+@click.option("--power-cuts", is_flag=True, help="Also cut the members' power. Needs root and loop devices.")
+@click.option("--fault", "faults", multiple=True, help='Inject only this fault, such as "power cut". Repeatable.')
 def main(
-    seconds: float, members: int, seed: int, programs: tuple[str, ...], calls_per_second: float, proxy: bool
+    seconds: float,
+    members: int,
+    seed: int,
+    programs: tuple[str, ...],
+    calls_per_second: float,
+    proxy: bool,
+    sync_ms: float,
+    power_cuts: bool,
+    faults: tuple[str, ...],
 ) -> None:
     """Run clients against failing members, and check every response."""
     ServerProcess.start_child = staticmethod(forked.start_child)
     directory = Path(tempfile.mkdtemp(prefix="judge-"))
+    plan = Plan(seconds, members, seed, programs, calls_per_second, faults or None, proxy, sync_ms, power_cuts)
     try:
-        statistics = run(directory, Plan(seconds, members, seed, programs, calls_per_second, has_proxy=proxy))
+        statistics = run(directory, plan)
     except Violation as violation:
         print(f"{violation}\nData and logs are in {directory}")
         sys.exit(1)

@@ -1,8 +1,9 @@
-"""The faults injected into real members: kills, restarts, freezes, partitions and CPU starvation."""
+"""The faults injected into real members: kills, power cuts, restarts, freezes, partitions and CPU starvation."""
 
 from __future__ import annotations
 
 import random
+import signal
 import threading
 import time
 from collections import Counter, deque
@@ -14,6 +15,7 @@ from typing import Any, Final
 
 import grpc
 
+from tests.campaigns.linearizability.volume import Volume
 from tests.harness.cluster import Cluster, eventually
 from tests.harness.grpc_client import Client
 from tests.harness.processes import is_http_ok
@@ -26,10 +28,16 @@ class FaultInjector:
     """Injects faults one after another. `counts` holds the number of each kind."""
 
     def __init__(
-        self, cluster: Cluster, rng: random.Random, completed_calls: Callable[[], int], only: tuple[str, ...] | None
+        self,
+        cluster: Cluster,
+        rng: random.Random,
+        completed_calls: Callable[[], int],
+        only: tuple[str, ...] | None,
+        volumes: dict[str, Volume],
     ) -> None:
         self._cluster = cluster
         self._rng = rng
+        self._volumes = volumes
         #: Returns the number of calls that have received a response.
         self._completed_calls = completed_calls
         self.counts: Counter[str] = Counter()
@@ -44,6 +52,8 @@ class FaultInjector:
         }
         if len(cluster.members) > 1:
             self.kinds |= {"partitioned": self._partition, "all killed": self._kill_all, "all frozen": self._freeze_all}
+        if volumes:
+            self.kinds |= {"power cut": self._cut_power, "power cut of all": lambda _: self._cut_power(*volumes)}
         if only is not None:
             self.kinds = {name: self.kinds[name] for name in only}
 
@@ -95,6 +105,14 @@ class FaultInjector:
         for name in members:
             self._cluster.kill(name)
         self._start(*members)
+
+    def _cut_power(self, *names: str) -> None:
+        for name in names:  # They all stop at the same moment.
+            self._cluster.members[name].signal(signal.SIGSTOP)
+        for name in names:
+            self._cluster.kill(name)
+            self._volumes[name].cut_power()
+        self._start(*names)
 
     def _freeze(self, name: str) -> None:
         with self._cluster.paused(name):

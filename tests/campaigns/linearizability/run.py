@@ -6,7 +6,7 @@ import random
 import sys
 import time
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from functools import partial
 from itertools import cycle
@@ -25,10 +25,12 @@ from tests.campaigns.linearizability.lists import Informer
 from tests.campaigns.linearizability.operations import Outcome
 from tests.campaigns.linearizability.request_loop import HOT, LISTED, RequestLoop
 from tests.campaigns.linearizability.threads import Threads
+from tests.campaigns.linearizability.volume import Volume
 from tests.campaigns.linearizability.watches import ResumingWatch, Watcher, Witness
 from tests.campaigns.sim.trace import Violation
 from tests.campaigns.sim.watch_check import WatchCheck
 from tests.harness.cluster import PROGRAMS, Cluster, eventually
+from tests.harness.delays import Delays
 from tests.harness.servers import start_proxy
 
 _FLAGS: Final = (
@@ -62,19 +64,23 @@ class Plan:
     faults: tuple[str, ...] | None = None
     #: Whether clients connect through `dualmode proxy`.
     has_proxy: bool = False
+    #: The delay before each of a member's syncs.
+    sync_ms: float = 0.0
+    #: Whether each member gets a `Volume`, so that the faults include power cuts.
+    has_power_cuts: bool = False
 
 
 class Run:
     """One run of a plan."""
 
-    def __init__(self, plan: Plan, cluster: Cluster, targets: list[str]) -> None:
+    def __init__(self, plan: Plan, cluster: Cluster, targets: list[str], volumes: dict[str, Volume]) -> None:
         self._cluster = cluster
         self._deadline = time.monotonic() + plan.seconds
         self._rng = random.Random(plan.seed)
         self._targets = targets
         members = [member.target for member in cluster.members.values()]
         self.checker = checker = Checker(time.monotonic)
-        self.faults = FaultInjector(cluster, self._rng, lambda: checker.counts["calls done"], plan.faults)
+        self.faults = FaultInjector(cluster, self._rng, lambda: checker.counts["calls done"], plan.faults, volumes)
         self._threads = Threads()
         self._witnesses = [Witness(checker, ClientV3([target]), self._fork()) for target in members]
         self._watchers = [
@@ -168,14 +174,18 @@ def _puts(keys: tuple[bytes, ...], number: int) -> Any:
 def run(directory: Path, plan: Plan) -> dict[str, Any]:
     """Run `plan` and return its statistics. Raises Violation, with the events that led to it."""
     with ExitStack() as stack:
+        programs = dict(zip((f"m{number}" for number in range(plan.members)), cycle(plan.programs)))
+        wrapper = Delays(directory, plan.sync_ms).command("durable-disk") if plan.sync_ms else ()
+        with_volume = programs if plan.has_power_cuts else ()
+        volumes = {name: stack.enter_context(closing(Volume(directory / name))) for name in with_volume}
         cluster = stack.enter_context(Cluster(directory, _FLAGS))
-        cluster.start_new(dict(zip((f"m{number}" for number in range(plan.members)), cycle(plan.programs))))
+        cluster.start_new({name: (*wrapper, *PROGRAMS.get(one, (one,))) for name, one in programs.items()})
         cluster.wait_for_leader()
         targets = [member.target for member in cluster.members.values()]
         if plan.has_proxy:
             proxy = start_proxy(directory, ",".join(f"http://{target}" for target in targets))
             targets = [stack.enter_context(proxy).target]
-        current = Run(plan, cluster, targets)
+        current = Run(plan, cluster, targets, volumes)
         try:
             current.execute()
         except Violation as violation:
