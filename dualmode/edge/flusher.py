@@ -7,17 +7,16 @@ A connection that has output is only marked here. All marked connections are flu
 * at the end of an apply batch, which responds to parked calls on many connections;
 * otherwise by the flusher's own task, which the first mark wakes. A task can therefore send many messages without
   awaiting anything.
-
-The flusher also tells the replica when a round of reads is over, so that the round's requests share one WAL write.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any, Final, Protocol
 
 import trio
 from outcome import Value
+
+from dualmode.edge.read_rounds import ReadRounds
 
 #: The connections whose output `one_read` collects. Waking the client is most of the cost of a small write, and a
 #: client process with several connections is still awake if the writes follow each other directly.
@@ -53,12 +52,9 @@ class Flusher:
         self._sleeper: trio.lowlevel.Task | None = None
         self._is_gathering = False
         self._is_running = False
-        self._is_in_round = False
-        self._after_round: list[Callable[[], None]] = []
         #: A block like `with flusher:`, except that its output may wait for that of the round's next reads.
         self.one_read: Final = _OneRead(self)
-        #: The number of rounds of socket reads so far.
-        self.rounds = 0
+        self.read_rounds: Final = ReadRounds()
 
     @property
     def is_gathering(self) -> bool:
@@ -85,7 +81,7 @@ class Flusher:
 
     def _flush_soon(self) -> None:
         """Flush the marked connections by the end of the current round of reads, or now if there is no round."""
-        if self._is_in_round and len(self._dirty) < CONNECTIONS_PER_FLUSH:
+        if self.read_rounds.is_in_progress and len(self._dirty) < CONNECTIONS_PER_FLUSH:
             self._is_gathering = False
         else:
             self.flush()
@@ -99,24 +95,12 @@ class Flusher:
 
     def begin_round(self) -> None:
         """Start a round of socket reads. The caller must not await before `end_round`."""
-        self._is_in_round = True
-        self.rounds += 1
-
-    def call_after_round(self, callback: Callable[[], None]) -> bool:
-        """Have `callback` called once at the end of the current round; return False if no round is in progress.
-
-        Requesting the same callback again in that round has no effect. It must not raise.
-        """
-        if self._is_in_round and callback not in self._after_round:
-            self._after_round.append(callback)
-        return self._is_in_round
+        self.read_rounds.begin()
 
     def end_round(self) -> None:
         """End a round of socket reads: flush, then run the callbacks that were deferred to this point."""
         self.flush()  # within the round, because flushing may serve pipelined requests
-        self._is_in_round = False
-        while self._after_round:
-            self._after_round.pop(0)()
+        self.read_rounds.end()
 
     def start(self, nursery: trio.Nursery) -> None:
         """Start the flusher's task in `nursery`, unless it is already running.

@@ -109,13 +109,13 @@ async def test_a_flusher_can_be_started_again_after_its_nursery() -> None:
 
 
 def test_a_deferred_callback_runs_once_at_the_end_of_a_round_of_socket_reads() -> None:
-    """A round is one pass over the readable sockets. Outside a round, `call_after_round` declines the callback."""
+    """A round is one pass over the readable sockets. Outside a round, `call_at_end` declines the callback."""
     flusher, calls = Flusher(), list[str]()
-    assert not flusher.call_after_round(lambda: calls.append("outside"))
+    assert not flusher.read_rounds.call_at_end(lambda: calls.append("outside"))
     for _ in range(2):
         flusher.begin_round()
         if not calls:
-            assert flusher.call_after_round(lambda: calls.append("inside"))
+            assert flusher.read_rounds.call_at_end(lambda: calls.append("inside"))
             assert calls == []
         flusher.end_round()
     assert calls == ["inside"]
@@ -126,7 +126,7 @@ def test_each_deferred_callback_runs_once_however_often_it_was_requested() -> No
     flusher, first, second = Flusher(), [1, 2, 3], [1, 2, 3]
     flusher.begin_round()
     for callback in (first.pop, second.pop, first.pop):
-        flusher.call_after_round(callback)
+        flusher.read_rounds.call_at_end(callback)
     flusher.end_round()
     assert first == second == [1, 2]
 
@@ -146,7 +146,7 @@ def test_a_round_of_socket_reads_flushes_connections_in_groups_and_the_rest_befo
     flusher = Flusher()
     names = [str(number) for number in range(CONNECTIONS_PER_FLUSH + 2)]
     flusher.begin_round()
-    flusher.call_after_round(lambda: flushed.append("callback"))
+    flusher.read_rounds.call_at_end(lambda: flushed.append("callback"))
     for count, name in enumerate(names, 1):
         with flusher.one_read:
             flusher.mark(RecordingConnection(name, flushed))

@@ -81,7 +81,7 @@ class SharedRounds:
 
     def defer_flush(self, connection: UpstreamConnection) -> bool:
         """Flush `connection` at the end of the current round. Return False if no round is in progress."""
-        if not self._flusher.call_after_round(self._flush_deferred):
+        if not self._flusher.read_rounds.call_at_end(self._flush_deferred):
             return False
         self._deferred.append(connection)
         return True

@@ -70,8 +70,8 @@ class DeferredReads:
         flusher = self._flusher
         if self._serving is not None or not flusher.is_gathering:
             return  # Only a batch of reads can be long.
-        if self._round != flusher.rounds:
-            self._round, self._spent_seconds = flusher.rounds, 0.0
+        if self._round != flusher.read_rounds.count:
+            self._round, self._spent_seconds = flusher.read_rounds.count, 0.0
         self._spent_seconds += seconds
         if self._spent_seconds > ROUND_SECONDS:
             self.is_active = True

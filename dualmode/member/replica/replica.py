@@ -155,6 +155,7 @@ class Replica:
         self.counters = counters = ReplicaCounters()
         self._log_writer = log_writer
         self._flusher = flusher
+        self._read_rounds = flusher.read_rounds
         self._peers = peers
 
         # Timing.
@@ -297,7 +298,7 @@ class Replica:
 
     def _wake_up(self) -> None:
         """Have pending work processed: at the end of the current round of reads if there is one, else by the task."""
-        if not self._flusher.call_after_round(self._round_callback):
+        if not self._read_rounds.call_at_end(self._round_callback):
             self._wake.set()
 
     @property
