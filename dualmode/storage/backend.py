@@ -31,12 +31,12 @@ from rocksdict import ReadOptions
 from dualmode.errors import CorruptionError, NoSpaceError, StorageError
 from dualmode.runtime.directories import sync_directory
 from dualmode.runtime.metrics import Histogram, exponential_buckets
-from dualmode.storage.batch import Batch
 from dualmode.storage.changed_rows import PostponedRows
-from dualmode.storage.column_families import Database
+from dualmode.storage.engines.rocksdb.batch import Batch
+from dualmode.storage.engines.rocksdb.column_families import Database
+from dualmode.storage.engines.rocksdb.memtable_flushing import FlushControl
+from dualmode.storage.engines.rocksdb.options import RECORDS_FROM
 from dualmode.storage.failures import FailureLatch, classify, corruption
-from dualmode.storage.memtable_flushing import FlushControl
-from dualmode.storage.rocksdb import RECORDS_FROM
 from dualmode.storage.view import View, Walk, check_cursor
 
 #: The number of values that are read between two checks of a byte limit.

@@ -11,9 +11,9 @@ from typing import Any, Final
 
 from dualmode.errors import CorruptionError
 from dualmode.storage.changed_rows import PostponedRows
+from dualmode.storage.engines.rocksdb.options import RECORDS_FROM
+from dualmode.storage.engines.rocksdb.tombstones import Tombstones
 from dualmode.storage.failures import FailureLatch
-from dualmode.storage.rocksdb import RECORDS_FROM
-from dualmode.storage.tombstones import Tombstones
 
 #: The number of rows that a scan reads at a time.
 _CHUNK_ROWS: Final = 256

@@ -10,8 +10,8 @@ import threading
 from pathlib import Path
 from random import Random
 
-from dualmode.storage import memtable_flushing
 from dualmode.storage.backend import Backend
+from dualmode.storage.engines.rocksdb import memtable_flushing
 from dualmode.storage.mvcc.store import Store
 
 MEMTABLE_BYTES = 256 * 1024

@@ -20,7 +20,7 @@ from dualmode.errors import CorruptionError, StorageError
 from dualmode.limits import MIN_STORE_OPEN_FILES
 from dualmode.runtime.platform import open_descriptor_count
 from dualmode.storage.backend import Backend
-from dualmode.storage.table_files import TableFiles
+from dualmode.storage.engines.rocksdb.table_files import TableFiles
 from tests.storage.own_mounts import run_with_own_mounts
 
 #: Rows of the main column family; `test_column_families.py` covers the other one.

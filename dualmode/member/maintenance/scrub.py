@@ -14,8 +14,8 @@ import trio
 from dualmode.errors import StorageError
 from dualmode.runtime import conditions, log
 from dualmode.runtime.conditions import Problem
+from dualmode.storage.engines.rocksdb.options import RECORDS_FROM
 from dualmode.storage.mvcc.store import Store
-from dualmode.storage.rocksdb import RECORDS_FROM
 
 #: The limits of one step, which takes about a millisecond.
 STEP_ROWS: Final = 512

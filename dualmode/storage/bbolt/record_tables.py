@@ -18,10 +18,10 @@ from dualmode.storage.bbolt.leaf_reader import Data, LeafLocation, read_leaf
 from dualmode.storage.bbolt.reader import BboltFile
 from dualmode.storage.bbolt.record_notes import NOTE, NotesFile
 from dualmode.storage.bbolt.summary import are_puts, revision_of
+from dualmode.storage.engines.rocksdb.options import LARGE_RECORD_BYTES
+from dualmode.storage.engines.rocksdb.table_files import TableFiles
 from dualmode.storage.mvcc import keyvalue, large_records, rows
 from dualmode.storage.mvcc.digest import checksum_of
-from dualmode.storage.rocksdb import LARGE_RECORD_BYTES
-from dualmode.storage.table_files import TableFiles
 
 Row = tuple[bytes, bytes]
 

@@ -32,7 +32,7 @@ from typing import Final
 
 from dualmode.api.key_range import prefix_end
 from dualmode.storage.backend import Backend
-from dualmode.storage.batch import Batch
+from dualmode.storage.engines.rocksdb.batch import Batch
 from dualmode.storage.mvcc import keyvalue, rows
 from dualmode.storage.mvcc.rows import StoreState
 from dualmode.storage.mvcc.survivors import UNKNOWN, Survivor, Survivors

@@ -17,8 +17,8 @@ from typing import Final
 import google_crc32c
 
 from dualmode.storage.backend import Reader
+from dualmode.storage.engines.rocksdb.options import LARGE_RECORD_BYTES
 from dualmode.storage.mvcc import keyvalue, rows
-from dualmode.storage.rocksdb import LARGE_RECORD_BYTES
 
 _MARK: Final = 0
 _REVISION_END: Final = 17

@@ -25,8 +25,9 @@ from dualmode.api.key_range import prefix_end
 from dualmode.errors import NoSpaceError
 from dualmode.runtime.varints import varint
 from dualmode.storage.backend import Backend
-from dualmode.storage.batch import Batch
 from dualmode.storage.changed_rows import PostponedRows
+from dualmode.storage.engines.rocksdb.batch import Batch
+from dualmode.storage.engines.rocksdb.options import BLOB_BYTES, LARGE_RECORD_BYTES
 from dualmode.storage.leases import Leases
 from dualmode.storage.mvcc import changes, history, keyvalue, large_records, past_ranges, rows
 from dualmode.storage.mvcc.budget import NO_BUDGET, ApplyBudget, Meter, OverBudgetError
@@ -38,7 +39,6 @@ from dualmode.storage.mvcc.head_cache import HeadCache, head_row_of, head_rows
 from dualmode.storage.mvcc.pending_writes import PendingRows, values_of
 from dualmode.storage.mvcc.revision_view import RevisionView
 from dualmode.storage.mvcc.staged_revision import StagedRevision
-from dualmode.storage.rocksdb import BLOB_BYTES, LARGE_RECORD_BYTES
 from dualmode.storage.view import View
 
 #: The size of etcd's empty database: five pages. Some clients treat a size of 0 as a missing response.

@@ -16,7 +16,8 @@ from typing import Any, Final, NamedTuple
 
 import trio
 
-from dualmode.storage import backend, table_files
+from dualmode.storage import backend
+from dualmode.storage.engines.rocksdb import table_files
 from tests.campaigns.sim.files import Directory, File
 from tests.campaigns.sim.system_calls import place
 
@@ -39,7 +40,7 @@ class _State(NamedTuple):
 
 
 class Batch(list[tuple[str, bytes, bytes]]):
-    """See `dualmode.storage.batch`."""
+    """See `dualmode.storage.engines.rocksdb.batch`."""
 
     #: This database leaves no tombstones.
     sampled_deletions = ()

@@ -21,7 +21,7 @@ from types import SimpleNamespace
 from typing import Any, Final
 
 from dualmode.member.replica.free_space import reserve_of
-from dualmode.storage.memtable_flushing import FlushControl
+from dualmode.storage.engines.rocksdb.memtable_flushing import FlushControl
 from tests.campaigns.sim.files import Directory, File, FileSystem
 
 ROOT: Final = "/simulated/"

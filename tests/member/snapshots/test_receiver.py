@@ -22,9 +22,9 @@ from dualmode.peer.interface import SnapshotSource
 from dualmode.raft import ConfState, Message, MessageType, Ready, Snapshot, SnapshotMetadata
 from dualmode.runtime.waking import WakeUp
 from dualmode.storage.backend import Backend
+from dualmode.storage.engines.rocksdb.options import BLOB_BYTES
 from dualmode.storage.mvcc import rows
 from dualmode.storage.mvcc.store import Store
-from dualmode.storage.rocksdb import BLOB_BYTES
 from tests.member.cluster.group import until
 from tests.member.harness import running_member, submit
 

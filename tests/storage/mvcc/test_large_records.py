@@ -9,10 +9,10 @@ import pytest
 
 from dualmode.errors import StorageError
 from dualmode.storage.backend import Backend
+from dualmode.storage.engines.rocksdb.options import BLOB_BYTES, LARGE_RECORD_BYTES
 from dualmode.storage.mvcc import keyvalue, large_records, rows
 from dualmode.storage.mvcc.budget import ApplyBudget
 from dualmode.storage.mvcc.store import Store
-from dualmode.storage.rocksdb import BLOB_BYTES, LARGE_RECORD_BYTES
 
 LARGE = b"v" * LARGE_RECORD_BYTES
 

@@ -17,10 +17,10 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 from dualmode import errors
 from dualmode.errors import RpcError
 from dualmode.storage.backend import Backend
+from dualmode.storage.engines.rocksdb.options import BLOB_BYTES, LARGE_RECORD_BYTES
 from dualmode.storage.mvcc.changes import Change
 from dualmode.storage.mvcc.keyvalue import KeyValueFields, fields
 from dualmode.storage.mvcc.store import EMPTY_STORE_BYTES, Store
-from dualmode.storage.rocksdb import BLOB_BYTES, LARGE_RECORD_BYTES
 from tests.storage.full_disk import full_disk
 from tests.storage.mvcc.model import ChangeTuple, Model
 from tests.storage.mvcc.replay import replay

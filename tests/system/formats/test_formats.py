@@ -20,11 +20,11 @@ import grpc
 import pytest
 
 from dualmode.storage.backend import Backend
-from dualmode.storage.migration import FORMAT, STATE_ROW
-from dualmode.storage.rocksdb import open_families
+from dualmode.storage.engines.rocksdb.migration import FORMAT, STATE_ROW
+from dualmode.storage.engines.rocksdb.options import open_families
 from tests.harness.processes import ServerProcess, free_port, is_http_ok
 from tests.harness.servers import DUALMODE
-from tests.storage.killed_migration import STEPS
+from tests.storage.engines.rocksdb.killed_migration import STEPS
 from tests.system.formats.facts import ROOT, MemberConnection, all_facts
 
 ARCHIVES = Path(__file__).parent
@@ -136,7 +136,7 @@ def test_a_migration_that_is_killed_at_any_step_starts_over(name: str, tmp_path:
     with tarfile.open(ARCHIVES / f"{name}.tar.xz") as archive:
         archive.extractall(tmp_path, [one for one in archive if "/store" in one.name], filter="data")
     copies = [shutil.copytree(tmp_path / "member" / "store", tmp_path / str(step)) for step in range(STEPS)]
-    command = [sys.executable, "-m", "tests.storage.killed_migration", *copies]
+    command = [sys.executable, "-m", "tests.storage.engines.rocksdb.killed_migration", *copies]
     codes = subprocess.run(command, capture_output=True, text=True, timeout=120, check=True).stdout.split()
     assert codes.count(str(-signal.SIGKILL)) >= 8
     assert codes[-1] == "0"

@@ -13,7 +13,7 @@ from bisect import bisect_left
 from typing import Final
 from zlib import crc32
 
-from dualmode.storage.rocksdb import STORE_DELETION_WINDOW_ROWS
+from dualmode.storage.engines.rocksdb.options import STORE_DELETION_WINDOW_ROWS
 
 #: The number of deleted rows that one sampled row stands for.
 _SAMPLE_ROWS: Final = 31

@@ -20,10 +20,9 @@ from typing import Any, Final
 from rocksdict import IngestExternalFileOptions, ReadOptions
 
 from dualmode.errors import StorageError
-from dualmode.storage.batch import Batch, RecordFamily
-from dualmode.storage.failures import corruption
-from dualmode.storage.migration import check_has_records, migrate, needs_migration
-from dualmode.storage.rocksdb import (
+from dualmode.storage.engines.rocksdb.batch import Batch, RecordFamily
+from dualmode.storage.engines.rocksdb.migration import check_has_records, migrate, needs_migration
+from dualmode.storage.engines.rocksdb.options import (
     MARKS_MEMTABLE_BYTES,
     RECORDS,
     RECORDS_FROM,
@@ -34,6 +33,7 @@ from dualmode.storage.rocksdb import (
     open_families,
     raise_memtable_limit,
 )
+from dualmode.storage.failures import corruption
 
 _LARGE_VALUE: Final = bytes(2 * MARKS_MEMTABLE_BYTES)
 

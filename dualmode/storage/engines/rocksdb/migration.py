@@ -23,8 +23,7 @@ from rocksdict import ReadOptions, WriteBatch
 from dualmode.errors import NoSpaceError, StorageError
 from dualmode.runtime import log, platform
 from dualmode.storage.disk_space import free_bytes
-from dualmode.storage.failures import corruption
-from dualmode.storage.rocksdb import (
+from dualmode.storage.engines.rocksdb.options import (
     MARKS,
     RECORDS,
     RECORDS_FROM,
@@ -34,6 +33,7 @@ from dualmode.storage.rocksdb import (
     flush_atomically,
     raise_memtable_limit,
 )
+from dualmode.storage.failures import corruption
 
 #: The store format that this release writes. It is the first byte of the state row's value. Format 2 introduced head
 #: rows that refer to large records, format 3 the records family.

@@ -14,8 +14,8 @@ from typing import Any, Final
 from rocksdict import SstFileWriter
 
 from dualmode.runtime import platform
+from dualmode.storage.engines.rocksdb.options import options_for
 from dualmode.storage.failures import classify
-from dualmode.storage.rocksdb import options_for
 
 #: The size after which a new file is started. Compactions rewrite whole files, but smaller ones need more descriptors.
 TABLE_FILE_BYTES: Final = 32 * 1024 * 1024

@@ -2,8 +2,8 @@
 
 import pytest
 
+from dualmode.storage.engines.rocksdb.tombstones import Tombstones, is_sampled
 from dualmode.storage.mvcc.budget import ApplyBudget
-from dualmode.storage.tombstones import Tombstones, is_sampled
 
 KEYS = [b"q/%05d" % number for number in range(3000)]
 SCANS = {

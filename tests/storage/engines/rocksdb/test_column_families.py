@@ -14,10 +14,10 @@ from hypothesis import HealthCheck, assume, given, settings
 from hypothesis import strategies as st
 
 from dualmode.storage.backend import Backend
+from dualmode.storage.engines.rocksdb.options import RECORDS_FROM
+from dualmode.storage.engines.rocksdb.table_files import TableFiles
 from dualmode.storage.mvcc import keyvalue, rows
 from dualmode.storage.mvcc.store import Store
-from dualmode.storage.rocksdb import RECORDS_FROM
-from dualmode.storage.table_files import TableFiles
 
 KILLS = 12
 ENTRIES_IN_MEMORY = "rocksdb.num-entries-active-mem-table"

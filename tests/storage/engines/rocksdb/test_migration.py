@@ -12,10 +12,10 @@ from rocksdict import WriteBatch
 
 from dualmode.errors import CorruptionError, NoSpaceError, StorageError
 from dualmode.storage.backend import Backend
-from dualmode.storage.migration import FORMAT, needs_migration
+from dualmode.storage.engines.rocksdb.migration import FORMAT, needs_migration
+from dualmode.storage.engines.rocksdb.options import RECORDS_FROM, flush_atomically, open_families
 from dualmode.storage.mvcc import rows
 from dualmode.storage.mvcc.store import Store
-from dualmode.storage.rocksdb import RECORDS_FROM, flush_atomically, open_families
 
 Rows = dict[bytes, bytes]
 Writer = Callable[[Path, Rows], None]

@@ -1,6 +1,6 @@
 """A program that starts to migrate each store it is given, and kills the migration of the n-th store at step n.
 
-    python -m tests.storage.killed_migration DIRECTORY...
+    python -m tests.storage.engines.rocksdb.killed_migration DIRECTORY...
 
 The steps are the moments before and after each durable change. It prints the exit code of each migration.
 """
@@ -15,9 +15,9 @@ from itertools import count
 from pathlib import Path
 from typing import Any
 
-from dualmode.storage import migration
 from dualmode.storage.backend import Backend
-from dualmode.storage.rocksdb import Families
+from dualmode.storage.engines.rocksdb import migration
+from dualmode.storage.engines.rocksdb.options import Families
 
 #: More than any migration has.
 STEPS = 14

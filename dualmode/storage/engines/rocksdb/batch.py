@@ -6,8 +6,8 @@ from typing import Any
 
 from rocksdict import WriteBatch
 
-from dualmode.storage.rocksdb import RECORDS_FROM
-from dualmode.storage.tombstones import is_sampled
+from dualmode.storage.engines.rocksdb.options import RECORDS_FROM
+from dualmode.storage.engines.rocksdb.tombstones import is_sampled
 
 
 class RecordFamily:

@@ -16,9 +16,9 @@ from typing import Any, Final
 from dualmode.errors import NoSpaceError
 from dualmode.runtime import platform
 from dualmode.storage import disk_space
+from dualmode.storage.engines.rocksdb.options import STORE_HELD_MEMTABLE_BYTES, STORE_MEMTABLE_BYTES
+from dualmode.storage.engines.rocksdb.tombstones import Tombstones
 from dualmode.storage.failures import FailureLatch
-from dualmode.storage.rocksdb import STORE_HELD_MEMTABLE_BYTES, STORE_MEMTABLE_BYTES
-from dualmode.storage.tombstones import Tombstones
 
 #: The bytes written between two checks of the memtable's size.
 STORE_CHECK_BYTES: Final = 1024 * 1024

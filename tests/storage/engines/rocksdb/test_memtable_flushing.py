@@ -8,14 +8,14 @@ from pathlib import Path
 import pytest
 
 from dualmode.errors import NoSpaceError
-from dualmode.storage.failures import FailureLatch
-from dualmode.storage.memtable_flushing import (
+from dualmode.storage.engines.rocksdb.memtable_flushing import (
     STORE_AMPLE_SPACE_BYTES,
     STORE_RANGE_DELETIONS,
     STORE_TOMBSTONE_STEPS,
     FlushControl,
 )
-from dualmode.storage.rocksdb import STORE_HELD_MEMTABLE_BYTES, STORE_MEMTABLE_BYTES
+from dualmode.storage.engines.rocksdb.options import STORE_HELD_MEMTABLE_BYTES, STORE_MEMTABLE_BYTES
+from dualmode.storage.failures import FailureLatch
 
 MIB = 1 << 20
 DISK_BYTES = 100 * STORE_AMPLE_SPACE_BYTES

@@ -1,0 +1,1 @@
+"""The engine on RocksDB, through the binding `rocksdict`. Begin with `engine.py`."""
