@@ -1,8 +1,8 @@
 """Identify, create and mark data directories.
 
-    <data-dir>/member/dualmode.json   {"format": 1}: marks the directory as written by dualmode
+    <data-dir>/member/dualmode.json   marks the directory as written by dualmode, and has its format
     <data-dir>/member/wal/            write-ahead log, in etcd's format
-    <data-dir>/member/store/          RocksDB
+    <data-dir>/member/store/          the store, in RocksDB or SQLite
     <data-dir>/member/snap/           snapshots being received from the leader
     <data-dir>/member/snap/db/        a directory where etcd expects its database file, so that etcd fails
     <data-dir>/member.old/            the data that an unattended member last replaced
@@ -21,6 +21,7 @@ import contextlib
 import errno
 import json
 import os
+import re
 import shutil
 from pathlib import Path
 from typing import Final
@@ -35,8 +36,12 @@ from dualmode.runtime.directories import (
     write_durably,
 )
 from dualmode.runtime.frozen import frozen
+from dualmode.storage.engines import choice
+from dualmode.storage.failures import classify
 
-FORMAT: Final = 1
+#: The format in the marker of each engine. Formats 2 and 3 of RocksDB's store are recorded only inside that store.
+_FORMATS: Final = {choice.ROCKSDB: 1, choice.SQLITE: 4}
+FORMAT: Final = max(_FORMATS.values())
 MARKER: Final = "dualmode.json"
 OLD_MEMBER: Final = "member.old"
 REPAIRS: Final = "repairs.json"
@@ -44,6 +49,7 @@ RESTORING: Final = "restoring"
 #: The two mode directories, the certificates of --auto-tls, what file systems create, and an unattended member's own.
 _EXPECTED: Final = frozenset({"member", "proxy", "fixtures", LOST_AND_FOUND, OLD_MEMBER, REPAIRS, RESTORING})
 _MARKER_BYTES: Final = 4096
+_INSTALLED_STORE: Final = re.compile("store(-[0-9a-f]{16})?")
 
 #: Earlier releases delete and recreate `snap` at every start, so it must stay a directory for a rollback to work.
 #: `db` is a directory rather than an invalid file so that a script which copies it fails instead of saving garbage.
@@ -72,6 +78,7 @@ class DirectoryListing:
     marker: str | None = None  #: The text of the marker file.
     wal_dir: Path | None = None  #: The value of --wal-dir, if set.
     has_etcd_guard: bool = False  #: member/snap/db is a directory.
+    engine: str | None = None  #: The engine of the store, if there is a store.
 
     @property
     def has_member_data(self) -> bool:
@@ -98,6 +105,31 @@ def check_is_member(listing: DirectoryListing) -> None:
     """Raise StartError unless the data directory belongs to a dualmode member."""
     if identify(listing) is not Mode.MEMBER:
         raise StartError(f"there is no member in {listing.path}: specify the data dir that the member was started with")
+    if listing.engine is not None:
+        choose_engine(listing, choice.AUTO)
+
+
+def choose_engine(listing: DirectoryListing, wanted: str) -> str:
+    """Return the engine of a member in this data directory whose --storage-engine is `wanted`.
+
+    Raises StartError if this installation cannot run that engine, or if the directory already has another one.
+    """
+    engine = listing.engine or choice.resolve(wanted)
+    try:
+        choice.engine_class(engine)
+    except StorageError as error:
+        if listing.engine is None:
+            raise StartError(f"cannot create a store in {listing.path}: {error}") from error
+        raise StartError(
+            f"cannot open the store in {listing.path}, whose engine is {engine}: {error}. "
+            "Keep this directory: it holds the member's data, and nothing in it was changed"
+        ) from error
+    if wanted not in (choice.AUTO, engine):
+        raise StartError(
+            f"--storage-engine is {wanted}, but the store in {listing.path} uses {engine}. Remove the option to serve "
+            "this data. To change the engine, replace this member, or restore a snapshot into a new data dir"
+        )
+    return engine
 
 
 def check_mode(listing: DirectoryListing, expected: Mode) -> None:
@@ -147,8 +179,14 @@ def _format(listing: DirectoryListing) -> int:
     except (ValueError, KeyError, TypeError, RecursionError):
         version = None
     if type(version) is not int or version < 1:
-        raise IncompleteDataError(f'{listing.path}/member/{MARKER} is damaged; it should hold {{"format": {FORMAT}}}')
+        raise IncompleteDataError(
+            f"{listing.path}/member/{MARKER} is damaged; it should hold {_marker_text(listing.engine).strip()}"
+        )
     return version
+
+
+def _marker_text(engine: str | None) -> str:
+    return json.dumps({"format": _FORMATS[engine or choice.ROCKSDB]}) + "\n"
 
 
 # --- File system access --------------------------------------------------------------------------------------
@@ -181,6 +219,7 @@ def read_listing(path: Path, wal_dir: Path | None = None) -> DirectoryListing:
         marker=_read_marker(member / MARKER),
         wal_dir=wal_dir,
         has_etcd_guard=has_etcd_guard,
+        engine=_engine_in(member),
     )
 
 
@@ -196,7 +235,7 @@ def claim(path: Path, mode: Mode) -> Path:
             raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), directory)
         if mode is Mode.MEMBER:
             if not (directory / MARKER).exists():
-                write_durably(directory / MARKER, json.dumps({"format": FORMAT}) + "\n")
+                write_durably(directory / MARKER, _marker_text(_engine_in(directory)))
             guard_against_etcd(directory)
         # Sync existing directories too: the process that created them may have been killed before it synced them.
         sync_directory(path)
@@ -205,6 +244,18 @@ def claim(path: Path, mode: Mode) -> Path:
     except OSError as error:
         raise StartError(f"cannot write to the data dir {path}: {error.strerror}") from error
     return directory
+
+
+def update_marker(member_dir: Path, engine: str) -> None:
+    """Make an existing marker name the format of `engine`, so that releases without that engine refuse the directory.
+
+    Raises StorageError.
+    """
+    if _read_marker(member_dir / MARKER) not in (None, _marker_text(engine)):
+        try:
+            write_durably(member_dir / MARKER, _marker_text(engine))
+        except OSError as error:
+            raise classify("write", member_dir / MARKER, error) from error
 
 
 def guard_against_etcd(member_dir: Path) -> None:
@@ -242,6 +293,15 @@ def _names(path: Path) -> frozenset[str]:
         return frozenset()
     except OSError as error:
         raise StartError(f"error listing data dir {path}: {error.strerror}") from error
+
+
+def _engine_in(member_dir: Path) -> str | None:
+    """Return the engine of the newest installed store; see `member/directory/store_directories.py`."""
+    stores = sorted(filter(_INSTALLED_STORE.fullmatch, _names(member_dir)))
+    try:
+        return choice.engine_of(member_dir / stores[-1]) if stores else None
+    except OSError as error:
+        raise StartError(f"error listing data dir {error.filename}: {error.strerror}") from error
 
 
 def _is_empty(path: Path) -> bool:

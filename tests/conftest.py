@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import gc
-import importlib
+import importlib.util
 import os
 import random
 import signal
@@ -113,6 +113,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             item.add_marker(pytest.mark.slow)
         if is_full and not item.get_closest_marker("timeout"):
             item.add_marker(pytest.mark.timeout(FULL_TIMEOUT_SECONDS))
+        if item.get_closest_marker("rocksdb") and not importlib.util.find_spec("rocksdict"):
+            item.add_marker(pytest.mark.skip(reason="needs rocksdict"))
         if IS_COMPILED and item.get_closest_marker("plain"):
             item.add_marker(pytest.mark.skip(reason="needs the uncompiled modules"))
 

@@ -71,6 +71,10 @@ GROUPS: Final = (
                    aliases=("experimental-snapshot-catchup-entries", "experimental-snapshot-catch-up-entries")),
             Option("max-wals", COUNT, str(limits.WAL_SEGMENTS_KEPT),
                    "Maximum number of old WAL files to retain. 0 retains all of them."),
+            Option("storage-engine", choice("auto", "rocksdb", "sqlite"), "auto",
+                   "Engine of a new data directory. With auto, that is RocksDB if the package rocksdict is installed, "
+                   "and SQLite otherwise. An existing data directory keeps its engine, and naming the other one is an "
+                   "error.", since=DUALMODE),
             Option("wal-segment-bytes", COUNT, "0",
                    "Size in bytes of each preallocated WAL file. 0 selects 64 MB, or less on a small disk.",
                    since=DUALMODE),
@@ -84,7 +88,7 @@ GROUPS: Final = (
             Option("max-snapshots", COUNT, "5", "Maximum number of snapshot files to retain.",
                    ignored="the store serves as the snapshot, so no snapshot files accumulate"),
             Option("backend-bbolt-freelist-type", TEXT, "map", "Type of bbolt's freelist.", since="3.5",
-                   aliases=("experimental-backend-bbolt-freelist-type",), ignored="the store is RocksDB, not bbolt"),
+                   aliases=("experimental-backend-bbolt-freelist-type",), ignored="the store is not bbolt"),
             Option("backend-batch-interval", DURATION, "0", "Maximum time between commits.", ignored=_NO_TUNING),
             Option("backend-batch-limit", NUMBER, "0", "Maximum number of operations between backend commits.",
                    ignored=_NO_TUNING),
@@ -93,7 +97,7 @@ GROUPS: Final = (
             Option("bootstrap-defrag-threshold-megabytes", COUNT, "0",
                    "Defragment at start-up if that frees at least this many megabytes.", since="3.5",
                    aliases=("experimental-bootstrap-defrag-threshold-megabytes",),
-                   ignored="RocksDB reclaims space automatically"),
+                   ignored="the store reclaims space automatically"),
         ),
     ),
     Group(

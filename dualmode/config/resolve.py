@@ -88,6 +88,7 @@ def member_settings(values: Values) -> MemberSettings:
         cluster=_cluster(values),
         core=_core(values, directory),
         wal_dir=Path(values["wal-dir"] or directory / Mode.MEMBER / "wal"),
+        storage_engine=values["storage-engine"],
         wal_segment_bytes=values["wal-segment-bytes"],
         stop_serving_on_defragmentation=is_enabled(values, "StopGRPCServiceOnDefrag", "stop-grpc-service-on-defrag"),
     )

@@ -275,6 +275,7 @@ class MemberSettings:
     cluster: ClusterSettings
     core: CoreSettings
     wal_dir: Path
+    storage_engine: str
     wal_segment_bytes: int  # 0: chosen from the disk size
     stop_serving_on_defragmentation: bool  # whether the gRPC health service then reports NOT_SERVING
     ineffective_options: tuple[str, ...] = field(default=(), compare=False)  # for the diagnosis

@@ -13,6 +13,7 @@ from functools import partial
 
 import trio
 
+from dualmode import datadir
 from dualmode.config.settings import ClusterSettings, MemberSettings
 from dualmode.datadir import prepare_snapshot_dir
 from dualmode.edge.flusher import Flusher
@@ -71,18 +72,23 @@ async def run(
     raised. An unattended member instead runs again after it was removed or its data became unusable.
     `show_status` receives a line about the member's state or its most urgent problem whenever that changes.
     """
-    _log_start(settings)
+    listing = datadir.read_listing(settings.data_dir, settings.wal_dir)
+    _log_start(settings, datadir.choose_engine(listing, settings.storage_engine))
     _warn_of_pure_python_packages()
     starter = _starter(settings)
     await starter.run_process(partial(_run_once, settings, starter, ready, show_status))
 
 
-def _log_start(settings: MemberSettings) -> None:
+def _log_start(settings: MemberSettings, engine: str) -> None:
     serving = settings.serving
     urls = [url for url in serving.client_http_urls or settings.cluster.advertise_client_urls if not url.is_unix]
     page = {"status_page": f"{urls[0]}/"} if urls and serving.has_status_page else {}
     _log.info(
-        f"starting dualmode {__version__}", name=settings.name, data_dir=str(settings.data_dir.absolute()), **page
+        f"starting dualmode {__version__}",
+        name=settings.name,
+        data_dir=str(settings.data_dir.absolute()),
+        storage_engine=engine,
+        **page,
     )
 
 

@@ -42,14 +42,14 @@ def corruption(path: Path, detail: str, remedy: str = REPLACE_OR_RESTORE) -> Cor
     return CorruptionError(f"data corruption in {path}: {detail}; {remedy}")
 
 
-def classify(operation: str, path: Path, error: Exception) -> StorageError:
-    """Return the `StorageError`, with its remedy, for an exception from RocksDB or the operating system.
+def classify(operation: str, path: Path, error: BaseException) -> StorageError:
+    """Return the `StorageError`, with its remedy, for an exception from an engine or the operating system.
 
     `operation` and `path` complete the phrase "cannot ...", as in "cannot flush the store in /data".
     """
     if isinstance(error, StorageError):
         return error
-    text = str(error)
+    text = str(error) or type(error).__name__
     failure = f"cannot {operation} {path}: {text}"
     if text.startswith("Corruption") or (not isinstance(error, OSError) and "No such file or directory" in text):
         return corruption(path, text.removeprefix("Corruption: "))
@@ -82,11 +82,22 @@ class FailureLatch:
         self._fatal: StorageError | None = None
 
     def record(self, operation: str, error: Exception) -> StorageError:
-        """Classify an exception from RocksDB, keep it if it is fatal, and return the error to raise."""
+        """Classify an exception from an engine, keep it if it is fatal, and return the error to raise."""
         failure = classify(f"{operation} the store in", self._directory, error)
         if isinstance(failure, CorruptionError) or _DEVICE_ERROR_TEXT in str(error):
             self._keep(failure)
         return failure
+
+    def record_fatal(self, operation: str, error: BaseException) -> StorageError:
+        """Classify an exception after which the store must not be written, keep it, and return the error to raise."""
+        failure = classify(f"{operation} the store in", self._directory, error)
+        self._keep(failure)
+        return failure
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether a fatal error was recorded."""
+        return self._fatal is not None
 
     def report_corruption(self, detail: str) -> CorruptionError:
         """Record that the store's contents are inconsistent, and return the error to raise."""

@@ -12,8 +12,8 @@ from dualmode.api.key_range import prefix_end
 from dualmode.errors import StorageError
 from dualmode.runtime.frozen import frozen
 from dualmode.runtime.varints import read_varint, varint
-from dualmode.storage.backend import first
 from dualmode.storage.mvcc import rows
+from dualmode.storage.read_limits import first
 
 if TYPE_CHECKING:
     from dualmode.storage.mvcc.pending_writes import PendingRows

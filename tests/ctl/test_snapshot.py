@@ -81,6 +81,7 @@ def test_restore_passes_on_its_flags(capsys: pytest.CaptureFixture[str]) -> None
         "skip_hash_check": True,
         "bump_revision": 5,
         "raises_term": False,
+        "storage_engine": "auto",
     }
     assert capsys.readouterr().err == (
         "warning: some keys are attached to lease a, which does not exist; they will not expire\n"
@@ -101,6 +102,7 @@ def test_restore_defaults_match_etcdutl() -> None:
         "skip_hash_check": False,
         "bump_revision": 0,
         "raises_term": False,
+        "storage_engine": "auto",
     }
 
 

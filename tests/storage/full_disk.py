@@ -1,4 +1,4 @@
-"""A stand-in for a store whose disk filled up without warning, so that RocksDB refuses all writes."""
+"""A stand-in for a store whose disk filled up without warning, so that its engine refuses all writes."""
 
 from __future__ import annotations
 
@@ -6,42 +6,44 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
+from dualmode.errors import NoSpaceError
 from dualmode.storage.backend import Backend
 
-_NO_SPACE = "IO error: No space left on device: While appending to file"
 
+class _UnwritableEngine:
+    """An engine that can be read but not written, and learns that only from a refusal or from being polled."""
 
-class _UnwritableDatabase:
-    """A database that can be read but not written."""
-
-    def __init__(self, database: Any) -> None:
-        self._database = database
+    def __init__(self, engine: Any) -> None:
+        self._engine = engine
         self.refusals = 0
+        self.can_write = True
+
+    @property
+    def has_recovered(self) -> bool:
+        self.can_write = False
+        return False
 
     def write(self, batch: Any) -> None:
-        batch.rows.clear()  # the binding consumes a batch even if it fails
+        batch.delete_range(b"", b"\xff")  # A refused batch is consumed, so writing it again must go wrong.
         self.refusals += 1
-        raise Exception(_NO_SPACE)
+        self.flush()
 
-    def delete(self, _: bytes) -> None:
-        raise Exception(_NO_SPACE)
+    def flush(self, *_: bytes) -> None:
+        self.can_write = False
+        raise NoSpaceError("No space left on device")
 
-    def flush(self, _: bool) -> None:
-        raise Exception(_NO_SPACE)
-
-    def property_int_value(self, name: str) -> int:
-        return self._database.property_int_value(name) + (name == "rocksdb.background-errors")
+    compact = flush
 
     def __getattr__(self, name: str) -> Any:
-        return getattr(self._database, name)
+        return getattr(self._engine, name)
 
 
 @contextmanager
-def full_disk(backend: Backend) -> Iterator[_UnwritableDatabase]:
+def full_disk(backend: Backend) -> Iterator[_UnwritableEngine]:
     """Make the backend refuse writes for the duration of the block."""
-    database = backend._database
-    unwritable = backend._database = backend.flushing._database = _UnwritableDatabase(database)
+    engine = backend._engine
+    unwritable = backend._engine = _UnwritableEngine(engine)
     try:
         yield unwritable
     finally:
-        backend._database = backend.flushing._database = database
+        backend._engine = engine

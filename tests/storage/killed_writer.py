@@ -12,6 +12,7 @@ from random import Random
 
 from dualmode.storage.backend import Backend
 from dualmode.storage.engines.rocksdb import memtable_flushing
+from dualmode.storage.engines.sqlite import engine
 from dualmode.storage.mvcc.store import Store
 
 MEMTABLE_BYTES = 256 * 1024
@@ -20,6 +21,7 @@ MEMTABLE_BYTES = 256 * 1024
 def main(directory: Path, rng: Random) -> None:
     memtable_flushing.STORE_MEMTABLE_BYTES = MEMTABLE_BYTES  # type: ignore[attr-defined, misc]
     memtable_flushing.STORE_CHECK_BYTES = MEMTABLE_BYTES // 4  # type: ignore[misc]
+    engine.MEMTABLE_BYTES = MEMTABLE_BYTES
     store = Store(Backend.open(directory))
     threading.Thread(target=flush_forever, args=(store.backend,), daemon=True).start()
     print("started", flush=True)

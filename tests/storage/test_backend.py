@@ -1,129 +1,40 @@
-"""The backend: scans, views, locking, damaged files and resource use."""
+"""A store's directory on each real engine: opening, locking, kills, a full disk and the use of space."""
 
 from __future__ import annotations
 
 import os
-import resource
 import subprocess
 import sys
-from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+import time
+from contextlib import closing
 from pathlib import Path
-from typing import Any
+from random import Random
 
 import pytest
-from hypothesis import HealthCheck, given, settings
-from hypothesis import strategies as st
 
-from dualmode.errors import CorruptionError, StorageError
-from dualmode.limits import MIN_STORE_OPEN_FILES
-from dualmode.runtime.platform import open_descriptor_count
+from dualmode.errors import StorageError
 from dualmode.storage.backend import Backend
-from dualmode.storage.engines.rocksdb.table_files import TableFiles
+from dualmode.storage.mvcc import keyvalue, rows
+from dualmode.storage.mvcc.store import Store
+from tests.storage.engines.writing import ENGINES, delete_range, disk_bytes, put_rows
 from tests.storage.own_mounts import run_with_own_mounts
 
-#: Rows of the main column family; `test_column_families.py` covers the other one.
-KEYS = st.binary(max_size=3).map(lambda key: b"K" + key)
+KILLS = 12
 
 
-def put_rows(backend: Backend, rows: dict[bytes, bytes]) -> None:
-    batch = backend.new_batch()
-    for key, value in rows.items():
-        batch.put(key, value)
-    backend.write(batch)
+@pytest.fixture(params=ENGINES)
+def engine(request):
+    return request.param
 
 
-@pytest.mark.slow
-@settings(suppress_health_check=[HealthCheck.function_scoped_fixture], deadline=None, max_examples=50)
-@given(st.dictionaries(KEYS, st.binary(max_size=2)), KEYS, KEYS, st.integers(0, 4))
-def test_scans_are_slices_of_the_sorted_rows(
-    backend: Backend, rows: dict[bytes, bytes], low: bytes, high: bytes, limit: int
-) -> None:
-    batch = backend.new_batch()
-    batch.delete_range(b"K", b"L")
-    backend.write(batch)
-    put_rows(backend, rows)
-    expected = sorted((key, value) for key, value in rows.items() if low <= key < high)
-    assert list(backend.scan(low, high)) == expected
-    assert list(backend.keys(low, high)) == [key for key, _ in expected]
-    assert backend.count(low, high) == len(expected)
-    first = expected[:limit] if limit else expected
-    assert backend.rows(low, high, limit) == first
-    assert backend.values(low, high, limit) == [value for _, value in first]
-    assert backend.count_page(low, high, limit) == (len(first), first[-1][0] if len(first) == limit > 0 else None)
-    view = backend.view()
-    assert list(view.scan(low, high)) == expected
-    assert view.rows(low, high, limit) == first
-    view.close()
+@pytest.fixture
+def backend(engine, tmp_path):
+    with closing(Backend.open(tmp_path / "store", new_engine=engine)) as opened:
+        yield opened
 
 
-def test_a_batch_is_applied_in_order(backend: Backend) -> None:
-    batch = backend.new_batch()
-    batch.put(b"a", b"1")
-    batch.put(b"b", b"1")
-    batch.delete(b"a")
-    batch.put(b"c", b"1")
-    batch.delete_range(b"b", b"d")
-    batch.put(b"c", b"2")
-    backend.write(batch)
-    assert backend.rows(b"a", b"z") == [(b"c", b"2")]
-    assert backend.get(b"a") is None
-    assert backend.get_many([b"a", b"c"]) == [None, b"2"]
-
-
-def test_a_view_does_not_see_later_writes(backend: Backend) -> None:
-    """A view is a read snapshot of RocksDB. It also survives a flush and a compaction in the middle of a scan."""
-    before = {b"%04d" % number: b"old" for number in range(700)}
-    put_rows(backend, before)
-    view = backend.view()
-    scan = view.scan(b"", b"R")
-    assert next(scan) == (b"0000", b"old")
-    put_rows(backend, {b"%04d" % number: b"new" for number in range(300, 900)})
-    batch = backend.new_batch()
-    batch.delete_range(b"0001", b"0300")
-    backend.write(batch)
-    backend.flush()
-    backend.compact(b"", b"\xff")
-    assert view.get(b"0500") == b"old"
-    assert view.get(b"0800") is None
-    assert view.rows(b"0100", b"0102") == [(b"0100", b"old"), (b"0101", b"old")]
-    assert [(b"0000", b"old"), *scan] == list(before.items())
-    assert backend.get(b"0500") == b"new"
-    view.close()
-    with pytest.raises(AssertionError, match="closed"):
-        view.get(b"0500")
-
-
-def test_a_view_is_read_in_chunks(backend: Backend) -> None:
-    """Chunks are limited by rows or bytes, and other reads are allowed between them."""
-    content = {b"%02d" % number: bytes(number) for number in range(20)}
-    put_rows(backend, content)
-    view = backend.view()
-    found: list[tuple[bytes, bytes]] = []
-    sizes = []
-    low = b"00"
-    while chunk := view.rows(low, b"15", limit=4, limit_bytes=20):
-        found += chunk
-        sizes.append(len(chunk))
-        low = chunk[-1][0] + b"\x00"
-        if len(sizes) % 2:
-            assert view.get(b"18") == bytes(18)
-    assert found == list(content.items())[:15]
-    assert sizes == [4, 4, 3, 2, 2]
-    view.close()
-
-
-def test_a_view_is_read_in_another_thread(backend: Backend) -> None:
-    put_rows(backend, {b"A": b"1"})
-    with ThreadPoolExecutor(1) as pool:
-        view = backend.view()
-        assert pool.submit(lambda: list(view.scan(b"", b"R"))).result() == [(b"A", b"1")]
-        pool.submit(view.close).result()
-
-
-def test_rows_are_durable_after_a_close_or_a_flush(tmp_path: Path) -> None:
-    backend = Backend.open(tmp_path / "store")
+def test_rows_are_durable_after_a_close_or_a_flush(engine, tmp_path: Path) -> None:
+    backend = Backend.open(tmp_path / "store", new_engine=engine)
     put_rows(backend, {b"a": b"1"})
     assert backend.size_bytes() > 0
     backend.flush()
@@ -137,10 +48,10 @@ def test_rows_are_durable_after_a_close_or_a_flush(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_a_store_open_in_another_process_is_refused(tmp_path: Path, backend: Backend) -> None:
+def test_a_store_open_in_another_process_is_refused(engine, tmp_path: Path, backend: Backend) -> None:
     script = f"from dualmode.storage.backend import Backend; Backend.open({str(tmp_path / 'store')!r})"
     child = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, timeout=60, check=False)
-    assert "another process is using this data directory" in child.stderr
+    assert "InUseError" in child.stderr
 
 
 def test_reading_a_missing_store_fails_without_creating_it(tmp_path: Path) -> None:
@@ -149,237 +60,88 @@ def test_reading_a_missing_store_fails_without_creating_it(tmp_path: Path) -> No
     assert not (tmp_path / "missing").exists()
 
 
-def test_an_unusable_store_path_is_refused(tmp_path: Path) -> None:
+def test_an_unusable_store_path_is_refused(engine, tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(b"")
     with pytest.raises(StorageError, match="cannot open the store in"):
-        Backend.open(tmp_path / "file")
+        Backend.open(tmp_path / "file", new_engine=engine)
     with pytest.raises(StorageError, match="cannot open the store in"):
-        Backend.open(tmp_path / "no" / "parent")
+        Backend.open(tmp_path / "no" / "parent", new_engine=engine)
 
 
-# --- Corruption ---
-
-
-def largest_table(directory: Path) -> Path:
-    return max(directory.glob("*.sst"), key=lambda path: path.stat().st_size)
-
-
-def open_damaged_store(directory: Path) -> Backend:
-    """Create a store of 3,000 rows and overwrite some bytes in the middle of its only table file."""
-    backend = Backend.open(directory)
-    put_rows(backend, {b"%06d" % number: b"%06d" % number * 30 for number in range(3000)})
-    backend.flush()
-    backend.close()
-    table = largest_table(directory)
-    content = bytearray(table.read_bytes())
-    content[len(content) // 3 : len(content) // 3 + 8] = b"\xff" * 8
-    table.write_bytes(content)
-    return Backend.open(directory)
-
-
-def test_a_damaged_block_is_an_error_and_never_a_partial_result(tmp_path: Path) -> None:
-    backend = open_damaged_store(tmp_path / "store")
-    low, high = b"", b"R"
-    view = backend.view()
-    for read in (
-        lambda: list(backend.scan(low, high)),
-        lambda: list(backend.keys(low, high)),
-        lambda: backend.count(low, high),
-        lambda: backend.count_page(low, high, 2500),
-        lambda: backend.rows(low, high),
-        lambda: backend.values(low, high),
-        lambda: backend.values(low, high, row_of=lambda value: value[:6]),
-        lambda: backend.values(low, high, 2500, row_of=lambda value: value[:6]),
-        lambda: backend.get_many([b"%06d" % number for number in range(3000)]),
-        lambda: [backend.get(b"%06d" % number) for number in range(3000)],
-        lambda: [backend.get_once(b"%06d" % number) for number in range(3000)],
-        lambda: [view.get(b"%06d" % number) for number in range(3000)],
-        lambda: list(view.scan(low, high)),
-        lambda: list(backend.view((low, high)).scan(low, high)),
-        lambda: backend.view((low, high)).rows(low, high, 3000),
-    ):
-        with pytest.raises(CorruptionError, match="checksum") as raised:
-            read()
-        assert "restore the newest backup" in str(raised.value)
-    assert backend.get(b"000000") == b"000000" * 30
-    backend.close()
-
-
-def test_corruption_found_in_another_thread_is_raised_by_the_next_recovery_check(tmp_path: Path) -> None:
-    """The member polls `has_recovered`, which raises any fatal error that another thread has recorded."""
-    backend = open_damaged_store(tmp_path / "store")
-    assert backend.has_recovered
-    with ThreadPoolExecutor(1) as pool:
-        assert pool.submit(backend.view().rows, b"", b"R").exception()
-    with pytest.raises(CorruptionError, match=largest_table(tmp_path / "store").name):
-        assert backend.has_recovered
-    backend.close()
-
-
-def test_corruption_found_by_a_rocksdb_compaction_is_not_mistaken_for_a_full_disk(tmp_path: Path) -> None:
-    backend = open_damaged_store(tmp_path / "store")
-    for operation in (lambda: backend.compact(b"", b"R"), lambda: backend.has_recovered, backend.flush):
-        with pytest.raises(CorruptionError, match=largest_table(tmp_path / "store").name):
-            operation()
-    with suppress(CorruptionError):
-        backend.close()
-
-
-def test_no_store_is_created_over_the_table_files_of_another(tmp_path: Path) -> None:
-    open_damaged_store(tmp_path / "store").close()
-    (tmp_path / "store" / "CURRENT").unlink()
-    before = sorted(os.listdir(tmp_path / "store"))
-    with pytest.raises(CorruptionError, match="CURRENT: the file is missing"):
-        Backend.open(tmp_path / "store")
-    assert sorted(os.listdir(tmp_path / "store")) == before
-
-
-@pytest.mark.skipif(sys.platform != "linux" or os.geteuid() != 0, reason="needs root on Linux to change the real user")
-def test_no_store_is_created_over_one_that_the_real_user_cannot_see(tmp_path: Path) -> None:
-    """RocksDB looks for CURRENT with access(2), which checks the real user, but writes as the effective one."""
-    backend = Backend.open(tmp_path / "store")
-    put_rows(backend, {b"R1": b"value"})
-    backend.close()
-    os.setresuid(999, 0, 0)
-    try:
-        with pytest.raises(StorageError):
-            Backend.open(tmp_path / "store")
-    finally:
-        os.setresuid(0, 0, 0)
-    backend = Backend.open(tmp_path / "store")
-    assert dict(backend.scan(b"R", b"S")) == {b"R1": b"value"}
-    backend.close()
-
-
-def test_a_missing_blob_file_is_detected_when_the_store_is_opened(tmp_path: Path) -> None:
-    backend = Backend.open(tmp_path / "store")
-    put_rows(backend, {b"R1": bytes(20_000)})
-    backend.close()
-    next((tmp_path / "store").glob("*.blob")).unlink()
-    with pytest.raises(CorruptionError, match="blob files hold 0 of"):
-        Backend.open(tmp_path / "store")
-
-
-# --- Resources ---------------------------------------------------------------------------------------------------
-
-
-def test_compacting_reclaims_blob_files_that_hold_one_live_value(backend: Backend) -> None:
-    for number in range(8):
-        put_rows(backend, {b"R%d-live" % number: os.urandom(20_000), b"R%d-dead" % number: os.urandom(500_000)})
-        backend.flush()
-    batch = backend.new_batch()
-    for number in range(8):
-        batch.delete(b"R%d-dead" % number)
-    backend.write(batch)
-    backend.compact(b"R", b"S")
-    assert sum(path.stat().st_size for path in backend.directory.glob("*.blob")) < 200_000
-    assert backend.count(b"R", b"S") == 8
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(("descriptor_limit", "open_files"), [(1024, MIN_STORE_OPEN_FILES), (1280, 128)])
-def test_the_files_that_stay_open_depend_on_the_descriptor_limit(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, descriptor_limit: int, open_files: int
-) -> None:
-    """RocksDB keeps about `open_files` of its more than 200 files open, given RLIMIT_NOFILE of `descriptor_limit`."""
-    monkeypatch.setattr(resource, "getrlimit", lambda _: (descriptor_limit, descriptor_limit))
-    before = open_descriptor_count()
-    backend = Backend.open(tmp_path / "store")
-    for number in range(100):
-        put_rows(backend, {b"R%03d" % number: bytes(20_000)})
-        backend.flush()
-    assert len(backend.rows(b"R", b"S")) == 100
-    assert len(os.listdir(backend.directory)) > 200
-    assert open_files - 15 <= open_descriptor_count() - before <= open_files + 10
-    backend.close()
-
-
-def test_table_files_are_copied_where_they_cannot_be_linked(backend: Backend, tmp_path: Path) -> None:
-    class WithoutLinks:
-        def __init__(self, family: Any) -> None:
-            self.family, self.has_tried = family, False
-
-        def ingest_external_file(self, paths: list[str], options: object) -> None:
-            if not self.has_tried:
-                self.has_tried = True
-                raise Exception(f"IO error: while link file to x.sst: {paths[0]}: Operation not permitted")
-            self.family.ingest_external_file(paths, options)
-
-    table = TableFiles(tmp_path, "rows")
-    table.put_all([(b"K1", b"ingested")])
-    table.finish()
-    database: Any = backend._database
-    database._main = WithoutLinks(database._main)
-    backend.ingest([], table.paths)
-    database._main = database._main.family
-    assert backend.get(b"K1") == b"ingested"
-    assert not table.paths[0].exists()
-
-
-def test_the_fast_path_of_values_returns_the_same_as_the_plain_scan(tmp_path: Path) -> None:
-    """`row_of` derives a row's key from its value, which enables the fast path."""
-    backend = Backend.open(tmp_path / "store")
-    rows = {b"%02d" % number: b"%02d" % number for number in range(20)}
-    put_rows(backend, rows)
-    for low, high in ((b"", b"R"), (b"05", b"05"), (b"05", b"08"), (b"19", b"99"), (b"30", b"99")):
-        for limit in (0, 1, 3, 100, 2**63):
-            found = backend.values(low, high, limit, row_of=lambda value: value)
-            assert found == backend.values(low, high, limit)
-    backend.close()
-
-
-def test_a_missing_sst_file_is_detected_when_the_store_is_opened(tmp_path: Path) -> None:
-    backend = Backend.open(tmp_path / "store")
-    put_rows(backend, {b"a": b"1"})
-    backend.flush()
-    backend.close()
-    largest_table(tmp_path / "store").unlink()
-    with pytest.raises(StorageError, match="restore the newest backup"):
-        Backend.open(tmp_path / "store")
-
-
-def test_creating_a_store_syncs_its_parent_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_creating_a_store_syncs_its_parent_directory(engine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     synced, fsync = set(), os.fsync
     monkeypatch.setattr(os, "fsync", lambda descriptor: (fsync(descriptor), synced.add(os.fstat(descriptor).st_ino)))
-    Backend.open(tmp_path / "store").close()
+    Backend.open(tmp_path / "store", new_engine=engine).close()
     assert tmp_path.stat().st_ino in synced
 
 
 @pytest.mark.slow
-def test_a_store_on_a_small_disk_recovers_automatically_from_a_full_disk(tmp_path: Path) -> None:
+def test_a_store_on_a_small_disk_recovers_automatically_from_a_full_disk(engine, tmp_path: Path) -> None:
     """The assertions are in a child program, which mounts a 100 MB file system and fills it."""
-    run_with_own_mounts("tests.storage.on_a_small_disk", tmp_path)
+    run_with_own_mounts("tests.storage.on_a_small_disk", tmp_path, engine)
 
 
-@pytest.mark.parametrize("limit", [16, 512])
-def test_pages_of_records_bypass_the_block_cache(backend: Backend, limit: int) -> None:
-    """A watch reads a large revision in pages, which would evict the history rows that it needs for previous values."""
-    batch = backend.new_batch()
-    for number in range(limit):
-        batch.put(b"R%04d" % number, bytes(4096))
-    backend.write(batch)
-    backend.flush()
-    before = backend._database.property_int_value("rocksdb.block-cache-usage")
-    assert len(backend.rows(b"R", b"S", limit)) == limit
-    assert backend._database.property_int_value("rocksdb.block-cache-usage") - before < limit * 1024
+def assert_consistent(store: Store) -> None:
+    """Check that all counters and rows belong to the same apply batch."""
+    backend, state = store.backend, store.state
+    records = list(backend.scan(rows.REVISION, rows.REVISION_END))
+    assert len(records) == state.record_count
+    assert sum(len(row) - 1 + len(kv) + rows.RECORD_OVERHEAD_BYTES for row, kv in records) == state.record_bytes
+    assert len(list(backend.keys(rows.HISTORY, rows.HISTORY_END))) == len(records)
+    newest: dict[bytes, bytes] = {}
+    for row, kv in records:
+        if len(row) == rows.PUT_REVISION_ROW_BYTES:
+            newest[rows.HEAD + keyvalue.key_of(kv)] = kv
+        else:
+            newest.pop(rows.HEAD + keyvalue.key_of(kv), None)
+    assert dict(backend.scan(rows.HEAD, rows.HEAD_END)) == newest
+    if records:
+        assert rows.revision_of(records[-1][0])[0] == state.revision
 
 
-def walked_keys(backend: Backend, low: bytes, high: bytes) -> Iterator[bytes]:
-    """Return the keys from the binding's iterator in a walked view, which reads one row at a time here."""
-    walk = backend.view((low, high))._walk
-    return (key for _ in range(3) for key, _ in walk.take(1, 100))
+@pytest.mark.slow
+def test_records_and_their_indexes_are_consistent_after_any_kill(engine, tmp_path: Path) -> None:
+    Backend.open(tmp_path / "store", new_engine=engine).close()
+    rng = Random(1)
+    revision = 0
+    for kill in range(KILLS):
+        command = [sys.executable, "-m", "tests.storage.killed_writer", str(tmp_path / "store"), str(kill)]
+        with subprocess.Popen(command, stdout=subprocess.PIPE) as writer:
+            assert writer.stdout is not None
+            assert writer.stdout.readline() == b"started\n"
+            time.sleep(rng.uniform(0.05, 0.5))  # kill at a random point
+            writer.kill()
+        store = Store(Backend.open(tmp_path / "store"))
+        assert_consistent(store)
+        assert store.revision >= revision
+        revision = store.revision
+        store.backend.close()
+    assert revision > KILLS
 
 
-@pytest.mark.parametrize(
-    "read",
-    [Backend.keys, lambda *arguments: (key for key, _ in Backend.scan(*arguments)), walked_keys],
-    ids=["keys", "scan", "walk"],
-)
-def test_a_lazy_read_keeps_its_upper_bound_alive(backend: Backend, read: Callable[..., Iterator[bytes]]) -> None:
-    """The binding only points to the bound's bytes. Had they been freed, new objects would overwrite them."""
-    put_rows(backend, dict.fromkeys((b"K0", b"K1", b"K3"), b""))
-    size_bytes = 300  # unlike the objects that the reads allocate
-    keys = read(backend, b"K", b"K2".ljust(size_bytes))
-    assert next(keys) == b"K0"
-    _overwriting = [b"K9".ljust(size_bytes) for _ in range(1000)]
-    assert list(keys) == [b"K1"]
+def test_an_open_view_keeps_only_the_rows_that_it_sees_on_disk(backend):
+    def overwrite():
+        content = {b"K%03d" % number: os.urandom(2000) for number in range(500)}
+        put_rows(backend, content)
+        backend.flush()
+        return content
+
+    seen, view = overwrite(), backend.view()
+    for _ in range(10):
+        overwrite()
+    backend.compact(b"K", b"L")
+    assert disk_bytes(backend) < 3_000_000
+    assert dict(view.scan(b"K", b"L")) == seen
+    view.close()
+    delete_range(backend, b"K", b"L")
+    backend.compact(b"K", b"L")
+    assert disk_bytes(backend) < 500_000
+
+
+def test_a_path_may_contain_the_special_characters_of_a_url(engine, tmp_path):
+    directory = tmp_path / "z\N{LATIN SMALL LETTER U WITH DIAERESIS}rich ?mode=memory#%41"
+    with closing(Backend.open(directory, new_engine=engine)) as backend:
+        put_rows(backend, {b"K": b"value"})
+    with closing(Backend.open(directory)) as backend:
+        assert (backend.engine_name, backend.get(b"K")) == (engine, b"value")
+    assert list(tmp_path.iterdir()) == [directory]

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from dualmode.config.urls import parse_initial_cluster, parse_urls
 from dualmode.ctl.command_line.commands import Command
-from dualmode.ctl.command_line.flags import UsageError, boolean, number, path, text
+from dualmode.ctl.command_line.flags import Flag, UsageError, boolean, number, path, text
 from dualmode.ctl.errors import CommandError, Exit, bad_arguments, check_count
 from dualmode.ctl.invocation.call import Call
 from dualmode.ctl.invocation.data_dirs import DataDirs
@@ -24,6 +24,7 @@ from dualmode.errors import StorageError
 from dualmode.storage.bbolt.check import check
 from dualmode.storage.bbolt.files import open_mapped
 from dualmode.storage.bbolt.summary import HistoryHash, Summary, hash_history, summarise
+from dualmode.storage.engines import choice
 
 #: Column headings, field names and JSON names. The last of each was added in etcd 3.6.
 _HEADINGS: Final = ("HASH", "REVISION", "TOTAL KEYS", "TOTAL SIZE", "VERSION")
@@ -33,6 +34,20 @@ _JSON: Final = ("hash", "revision", "totalKey", "totalSize", "version")
 #: A larger bump would leave too few 64-bit revisions for later writes.
 _MAX_BUMP: Final = 1 << 62
 _DEFAULT_DATA_DIR: Final = "{name}.etcd"
+
+
+def _parse_engine(name: str) -> str:
+    if name not in choice.NAMES:
+        raise ValueError(f"expected one of {', '.join(choice.NAMES)}")
+    return name
+
+
+_STORAGE_ENGINE: Final = Flag(
+    "storage-engine",
+    _parse_engine,
+    choice.AUTO,
+    "Engine of the new data dir: rocksdb, sqlite, or auto for RocksDB if it is installed.",
+)
 
 
 def format_summary(found: Summary, with_new_columns: bool) -> CommandResult:
@@ -155,11 +170,15 @@ def restore_snapshot(
 
 
 @offline
-def _import(data_dirs: DataDirs, words: tuple[str, ...], wal_dir: Path | None, new_wal_dir: Path | None) -> None:
+def _import(
+    data_dirs: DataDirs, words: tuple[str, ...], wal_dir: Path | None, new_wal_dir: Path | None, storage_engine: str
+) -> None:
     if len(words) != 2:
         raise UsageError("snapshot import takes two arguments: an etcd data dir and the data dir to create")
     etcd_data_dir, data_dir = map(Path, words)
-    imported = data_dirs.import_data_dir(etcd_data_dir, data_dir, wal_dir, new_wal_dir, ProgressPrinter())
+    imported = data_dirs.import_data_dir(
+        etcd_data_dir, data_dir, wal_dir, new_wal_dir, ProgressPrinter(), storage_engine
+    )
     _warn_of_lost_leases(imported.loaded)
     state = imported.loaded.state
     print_status(
@@ -211,6 +230,7 @@ def restore_command(needs_data_dir: bool = False) -> Command:
                 default_path=_DEFAULT_DATA_DIR,
             ),
             path("wal-dir", "WAL directory to create, if it should not be in the data dir.", "output"),
+            _STORAGE_ENGINE,
             text("name", "Name of the restored member.", "default"),
             text(
                 "initial-cluster",
@@ -292,6 +312,7 @@ SNAPSHOT: Final = Command(
             flags=[
                 path("wal-dir", "etcd's WAL directory, if it is not in the data dir."),
                 path("new-wal-dir", "WAL directory to create, if it should not be in the new data dir.", "output"),
+                _STORAGE_ENGINE,
             ],
             help="Convert the data dir of a stopped etcd member, which keeps its identity in the cluster.",
         ),

@@ -19,7 +19,7 @@ class DataDirs(Protocol):
     def restore(self, source: Path, progress: ProgressCallback, **plan: Any) -> Any:
         """Create a data directory from a snapshot.
 
-        `plan` has `raises_term` and the fields of `member.snapshots.restoring.RestorePlan`.
+        `plan` has `raises_term` and the fields of `member.offline.restoring.RestorePlan`.
         """
 
     def import_data_dir(
@@ -29,6 +29,7 @@ class DataDirs(Protocol):
         source_wal_dir: Path | None,
         target_wal_dir: Path | None,
         progress: ProgressCallback,
+        storage_engine: str,
         /,
     ) -> Any:
         """Convert an etcd data directory."""

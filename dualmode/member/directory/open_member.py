@@ -11,7 +11,7 @@ from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from dualmode import limits
+from dualmode import datadir, limits
 from dualmode.api import etcdserverpb
 from dualmode.errors import NoSpaceError, StartError
 from dualmode.member.directory import store_directories
@@ -28,6 +28,7 @@ from dualmode.runtime import log
 from dualmode.runtime.frozen import frozen
 from dualmode.storage.backend import Backend
 from dualmode.storage.directory_lock import DirectoryLock
+from dualmode.storage.engines import choice
 from dualmode.storage.mvcc.store import Store
 from dualmode.storage.mvcc.unpublished import remove_rows_above
 from dualmode.storage.wal import WriteAheadLog
@@ -102,19 +103,23 @@ def open_member(
     lock: DirectoryLock | None = None,
     disk: DiskCalls = KERNEL,
     needs_whole_log: bool = False,
+    new_engine: str = choice.AUTO,
 ) -> OpenMember:
     """Open the member in `member_dir`, creating it from `bootstrap` if it has never run.
 
     `forced_peer_urls` forces a new cluster of only this member, with those peer URLs. That accepts the loss of
     synced writes at the end of the log, unless `needs_whole_log` is set. `lock` is the lock on `member_dir`, if the
-    caller already holds it; it is released on failure and when the member is closed.
+    caller already holds it; it is released on failure and when the member is closed. `new_engine` is used if the
+    member has no store yet.
 
     Raises `StorageError` if the data is damaged, locked or not writable, and `StartError` if `bootstrap` does not
     include this member, the log ends before the store, or a new cluster is forced on a removed member.
     """
     lock = lock or DirectoryLock(member_dir)
     try:
-        return _open(member_dir, wal_dir, bootstrap, forced_peer_urls, segment_bytes, lock, disk, needs_whole_log)
+        return _open(
+            member_dir, wal_dir, bootstrap, forced_peer_urls, segment_bytes, lock, disk, needs_whole_log, new_engine
+        )
     except BaseException:
         lock.release()
         raise
@@ -129,6 +134,7 @@ def _open(
     lock: DirectoryLock,
     disk: DiskCalls,
     needs_whole_log: bool,
+    new_engine: str,
 ) -> OpenMember:
     is_new = not list_segments(wal_dir)
     if is_new:
@@ -147,7 +153,9 @@ def _open(
                 "removed an incomplete write from the end of the write-ahead log; this is normal after a crash",
                 detail=recovered.repaired,
             )
-        backend = Backend.open(directory)
+        engine = choice.engine_of(directory) or choice.resolve(new_engine)
+        datadir.update_marker(member_dir, engine)
+        backend = Backend.open(directory, new_engine=engine)
         on_failure.callback(backend.close)
         store = Store(backend)
         if removed := remove_rows_above(backend, store.revision):

@@ -20,7 +20,8 @@ from dualmode.peer.member import Member
 from dualmode.raft import Entry, EntryType
 from dualmode.runtime import log
 from dualmode.runtime.frozen import frozen
-from dualmode.storage.backend import Backend, has_data_files
+from dualmode.storage.backend import Backend
+from dualmode.storage.engines.choice import engine_of
 from dualmode.storage.failures import CORRUPTION_MARKER, REPLACE_OR_RESTORE, classify, corruption
 from dualmode.storage.mvcc.store import Store
 from dualmode.storage.wal import Recovered, WriteAheadLog
@@ -35,7 +36,7 @@ def check_has_never_run(member_dir: Path, wal_dir: Path) -> None:
     A member that started afresh would accept writes, and lose either those or the earlier ones when its log returns.
     """
     store = store_directories.current(member_dir)
-    if (store / "CURRENT").exists() or has_data_files(store) or (member_dir / data_dir_record.NAME).exists():
+    if engine_of(store) or (member_dir / data_dir_record.NAME).exists():
         raise StorageError(
             f"the write-ahead log is missing from {wal_dir}, but the member in {member_dir} has run before. Check that "
             f"the log's disk is mounted and that --wal-dir is unchanged. If the log is lost: {REPLACE_OR_RESTORE}"
@@ -61,7 +62,7 @@ class StoredState:
     @classmethod
     def read(cls, directory: Path) -> StoredState:
         """Inspect the store without changing it. Raises `StorageError` if it is damaged or unreadable."""
-        if not (directory / "CURRENT").exists() and not has_data_files(directory):
+        if engine_of(directory) is None:
             return cls(directory, False, 0, LogSnapshot())
         backend = Backend.open(directory, read_only=True)
         try:
@@ -115,8 +116,8 @@ class StoredState:
         if applied < reached:
             raise corruption(
                 self.directory,
-                f"the store ends at entry {applied} but had reached entry {reached}: its MANIFEST file is truncated "
-                "or its files come from an older copy",
+                f"the store ends at entry {applied} but had reached entry {reached}: its files are truncated "
+                "or come from an older copy",
             )
         if recovered.last_index < applied and not is_forced:
             raise IncompleteDataError(
@@ -145,7 +146,7 @@ class StoredState:
             )
 
     def _missing(self) -> CorruptionError:
-        return corruption(self.directory / "CURRENT", "the store is missing, but the member has run before")
+        return corruption(self.directory, "the store is missing, but the member has run before")
 
 
 def _is_unused(recovered: Recovered) -> bool:

@@ -5,7 +5,7 @@
     store.incoming-<index>  complete; installed if the log records a snapshot at that index, otherwise deleted
     store.loading           being filled; deleted at start-up
 
-An open store is never renamed, because RocksDB finds its files by path.
+An open store is never renamed, because its engine finds its files by path.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from typing import Final
 from dualmode.runtime import log
 from dualmode.runtime.directories import sync_directory
 from dualmode.storage.backend import Backend
+from dualmode.storage.engines.choice import MAIN_FILES
 from dualmode.storage.failures import classify
 from dualmode.storage.mvcc.store import Store
 from dualmode.storage.wal import WriteAheadLog, read_snapshots
@@ -114,7 +115,7 @@ def _index_of(path: Path) -> int:
 
 
 def _applied_index(directory: Path) -> int:
-    if not (directory / "CURRENT").exists():
+    if not any((directory / name).exists() for name in MAIN_FILES.values()):
         return -1
     backend = Backend.open(directory, read_only=True)
     try:

@@ -197,7 +197,7 @@ class Compactor:
             if not self._wants_rewrite():
                 return
             backend = self._store.backend
-            _log.info("reclaiming the disk space of compacted history", blob_bytes=backend.blob_bytes())
+            _log.info("reclaiming the disk space of compacted history", blob_bytes=backend.manually_compacted_bytes())
             try:
                 await self._run_blocking(partial(backend.compact, *rows.RECORDS))
             except NoSpaceError as error:

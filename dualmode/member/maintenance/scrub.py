@@ -14,7 +14,7 @@ import trio
 from dualmode.errors import StorageError
 from dualmode.runtime import conditions, log
 from dualmode.runtime.conditions import Problem
-from dualmode.storage.engines.rocksdb.options import RECORDS_FROM
+from dualmode.storage.layout import RECORDS_FROM
 from dualmode.storage.mvcc.store import Store
 
 #: The limits of one step, which takes about a millisecond.

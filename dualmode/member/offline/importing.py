@@ -40,7 +40,7 @@ from dualmode.raft import ConfChange, ConfChangeType, Entry, EntryType
 from dualmode.storage.backend import Backend
 from dualmode.storage.bbolt.files import MappedFile, open_mapped
 from dualmode.storage.bbolt.load import EtcdMeta, LoadedDatabase, load
-from dualmode.storage.bbolt.record_tables import RunTables
+from dualmode.storage.engines.choice import AUTO
 from dualmode.storage.mvcc.store import Store
 from dualmode.storage.wal import read_snapshots
 from dualmode.storage.wal.files import segments_from
@@ -66,6 +66,7 @@ def import_data_dir(
     source_wal_dir: Path | None = None,
     target_wal_dir: Path | None = None,
     progress: ProgressCallback = lambda stage, count: None,
+    storage_engine: str = AUTO,
 ) -> Imported:
     """Convert the etcd data directory `source` into the new data directory `target`.
 
@@ -83,8 +84,7 @@ def import_data_dir(
         with creating_member_dir(target, wal_dir) as member_dir:
             index = EtcdMeta.read(mapped.bbolt).consistent_index
             base = find_base(snap_dir, old_wal_dir, index)
-            records = write_records(mapped, member_dir, "importing records", progress)
-            loaded = _make_store(mapped, store_directories.current(member_dir), records, base)
+            loaded = _make_store(mapped, store_directories.current(member_dir), storage_engine, base, progress)
             progress("copying the write-ahead log", None)
             _copy_log(old_wal_dir, wal_dir, base.index)
             # The bootstrap settings are unused because a log exists.
@@ -226,10 +226,12 @@ def check_entries(opened: OpenMember, consistent_index: int) -> int:
     return len(entries)
 
 
-def _make_store(mapped: MappedFile, directory: Path, records: list[RunTables], base: LogSnapshot) -> LoadedDatabase:
-    backend = Backend.open(directory)
+def _make_store(
+    mapped: MappedFile, directory: Path, engine: str, base: LogSnapshot, progress: ProgressCallback
+) -> LoadedDatabase:
+    backend = Backend.open(directory, new_engine=engine)
     try:
-        loaded = load(mapped.bbolt, backend, records)
+        loaded = load(mapped.bbolt, backend, write_records(mapped, backend, "importing records", progress))
         index, term = loaded.meta.consistent_index, loaded.meta.term
         loaded.write_state(backend, index, term)
         store = Store(backend)

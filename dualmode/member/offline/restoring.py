@@ -22,7 +22,6 @@ from dualmode import datadir
 from dualmode.config.option import Mode
 from dualmode.errors import StartError, StorageError
 from dualmode.member.cluster.peer_urls import describe_mismatch, initial_urls_of
-from dualmode.member.directory import store_directories
 from dualmode.member.directory.data_dir_record import new_record, write_record
 from dualmode.member.directory.epoch_record import write_epoch
 from dualmode.member.directory.log_snapshot import LogSnapshot
@@ -35,10 +34,12 @@ from dualmode.peer.member import Member
 from dualmode.raft import HardState, decode_change
 from dualmode.raft.log_end import LogEnd
 from dualmode.runtime.directories import LOST_AND_FOUND, make_private_directory
+from dualmode.storage.backend import Backend
 from dualmode.storage.bbolt.check import check
 from dualmode.storage.bbolt.files import MappedFile, open_mapped
 from dualmode.storage.bbolt.load import LoadedDatabase, load
-from dualmode.storage.bbolt.record_tables import RunTables, write_runs
+from dualmode.storage.bbolt.record_tables import LoadedRun, write_runs
+from dualmode.storage.engines.choice import AUTO
 from dualmode.storage.mvcc.store import Store
 from dualmode.version import ETCD_VERSION
 
@@ -58,6 +59,7 @@ class RestorePlan:
     wal_dir: Path | None = None
     skip_hash_check: bool = False
     bump_revision: int = 0
+    storage_engine: str = AUTO
     keeps_alarms: bool = True
     #: If the snapshot was built from a backup and later changes, that backup's revision. The new cluster's backups name
     #: it, and so supersede its history.
@@ -83,10 +85,11 @@ def restore_snapshot(
             mapped.check_hash()
         check_file(mapped, progress)
         with creating_member_dir(plan.data_dir, wal_dir) as member_dir:
-            records = write_records(mapped, member_dir, "restoring records", progress)
             members = {name: tuple(urls) for name, urls in plan.initial_cluster.items()}
-            opened = open_member(member_dir, wal_dir, Bootstrap(plan.name, members, plan.cluster_token))
+            bootstrap = Bootstrap(plan.name, members, plan.cluster_token)
+            opened = open_member(member_dir, wal_dir, bootstrap, new_engine=plan.storage_engine)
             try:
+                records = write_records(mapped, opened.backend, "restoring records", progress)
                 loaded = _fill(opened, mapped, records, plan)
                 revision = loaded.state.revision
                 record = new_record(revision, is_fresh=True)
@@ -164,20 +167,18 @@ def creating_member_dir(data_dir: Path, wal_dir: Path) -> Iterator[Path]:
         raise
 
 
-def write_records(mapped: MappedFile, member_dir: Path, stage: str, progress: ProgressCallback) -> list[RunTables]:
-    """Convert the file's records into table files for a store that is not open yet. Raises StorageError."""
+def write_records(mapped: MappedFile, backend: Backend, stage: str, progress: ProgressCallback) -> list[LoadedRun]:
+    """Load the file's records into `backend`, and report the progress. Raises StorageError."""
     progress(stage, None)
-    store_dir = store_directories.current(member_dir)
-    store_dir.mkdir(mode=0o700)
-    runs: list[RunTables] = []
-    for run in write_runs(mapped.bbolt, store_dir):
+    runs: list[LoadedRun] = []
+    for run in write_runs(mapped.bbolt, backend):
         runs.append(run)
         if len(runs) > 1:  # Progress is pointless for a single run.
             progress(stage, sum(run.record_count for run in runs))
     return runs
 
 
-def _fill(opened: OpenMember, mapped: MappedFile, records: list[RunTables], plan: RestorePlan) -> LoadedDatabase:
+def _fill(opened: OpenMember, mapped: MappedFile, records: list[LoadedRun], plan: RestorePlan) -> LoadedDatabase:
     loaded = load(mapped.bbolt, opened.backend, records, plan.bump_revision)
     log = opened.raft_storage
     entries = log.entries(log.first_index(), log.last_index() + 1)

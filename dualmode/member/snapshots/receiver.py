@@ -34,6 +34,7 @@ from dualmode.runtime import log
 from dualmode.runtime.directories import sync_directory
 from dualmode.runtime.waking import WakeUp
 from dualmode.storage.backend import Backend
+from dualmode.storage.engines.choice import AUTO
 from dualmode.storage.mvcc.store import Store
 
 #: The delay before opening a received store is retried on a full disk.
@@ -121,7 +122,8 @@ class SnapshotReceiver:
         await self._run_blocking(store_directories.drop_older, self._member_dir, applied_index)
         if index > applied_index:
             _log.info("loading a snapshot from the leader", snapshot_index=index)
-            await self._run_blocking(make_incoming, self._member_dir, snapshot, file, terms)
+            engine = self._replica.store.backend.engine_name
+            await self._run_blocking(make_incoming, self._member_dir, snapshot, file, terms, engine)
 
     async def install(self, ready: Ready, snapshot: Snapshot) -> None:
         """Record the snapshot that Raft accepted in the log, then replace the store. Raises `StorageError`."""
@@ -180,7 +182,7 @@ def _delete(replaced: Backend) -> None:
     shutil.rmtree(replaced.directory, ignore_errors=True)
 
 
-def make_incoming(member_dir: Path, snapshot: Snapshot, file: Path, terms: bytes = b"") -> None:
+def make_incoming(member_dir: Path, snapshot: Snapshot, file: Path, terms: bytes = b"", engine: str = AUTO) -> None:
     """Create the complete store for `snapshot` atomically. Runs in a thread; raises `StorageError`.
 
     `terms` is the sender's list from `term_starts.read`.
@@ -190,7 +192,7 @@ def make_incoming(member_dir: Path, snapshot: Snapshot, file: Path, terms: bytes
     shutil.rmtree(loading, ignore_errors=True)
     try:
         if not incoming.exists():
-            _fill(loading, snapshot, file, terms)
+            _fill(loading, snapshot, file, terms, engine)
             loading.rename(incoming)
         # Also for a snapshot that is sent again, because the earlier attempt may have failed at this step.
         sync_directory(member_dir)
@@ -200,7 +202,7 @@ def make_incoming(member_dir: Path, snapshot: Snapshot, file: Path, terms: bytes
         shutil.rmtree(loading, ignore_errors=True)
 
 
-def _fill(directory: Path, snapshot: Snapshot, file: Path, terms: bytes) -> None:
+def _fill(directory: Path, snapshot: Snapshot, file: Path, terms: bytes, engine: str) -> None:
     from dualmode.storage.bbolt.check import check  # Imported late: few members ever receive a snapshot.
     from dualmode.storage.bbolt.files import open_mapped
     from dualmode.storage.bbolt.load import load
@@ -208,7 +210,7 @@ def _fill(directory: Path, snapshot: Snapshot, file: Path, terms: bytes) -> None
     metadata = snapshot.metadata
     with open_mapped(file) as mapped:
         check(mapped.bbolt)
-        backend = Backend.open(directory)
+        backend = Backend.open(directory, new_engine=engine)
         try:
             loaded = load(mapped.bbolt, backend)
             # The database may be ahead of the snapshot's index. Entries that it already contains are skipped later.

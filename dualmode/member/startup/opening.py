@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 import trio
 
 from dualmode.config.option import Mode
@@ -44,8 +46,9 @@ async def open_data(
     wanted_bytes = settings.wal_segment_bytes
     size = max(wanted_bytes, WAL_SMALLEST_SEGMENT_BYTES) if wanted_bytes else segment_bytes(wal_dir)
     arguments = (settings.member_dir, wal_dir, bootstrap, forced_peer_urls, size, lock)
+    open_it = partial(open_member, *arguments, new_engine=settings.storage_engine)
     # Verifying a store can take minutes, during which an unattended member responds to its liveness probe.
-    member = await trio.to_thread.run_sync(open_member, *arguments) if cluster.unattended else open_member(*arguments)
+    member = await trio.to_thread.run_sync(open_it) if cluster.unattended else open_it()
     try:
         if record.is_fresh:
             await check_is_restored_with_others(member.member_id, Membership(member.store).members(), client)

@@ -99,6 +99,7 @@ class Restorer:
             token,
             members[name],
             bump_revision=bump,
+            storage_engine=self._settings.storage_engine,
             keeps_alarms=False,
             backup_revision=backup.revision or state.entry.record.revision,
         )

@@ -1,6 +1,6 @@
 """Fill an empty store from etcd's buckets.
 
-The bucket `key` is converted into table files (`record_tables.py`). The file does not list the keys of each lease, so
+The bucket `key` is converted in sorted runs (`record_tables.py`). The file does not list the keys of each lease, so
 they are derived from each key's latest record, as etcd does at start-up.
 """
 
@@ -14,7 +14,7 @@ from dualmode.errors import StorageError
 from dualmode.storage.backend import Backend
 from dualmode.storage.bbolt.reader import BboltFile
 from dualmode.storage.bbolt.record_notes import NotesFile, NotesReader
-from dualmode.storage.bbolt.record_tables import RunTables, write_runs
+from dualmode.storage.bbolt.record_tables import LoadedRun, write_runs
 from dualmode.storage.bbolt.summary import revision_of
 from dualmode.storage.leases import decode_lease
 from dualmode.storage.mvcc import keyvalue, large_records, rows
@@ -78,11 +78,11 @@ class LoadedDatabase:
 
 
 def load(
-    file: BboltFile, backend: Backend, records: Iterable[RunTables] | None = None, bump_revision: int = 0
+    file: BboltFile, backend: Backend, records: Iterable[LoadedRun] | None = None, bump_revision: int = 0
 ) -> LoadedDatabase:
     """Write all rows except the state row, which the caller writes last with `LoadedDatabase.write_state`.
 
-    `records` is the bucket `key`, if it has already been converted. `bump_revision` increases the latest revision and
+    `records` is from `write_runs`, if the caller has called that. `bump_revision` increases the latest revision and
     marks it as compacted, so that no client resumes from a revision before the restore. Raises `StorageError` for
     records that etcd could not have written.
     """
@@ -92,8 +92,7 @@ def load(
     writer = _BatchWriter(backend)
     newest = 0
     notes: list[NotesFile] = []
-    for run in write_runs(file, backend.directory) if records is None else records:
-        backend.ingest(run.records, run.others)
+    for run in write_runs(file, backend) if records is None else records:
         newest = run.newest
         notes.append(run.notes)
         state.record_count += run.record_count

@@ -1,6 +1,6 @@
-"""Convert etcd's records into RocksDB table files, one run of records at a time.
+"""Convert etcd's records into a store's rows, one run of records at a time.
 
-The store ingests the runs in order. One process converts them all, because each further one would add about 80 MB of
+The store loads the runs in order. One process converts them all, because each further one would add about 80 MB of
 memory.
 """
 
@@ -9,17 +9,16 @@ from __future__ import annotations
 from array import array
 from collections.abc import Iterator
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Final
 
 from dualmode.errors import StorageError
 from dualmode.runtime.varints import varint
+from dualmode.storage.backend import Backend
 from dualmode.storage.bbolt.leaf_reader import Data, LeafLocation, read_leaf
 from dualmode.storage.bbolt.reader import BboltFile
 from dualmode.storage.bbolt.record_notes import NOTE, NotesFile
 from dualmode.storage.bbolt.summary import are_puts, revision_of
-from dualmode.storage.engines.rocksdb.options import LARGE_RECORD_BYTES
-from dualmode.storage.engines.rocksdb.table_files import TableFiles
+from dualmode.storage.layout import LARGE_RECORD_BYTES
 from dualmode.storage.mvcc import keyvalue, large_records, rows
 from dualmode.storage.mvcc.digest import checksum_of
 
@@ -147,21 +146,19 @@ def _revision_mismatch(name: bytes, record: bytes) -> StorageError:
 
 
 @dataclass(frozen=True, slots=True)
-class RunTables:
-    """The table files and counters of one converted run."""
+class LoadedRun:
+    """The notes and counters of one run that the store has loaded."""
 
-    records: list[Path]
-    others: list[Path]
     notes: NotesFile
     record_count: int
     record_bytes: int
     newest: int  # The main revision of the last record.
 
 
-def write_runs(file: BboltFile, directory: Path, max_records: int = RESTORE_RUN_RECORDS) -> Iterator[RunTables]:
-    """Lazily convert one run after another into table files in `directory`. Raises `StorageError`."""
+def write_runs(file: BboltFile, backend: Backend, max_records: int = RESTORE_RUN_RECORDS) -> Iterator[LoadedRun]:
+    """Lazily load one run after another into `backend`. Raises `StorageError`."""
     for number, locations in enumerate(_runs(file, max_records)):
-        yield _write_run(file.data, locations, directory, number)
+        yield _write_run(file.data, locations, backend, number)
 
 
 def _runs(file: BboltFile, max_records: int) -> Iterator[list[LeafLocation]]:
@@ -178,25 +175,11 @@ def _runs(file: BboltFile, max_records: int) -> Iterator[list[LeafLocation]]:
         yield run
 
 
-def _write_run(data: Data, locations: list[LeafLocation], directory: Path, number: int) -> RunTables:
+def _write_run(data: Data, locations: list[LeafLocation], backend: Backend, number: int) -> LoadedRun:
     records = RecordRows(data)
-    revisions, history, heads = (
-        TableFiles(directory, f"{number}-{kind}") for kind in ("revisions", "history", "heads")
-    )
-    for location in locations:
-        revisions.put_all(records.take(location))
-    revisions.finish()
-    history.put_all(records.history())
-    history.finish()
-    heads.put_all(records.heads(with_deletions=number > 0))
-    heads.finish()
-    notes = NotesFile(directory / f"{number}.notes", records.last_revision)
+    backend.load(map(records.take, locations))
+    backend.load([records.history()])
+    backend.load([records.heads(with_deletions=number > 0)])
+    notes = NotesFile(backend.directory / f"{number}.notes", records.last_revision)
     notes.write(records.notes())
-    return RunTables(
-        revisions.paths,
-        [*history.paths, *heads.paths],
-        notes,
-        records.record_count,
-        records.record_bytes,
-        records.last_revision[0],
-    )
+    return LoadedRun(notes, records.record_count, records.record_bytes, records.last_revision[0])

@@ -32,7 +32,7 @@ from typing import Final
 
 from dualmode.api.key_range import prefix_end
 from dualmode.storage.backend import Backend
-from dualmode.storage.engines.rocksdb.batch import Batch
+from dualmode.storage.engines.interface import Batch
 from dualmode.storage.mvcc import keyvalue, rows
 from dualmode.storage.mvcc.rows import StoreState
 from dualmode.storage.mvcc.survivors import UNKNOWN, Survivor, Survivors
@@ -156,7 +156,7 @@ class Compaction:
         RocksDB schedules its work by the size of table files, so it can overlook any amount of garbage in blob files.
         """
         allowed_bytes = self._state.record_bytes * 3 // 2 + self._bounds.garbage_bytes
-        return self._backend.blob_bytes() > allowed_bytes and free_bytes() > allowed_bytes
+        return self._backend.manually_compacted_bytes() > allowed_bytes and free_bytes() > allowed_bytes
 
     @property
     def position(self) -> int:

@@ -178,7 +178,7 @@ def has_changed_since(backend: Backend, low: bytes, high: bytes | None, revision
     end = rows.HISTORY_END if high is None else rows.history_prefix(high)
     settled = b""  # the last key whose newest version was checked
     while position < end:
-        chunk = backend.first_keys(position, end, _CHUNK_ROWS)
+        chunk = backend.keys(position, end, _CHUNK_ROWS)
         for row in chunk:
             if row[:-_REVISION_BYTES] != settled:
                 if row[-_REVISION_BYTES:] < tail:

@@ -17,7 +17,7 @@ from typing import Final
 import google_crc32c
 
 from dualmode.storage.backend import Reader
-from dualmode.storage.engines.rocksdb.options import LARGE_RECORD_BYTES
+from dualmode.storage.layout import LARGE_RECORD_BYTES
 from dualmode.storage.mvcc import keyvalue, rows
 
 _MARK: Final = 0

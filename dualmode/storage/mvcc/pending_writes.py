@@ -5,8 +5,9 @@ from __future__ import annotations
 from bisect import bisect_left, insort
 from collections.abc import Iterator
 
-from dualmode.storage.backend import Backend, first
+from dualmode.storage.backend import Backend
 from dualmode.storage.changed_rows import merge
+from dualmode.storage.read_limits import first
 
 
 class PendingRows:

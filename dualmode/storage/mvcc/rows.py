@@ -26,8 +26,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from dualmode.errors import CorruptionError, StorageError
-from dualmode.storage.engines.rocksdb.migration import FORMAT, STATE_ROW
 from dualmode.storage.failures import REPLACE_OR_RESTORE
+from dualmode.storage.layout import FORMAT, STATE_ROW
 
 #: The buckets that etcd 3.5 creates at start-up, in the order in which it writes and hashes them.
 ETCD_BUCKETS: Final = (

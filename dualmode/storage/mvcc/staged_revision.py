@@ -280,7 +280,7 @@ class StagedRevision:
         #: The head rows in [run_low, run_high) all belong to the lease. `run_high` is empty if there is no such run.
         run_low, run_high = b"", b""
         while True:
-            page = backend.first_keys(position, end, self._page_rows)
+            page = backend.keys(position, end, self._page_rows)
             if not page:
                 break
             position = page[-1] + b"\0"
@@ -289,7 +289,7 @@ class StagedRevision:
             if len(heads) < len(keys):
                 raise backend.report_corruption(f"a key that is attached to lease {lease:x} is missing")
             low, high = rows.HEAD + keys[0], rows.HEAD + keys[-1] + b"\0"
-            if run_high and not (are_adjacent and backend.first_keys(run_high, high, 1) == [low]):
+            if run_high and not (are_adjacent and backend.keys(run_high, high, 1) == [low]):
                 self.batch.delete_range(run_low, run_high)
                 run_high = b""
             if run_high:

@@ -26,8 +26,8 @@ from dualmode.errors import NoSpaceError
 from dualmode.runtime.varints import varint
 from dualmode.storage.backend import Backend
 from dualmode.storage.changed_rows import PostponedRows
-from dualmode.storage.engines.rocksdb.batch import Batch
-from dualmode.storage.engines.rocksdb.options import BLOB_BYTES, LARGE_RECORD_BYTES
+from dualmode.storage.engines.interface import Batch
+from dualmode.storage.layout import BLOB_BYTES, LARGE_RECORD_BYTES
 from dualmode.storage.leases import Leases
 from dualmode.storage.mvcc import changes, history, keyvalue, large_records, past_ranges, rows
 from dualmode.storage.mvcc.budget import NO_BUDGET, ApplyBudget, Meter, OverBudgetError
@@ -579,11 +579,9 @@ class Store:
         digest.add(staged.digest.value)
         if self.digest.is_complete:
             staged.batch.put(rows.DIGEST, digest.encode(after.revision))
+        staged.batch.note_deleted_rows(rows.HEAD + staged.low, staged.count)
         self.backend.write(staged.batch)
         self.digest.value = digest.value
-        if staged.batch.range_deletions:
-            self.backend.flushing.tombstones.note_range_deletion(rows.HEAD + staged.low, staged.count)
-        self.backend.flushing.note_range_deletions(staged.batch.range_deletions)
         state.applied_index, state.applied_term, state.revision = applied_index, applied_term, after.revision
         state.record_count, state.record_bytes = after.record_count, after.record_bytes
         if not staged.count:

@@ -16,6 +16,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.interop]
 
 
 @pytest.mark.full
+@pytest.mark.rocksdb
 def test_a_follower_with_a_flipped_bit_exits_and_the_cluster_continues(tmp_path: Path) -> None:
     value = Random(1).randbytes(20_000)
     with secure_cluster(tmp_path) as cluster:

@@ -1,23 +1,27 @@
-"""An in-memory replacement for RocksDB on a simulated machine.
+"""The storage engine of a simulated machine: a map in memory that keeps the contract of `engines/interface.py`.
 
-It keeps RocksDB's guarantees: a batch is atomic, and a crash leaves a prefix of the batches that includes at least the
-last flush. It also flushes spontaneously, as RocksDB does when a memtable is full.
+It fails as RocksDB does, and is driven by RocksDB's real flush policy. It also flushes spontaneously, as an engine does
+when its memtable is full.
 """
 
 from __future__ import annotations
 
 import errno
-import pickle
 from bisect import bisect_left, insort
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
+from itertools import chain
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
+from unittest.mock import patch
 
 import trio
 
-from dualmode.storage import backend
-from dualmode.storage.engines.rocksdb import table_files
+from dualmode.storage.engines import choice
+from dualmode.storage.engines.interface import Change, Row
+from dualmode.storage.engines.rocksdb.memtable_flushing import FlushControl
+from dualmode.storage.failures import FailureLatch
+from dualmode.storage.read_limits import first, take_rows, take_values
 from tests.campaigns.sim.files import Directory, File
 from tests.campaigns.sim.system_calls import place
 
@@ -40,18 +44,14 @@ class _State(NamedTuple):
 
 
 class Batch(list[tuple[str, bytes, bytes]]):
-    """See `dualmode.storage.engines.rocksdb.batch`."""
-
-    #: This database leaves no tombstones.
-    sampled_deletions = ()
+    """See `interface.Batch`."""
 
     @property
     def rows(self) -> Batch:
         return self
 
-    @property
-    def range_deletions(self) -> int:
-        return sum(kind == "delete_range" for kind, _, _ in self)
+    def note_deleted_rows(self, low: bytes, count: int) -> None:
+        """Ignore the hint, because this map leaves no tombstones."""
 
     def put(self, key: bytes, value: bytes) -> None:
         self.append(("put", key, value))
@@ -70,85 +70,10 @@ class Batch(list[tuple[str, bytes, bytes]]):
         return sum(len(key) + len(value) for _, key, value in self)
 
 
-class ReadOptions:
-    """A stand-in for rocksdict.ReadOptions, which affect only disk access."""
-
-    def set_iterate_upper_bound(self, _: bytes) -> None: ...
-
-    def fill_cache(self, _: bool) -> None: ...
-
-    def set_readahead_size(self, _: int) -> None: ...
-
-
-class Table:
-    """A stand-in for rocksdict.SstFileWriter."""
-
-    def __init__(self, _: None) -> None:
-        self._rows: list[tuple[bytes, bytes | None]] = []
-
-    def open(self, path: str) -> None:
-        self._files, self._names = place(path)
-        with _as_rocksdb_errors():
-            self._files.make(self._names, File())
-
-    def __delitem__(self, key: bytes) -> None:
-        self[key] = None
-
-    def __setitem__(self, key: bytes, value: bytes | None) -> None:
-        assert not self._rows or self._rows[-1][0] < key, "rows must be added in key order"
-        self._rows.append((key, value))
-
-    def file_size(self) -> int:
-        return len(self._rows) * _ROW_BYTES
-
-    def finish(self) -> None:
-        file = self._files.find(self._names)
-        assert isinstance(file, File)
-        with _as_rocksdb_errors():
-            self._files.will_change(needs_space=True)
-            file.write(pickle.dumps(self._rows), 0)
-            self._files.sync(file)
-
-
-@contextmanager
-def _as_rocksdb_errors() -> Iterator[None]:
-    """Convert file system errors into RocksDB's errors."""
-    try:
-        yield
-    except OSError as error:
-        raise Exception(_NO_SPACE if error.errno == errno.ENOSPC else "IO error: the machine is off") from error
-
-
-class Cursor:
-    """See rocksdict.RdictIter."""
-
-    def __init__(self, state: _State, upper: bytes | None) -> None:
-        self._keys, self._values = state
-        self._end = len(self._keys) if upper is None else bisect_left(self._keys, upper)
-        self._at = -1
-
-    def seek(self, key: bytes) -> None:
-        self._at = bisect_left(self._keys, key)
-
-    def valid(self) -> bool:
-        return 0 <= self._at < self._end
-
-    def next(self) -> None:
-        self._at += 1
-
-    def key(self) -> bytes:
-        return self._keys[self._at]
-
-    def value(self) -> bytes:
-        return self._values[self._keys[self._at]]
-
-    def status(self) -> None: ...
-
-
 class Database:
-    """See `column_families.Database`."""
+    """The rows of one directory, with the methods that `FlushControl` calls. It raises RocksDB's exceptions."""
 
-    def __init__(self, directory: Path, _: bool) -> None:
+    def __init__(self, directory: Path) -> None:
         self._files, names = place(str(directory))
         self._directory: Directory = self._files.directory(names)
         if self._directory.holder is not None:
@@ -157,31 +82,18 @@ class Database:
             self._files.make([*names, "CURRENT"], File())
             self._files.sync(self._directory)
         self._directory.holder = self
-        self._state: _State = self._directory.rows or _State([], {})
+        self.state: _State = self._directory.rows or _State([], {})
         self._has_seen_full_disk = False
         self._refuses_until = 0.0
         self._errors = 0
-
-    @classmethod
-    def open(cls, directory: Path, read_only: bool) -> Database:
-        return cls(directory, read_only)
-
-    def new_batch(self) -> Batch:
-        return Batch()
-
-    def get(self, key: bytes, options: object = None) -> bytes | None:
-        return self._state.values.get(key)
-
-    def get_many(self, keys: list[bytes]) -> list[bytes | None]:
-        return [self._state.values.get(key) for key in keys]
 
     def write(self, batch: Batch) -> None:
         files = self._files
         if files.is_full and files.has_quota and files.rng.random() < _FAILED_FLUSHES:
             self._has_seen_full_disk = True  # A store that sees a full disk does not flush.
             self._errors += 1
-        self._check()
-        keys, values = list(self._state.keys), dict(self._state.values)
+        self.check()
+        keys, values = list(self.state.keys), dict(self.state.values)
         for operation, key, value in batch:
             if operation == "put":
                 if key not in values:
@@ -193,26 +105,11 @@ class Database:
             for one in keys[low:high]:
                 del values[one]
             del keys[low:high]
-        self._state = _State(keys, values)
+        self.state = _State(keys, values)
         if self._files.rng.random() < _OWN_FLUSHES and not self._files.is_full:
-            self._directory.rows = self._state
+            self._directory.rows = self.state
 
-    def ingest(self, records: list[str], others: list[str]) -> None:
-        rows = Batch()
-        for path in (*records, *others):
-            file = self._files.find(place(path)[1])
-            assert isinstance(file, File)
-            for key, value in pickle.loads(file.data):
-                if value is None:
-                    rows.delete(key)
-                else:
-                    rows.put(key, value)
-        self.write(rows)
-        self.flush()
-        for path in (*records, *others):
-            self._files.remove(place(path)[1], is_directory=False)
-
-    def _check(self) -> None:
+    def check(self) -> None:
         """Refuse writes after a flush has met a full disk, until some time after space has been freed."""
         if self._files.is_gone:
             raise Exception("IO error: the machine is off")
@@ -227,8 +124,8 @@ class Database:
         self.write(Batch([("delete", key, b"")]))
 
     def flush(self, _: bool = True) -> None:
-        self._check()
-        if self._directory.rows is self._state:
+        self.check()
+        if self._directory.rows is self.state:
             return
         try:
             self._files.will_change(needs_space=True)
@@ -236,41 +133,12 @@ class Database:
             self._has_seen_full_disk = error.errno == errno.ENOSPC
             self._errors += 1
             raise Exception(_NO_SPACE if self._has_seen_full_disk else "IO error: the machine is off") from error
-        self._directory.rows = self._state
-
-    def cursor(self, low: bytes, high: bytes, _: ReadOptions) -> Cursor:
-        cursor = self._cursor(high)
-        cursor.seek(low)
-        return cursor
-
-    def all_cursors(self, _: ReadOptions) -> tuple[Cursor, Cursor]:
-        return self._cursor(None), self._cursor(None)
-
-    def _cursor(self, upper: bytes | None) -> Cursor:
-        return Cursor(self._state, upper)
-
-    def keys(self, low: bytes, high: bytes, _: ReadOptions) -> Iterator[bytes]:
-        keys = self._state.keys
-        return iter(keys[bisect_left(keys, low) : bisect_left(keys, high)])
-
-    def items(self, low: bytes, high: bytes, options: ReadOptions) -> Iterator[tuple[bytes, bytes]]:
-        values = self._state.values
-        return iter([(key, values[key]) for key in self.keys(low, high, options)])
-
-    def values(self, low: bytes, high: bytes, options: ReadOptions) -> Iterator[bytes]:
-        values = self._state.values
-        return iter([values[key] for key in self.keys(low, high, options)])
-
-    def compact_range(self, *_: Any) -> None:
-        self._check()
+        self._directory.rows = self.state
 
     def property_int_value(self, name: str) -> int:
         if name == "rocksdb.background-errors":
             return self._errors
-        return 0 if "flush" in name else len(self._state.keys) * _ROW_BYTES
-
-    def record_blob_bytes(self) -> int:
-        return 0
+        return 0 if "flush" in name else len(self.state.keys) * _ROW_BYTES
 
     def close(self) -> None:
         try:
@@ -279,20 +147,112 @@ class Database:
             self._directory.holder = None
 
 
+class _Snapshot(NamedTuple):
+    engine: Engine
+    state: _State
+
+    def rows(self, low: bytes, high: bytes, limit: int, limit_bytes: int) -> list[Row]:
+        return take_rows(self.engine.rows_in(self.state, low, high), limit, limit_bytes)
+
+
+def _keys_in(state: _State, low: bytes, high: bytes) -> list[bytes]:
+    return state.keys[bisect_left(state.keys, low) : bisect_left(state.keys, high)]
+
+
+class Engine:
+    """See `interface.Engine`."""
+
+    def __init__(self, directory: Path, read_only: bool, failures: FailureLatch) -> None:
+        self._database = Database(directory)
+        self._failures = failures
+        self._flushing = FlushControl(self._database, directory, failures)
+
+    def get(self, key: bytes, is_reused: bool = True) -> bytes | None:
+        return self._database.state.values.get(key)
+
+    def get_many(self, keys: list[bytes]) -> list[bytes | None]:
+        return [self.get(key) for key in keys]
+
+    def rows_in(self, state: _State, low: bytes, high: bytes) -> Iterator[Row]:
+        return ((key, state.values[key]) for key in _keys_in(state, low, high))
+
+    def scan(self, low: bytes, high: bytes) -> Iterator[Row]:
+        return self.rows_in(self._database.state, low, high)
+
+    def rows(self, low: bytes, high: bytes, limit: int) -> list[Row]:
+        return list(first(self.scan(low, high), limit))
+
+    def keys(self, low: bytes, high: bytes, limit: int, is_reused: bool) -> list[bytes]:
+        return _keys_in(self._database.state, low, high)[: limit or None]
+
+    def values(self, low: bytes, high: bytes, limit: int, row_of: object, limit_bytes: int) -> list[bytes]:
+        return take_values((value for _, value in first(self.scan(low, high), limit)), limit_bytes)[0]
+
+    def snapshot(self, walked: object) -> _Snapshot:
+        return _Snapshot(self, self._database.state)
+
+    @property
+    def can_write(self) -> bool:
+        return self._flushing.can_write
+
+    @property
+    def has_recovered(self) -> bool:
+        return self._flushing.has_recovered
+
+    def new_batch(self) -> Batch:
+        return Batch()
+
+    def write(self, batch: Batch) -> None:
+        try:
+            self._database.write(batch)
+        except Exception as error:
+            self._flushing.note_refusal()
+            raise self._failures.record("write to", error) from error
+        self._flushing.note_written(batch.size_in_bytes())
+
+    def load(self, chunks: Iterable[Iterable[Change]]) -> None:
+        batch = Batch()
+        for key, value in chain.from_iterable(chunks):
+            assert not batch or batch[-1][1] < key, "rows must be loaded in key order"
+            if value is None:
+                batch.delete(key)
+            else:
+                batch.put(key, value)
+        self.write(batch)
+
+    def flush(self) -> None:
+        self._flushing.check_for_flush()
+        self._flushing.note_flush()
+        self._run("flush", self._database.flush)
+
+    def compact(self, low: bytes, high: bytes) -> None:
+        self._flushing.check_for_flush()
+        self._run("compact", self._database.check)
+
+    def size_bytes(self) -> int:
+        return len(self._database.state.keys) * _ROW_BYTES
+
+    def manually_compacted_bytes(self) -> int:
+        return 0
+
+    def memtable_version(self) -> int:
+        return self.size_bytes()
+
+    def flushed_memtable_bytes(self) -> int:
+        return 0
+
+    def close(self) -> None:
+        self._run("close", self._database.close)
+
+    def _run(self, operation: str, function: Callable[[], None]) -> None:
+        try:
+            function()
+        except Exception as error:
+            raise self._failures.record(operation, error) from error
+
+
 @contextmanager
-def in_place_of_rocksdb(database: type[Database] = Database) -> Iterator[None]:
-    """Make stores that are opened in the block use this module instead of RocksDB."""
-    replacements: tuple[tuple[Any, str, Any], ...] = (
-        (backend, "Database", database),
-        (table_files, "SstFileWriter", Table),
-        (table_files, "options_for", lambda read_only: None),
-        (backend, "ReadOptions", ReadOptions),
-    )
-    before = [(module, name, getattr(module, name)) for module, name, _ in replacements]
-    try:
-        for module, name, replacement in replacements:
-            setattr(module, name, replacement)
+def in_place_of_rocksdb(engine: type[Engine] = Engine) -> Iterator[None]:
+    """Make stores that are opened in the block use this module, whether or not RocksDB is installed."""
+    with patch.multiple(choice, resolve=lambda wanted: choice.ROCKSDB, engine_class=lambda name: engine):
         yield
-    finally:
-        for module, name, function in before:
-            setattr(module, name, function)

@@ -35,12 +35,12 @@ from tests.campaigns.sim.load import Load
 from tests.campaigns.sim.logs import failing_on_tracebacks
 from tests.campaigns.sim.plan import Plan, make_plan
 from tests.campaigns.sim.rest import check_at_rest
-from tests.campaigns.sim.rows import Database, in_place_of_rocksdb
+from tests.campaigns.sim.rows import Engine, in_place_of_rocksdb
 from tests.campaigns.sim.single_faults import inject_single_fault
 from tests.campaigns.sim.system_calls import simulated
 from tests.campaigns.sim.thresholds import shrunk, shrunk_for_a_large_store
 from tests.campaigns.sim.trace import Trace, describe_error
-from tests.campaigns.sim.work import MeteredDatabase, WorkMeter
+from tests.campaigns.sim.work import MeteredEngine, WorkMeter
 from tests.campaigns.sim.world import World
 
 #: The free space required in /dev/shm. A run uses some tens of megabytes.
@@ -126,7 +126,7 @@ def run_plan(
 
     async def main(clock: loop.Clock) -> None:
         nonlocal seconds
-        meter = MeteredDatabase.meter = WorkMeter(clock)
+        meter = MeteredEngine.meter = WorkMeter(clock)
         trio.lowlevel.add_instrument(meter)
         try:
             world = World(plan, clock, directory, trace)
@@ -141,7 +141,7 @@ def run_plan(
         with (
             _limited_cpu_time(),
             simulated(),
-            in_place_of_rocksdb(MeteredDatabase if plan.has_large_store else Database),
+            in_place_of_rocksdb(MeteredEngine if plan.has_large_store else Engine),
             _without_threads_or_entropy(plan.seed),
             # The calls that a member makes for locks would otherwise have tasks that outlive its crash.
             patch.object(local_client, "LocalCall", UnaryCall),

@@ -59,54 +59,33 @@ class WorkMeter(trio.abc.Instrument):
         self._rows = self._bytes = 0
 
 
-class MeteredDatabase(rows.Database):
-    """A database that reports each access to `meter`."""
+class MeteredEngine(rows.Engine):
+    """An engine that reports each access to `meter`."""
 
     meter: WorkMeter
 
-    def get(self, key: bytes, options: object = None) -> bytes | None:
+    def get(self, key: bytes, is_reused: bool = True) -> bytes | None:
         value = super().get(key)
         self.meter.charge(1, len(value or b""))
         return value
 
-    def get_many(self, keys: list[bytes]) -> list[bytes | None]:
-        return [self.get(key) for key in keys]
-
     def new_batch(self) -> rows.Batch:
         return _MeteredBatch()
 
-    def keys(self, low: bytes, high: bytes, options: Any) -> Iterator[bytes]:
-        for key in super().keys(low, high, options):
-            self.meter.charge(1, 0)
-            yield key
+    def keys(self, low: bytes, high: bytes, limit: int, is_reused: bool) -> list[bytes]:
+        keys = super().keys(low, high, limit, is_reused)
+        self.meter.charge(len(keys), 0)
+        return keys
 
-    def items(self, low: bytes, high: bytes, options: Any) -> Iterator[tuple[bytes, bytes]]:
-        values = self._state.values
-        for key in super().keys(low, high, options):
-            self.meter.charge(1, len(values[key]))
-            yield key, values[key]
-
-    def values(self, low: bytes, high: bytes, options: Any) -> Iterator[bytes]:
-        return (value for _, value in self.items(low, high, options))
-
-    def _cursor(self, upper: bytes | None) -> rows.Cursor:
-        return _MeteredCursor(self._state, upper)
+    def rows_in(self, state: Any, low: bytes, high: bytes) -> Iterator[tuple[bytes, bytes]]:
+        for key, value in super().rows_in(state, low, high):
+            self.meter.charge(1, len(value))
+            yield key, value
 
 
 class _MeteredBatch(rows.Batch):
     """A batch whose rows count when they are added. A large revision is built in steps, but must be written at once."""
 
     def append(self, row: tuple[str, bytes, bytes]) -> None:
-        MeteredDatabase.meter.charge(1, len(row[2]))
+        MeteredEngine.meter.charge(1, len(row[2]))
         super().append(row)
-
-
-class _MeteredCursor(rows.Cursor):
-    def next(self) -> None:
-        MeteredDatabase.meter.charge(1, 0)
-        super().next()
-
-    def value(self) -> bytes:
-        value = super().value()
-        MeteredDatabase.meter.charge(0, len(value))
-        return value

@@ -17,6 +17,7 @@ from dualmode.member.state.cluster.conf_changes import remove_change
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.raft import Entry, EntryType
 from dualmode.storage.backend import Backend
+from dualmode.storage.engines.choice import MAIN_FILES, engine_of
 from dualmode.storage.failures import CORRUPTION_MARKER
 from tests.member.cluster.group import URLS
 from tests.member.harness import BOOTSTRAP, running_member, submit
@@ -81,8 +82,9 @@ async def test_a_member_whose_store_is_missing_refuses_to_start_instead_of_creat
     tmp_path: Path,
 ) -> None:
     member_dir = await run_once(tmp_path)
-    (member_dir / "store" / "CURRENT").unlink()
-    assert_refused_twice(member_dir, "CURRENT: the file is missing")
+    engine = engine_of(member_dir / "store")
+    (member_dir / "store" / MAIN_FILES[engine]).unlink()
+    assert_refused_twice(member_dir, "CURRENT: the file is missing" if engine == "rocksdb" else "the store is missing")
     shutil.rmtree(member_dir / "store")
     assert_refused_twice(member_dir, "the store is missing")
     assert not (member_dir / "store").exists()
@@ -96,6 +98,7 @@ def test_a_first_start_that_was_killed_before_it_created_the_store_is_repeated(t
     opened.close()
 
 
+@pytest.mark.rocksdb
 def test_a_restored_store_is_not_rolled_back_by_a_truncated_manifest(tmp_path: Path) -> None:
     """Truncating RocksDB's MANIFEST empties the store, and the WAL cannot replay restored data, so the start fails."""
     opened = open_member(tmp_path, tmp_path / "wal", BOOTSTRAP)

@@ -11,6 +11,7 @@ from dualmode.errors import NoSpaceError, StorageError
 from dualmode.member.directory import store_directories
 from dualmode.raft import HardState
 from dualmode.storage.backend import Backend
+from dualmode.storage.engines.choice import MAIN_FILES, engine_of
 from dualmode.storage.mvcc.store import Store
 from dualmode.storage.wal import WriteAheadLog
 from tests.storage.wal.disk import no_space_error
@@ -139,7 +140,7 @@ def test_a_start_finishes_deleting_a_half_deleted_former_store(member_dir: Path)
     make_store(store_directories.incoming(member_dir, INDEX), INDEX)
     record_snapshot(member_dir)
     store_directories.take(member_dir, INDEX)
-    (member_dir / "store" / "CURRENT").unlink()
+    (member_dir / "store" / MAIN_FILES[engine_of(member_dir / "store")]).unlink()
     assert selected_at_start(member_dir) == (member_dir / f"store-{INDEX:016x}", INDEX)
 
 

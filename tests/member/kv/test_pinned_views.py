@@ -12,7 +12,7 @@ import trio.testing
 from dualmode.api import etcdserverpb as pb
 from dualmode.member.kv.pinned_views import MAX_PINNED_VIEWS, PAGE_KEYS, PINNED_VIEW_SECONDS, PinnedViews
 from dualmode.storage.backend import Backend
-from dualmode.storage.engines.rocksdb.options import LARGE_RECORD_BYTES
+from dualmode.storage.layout import LARGE_RECORD_BYTES
 from dualmode.storage.mvcc.store import Store
 from tests.member.harness import running_member, submit
 

@@ -49,7 +49,7 @@ class Member:
         self.auth.apply(requests.PUT, pb.PutRequest(key=key, lease=lease_id), "root")
 
     def _count_rows(self) -> None:
-        stored, cursor_rows = Backend._stored, view._Cursor.rows
+        stored, view_rows = Backend.scan, view.View._stored_rows
 
         def counted_scan(*arguments: Any) -> Iterator[tuple[bytes, bytes]]:
             for row in stored(*arguments):
@@ -57,12 +57,12 @@ class Member:
                 yield row
 
         def counted_rows(*arguments: Any) -> list[tuple[bytes, bytes]]:
-            found = cursor_rows(*arguments)
+            found = view_rows(*arguments)
             self.rows_by_iteration[self._iteration] += len(found)
             return found
 
-        self._patch(Backend, "_stored", counted_scan)
-        self._patch(view._Cursor, "rows", counted_rows)
+        self._patch(Backend, "scan", counted_scan)
+        self._patch(view.View, "_stored_rows", counted_rows)
 
     async def call(self, user: str, request: Any, after_first_read: Callable[[], None] | None = None) -> Any:
         """Return the response or the error. `after_first_read` runs between two steps."""

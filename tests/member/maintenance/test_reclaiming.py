@@ -41,6 +41,7 @@ async def run_inline(work: Callable[[], None]) -> None:
 
 
 @pytest.mark.parametrize(("garbage_bytes", "values_on_disk"), [(10 * VALUE_BYTES, 1), (20 * VALUE_BYTES, 20)])
+@pytest.mark.rocksdb
 async def test_blob_files_are_rewritten_only_if_compacted_values_exceed_the_garbage_limit(
     backend: Backend, autojump_clock: trio.testing.MockClock, garbage_bytes: int, values_on_disk: int
 ) -> None:
@@ -60,6 +61,7 @@ async def test_blob_files_are_rewritten_only_if_compacted_values_exceed_the_garb
     assert store.hash_by_revision() == expected
 
 
+@pytest.mark.rocksdb
 def test_blob_files_are_not_rewritten_without_disk_space_for_the_copy(backend: Backend) -> None:
     """A rewrite copies the live values, here one of VALUE_BYTES, out of RocksDB blob files that are mostly garbage."""
     compaction = Store(backend, compaction_bounds=CompactionBounds(garbage_bytes=0)).compaction

@@ -17,7 +17,7 @@ from dualmode.storage.mvcc.store import Store
 
 def write_store(directory: Path, prefix: bytes, value_bytes: int, suffix: str, is_damaged: bool) -> None:
     """Write 1 MB of rows, and flip a bit in the largest file with `suffix` if it `is_damaged`."""
-    rng, backend = random.Random(0), Backend.open(directory)
+    rng, backend = random.Random(0), Backend.open(directory, new_engine="sqlite" if suffix == "sqlite" else "rocksdb")
     batch = backend.new_batch()
     for number in range(1_000_000 // value_bytes):
         batch.put(prefix + b"%017d" % number, rng.randbytes(value_bytes))
@@ -32,10 +32,17 @@ def write_store(directory: Path, prefix: bytes, value_bytes: int, suffix: str, i
 
 
 @pytest.mark.parametrize(
-    ("prefix", "value_bytes", "suffix"), [(b"H", 500, "sst"), (b"R", 500, "sst"), (b"R", 20_000, "blob")]
+    ("prefix", "value_bytes", "suffix"),
+    [
+        pytest.param(b"H", 500, "sst", marks=pytest.mark.rocksdb),
+        pytest.param(b"R", 500, "sst", marks=pytest.mark.rocksdb),
+        pytest.param(b"R", 20_000, "blob", marks=pytest.mark.rocksdb),
+        (b"H", 500, "sqlite"),
+        (b"R", 20_000, "sqlite"),
+    ],
 )
 @pytest.mark.parametrize("is_damaged", [False, True])
-async def test_a_background_scrub_detects_a_flipped_bit_in_sst_and_blob_files(
+async def test_a_background_scrub_detects_a_flipped_bit_in_each_kind_of_file(
     tmp_path: Path, autojump_clock: object, prefix: bytes, value_bytes: int, suffix: str, is_damaged: bool
 ) -> None:
     """A scrub reads the whole store, here every 60 s, and leaves a marker file if it finds corruption.

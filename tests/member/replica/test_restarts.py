@@ -12,7 +12,7 @@ import trio
 from dualmode.api import etcdserverpb as pb
 from dualmode.config.settings import CoreSettings
 from dualmode.edge.flusher import Flusher
-from dualmode.errors import StartError, StorageError
+from dualmode.errors import NoSpaceError, StartError, StorageError
 from dualmode.member.directory import store_directories
 from dualmode.member.directory.open_member import Bootstrap, open_member
 from dualmode.member.replica.environment import Environment
@@ -46,21 +46,21 @@ async def put_many(member: MemberServer, count: int) -> None:
         await reply.result()
 
 
-class FullDatabase:
-    """A RocksDB whose `flush` and `close` fail as on a full disk."""
+class FullEngine:
+    """An engine whose `flush` and `close` fail as on a full disk."""
 
-    def __init__(self, database: Any) -> None:
-        self._database = database
+    def __init__(self, engine: Any) -> None:
+        self._engine = engine
 
     def __getattr__(self, name: str) -> Any:
-        return getattr(self._database, name)
+        return getattr(self._engine, name)
 
-    def flush(self, wait: bool) -> None:
-        raise OSError("IO error: No space left on device")
+    def flush(self) -> None:
+        raise NoSpaceError("No space left on device")
 
     def close(self) -> None:
-        self._database.close()
-        raise OSError("IO error: No space left on device")
+        self._engine.close()
+        raise NoSpaceError("No space left on device")
 
 
 def copy_as_if_killed(directory: Path) -> Path:
@@ -153,11 +153,11 @@ async def test_a_failed_store_flush_does_not_stop_the_member(tmp_path: Path) -> 
     """The Raft log is not compacted while flushes fail, so a kill in that state loses nothing."""
     async with running_member(tmp_path, snapshot_count=20, disk_full_retry_seconds=0.01) as member:
         backend: Any = member.store.backend
-        database, backend._database = backend._database, FullDatabase(backend._database)
+        engine, backend._engine = backend._engine, FullEngine(backend._engine)
         await put_many(member, 40)
         assert member.log_compactor.newest.index == 0
         directory = copy_as_if_killed(tmp_path)
-        backend._database = database
+        backend._engine = engine
         await until(lambda: member.log_compactor.newest.index >= 20)
     async with running_member(directory) as member:
         assert member.store.get(b"39") is not None
@@ -166,7 +166,7 @@ async def test_a_failed_store_flush_does_not_stop_the_member(tmp_path: Path) -> 
 def test_a_member_shuts_down_gracefully_on_a_full_disk(tmp_path: Path) -> None:
     opened = open_member(tmp_path, tmp_path / "wal", BOOTSTRAP)
     backend: Any = opened.store.backend
-    backend._database = FullDatabase(backend._database)
+    backend._engine = FullEngine(backend._engine)
     opened.close()
     open_member(tmp_path, tmp_path / "wal", BOOTSTRAP).close()
 

@@ -22,7 +22,7 @@ from dualmode.peer.interface import SnapshotSource
 from dualmode.raft import ConfState, Message, MessageType, Ready, Snapshot, SnapshotMetadata
 from dualmode.runtime.waking import WakeUp
 from dualmode.storage.backend import Backend
-from dualmode.storage.engines.rocksdb.options import BLOB_BYTES
+from dualmode.storage.layout import BLOB_BYTES
 from dualmode.storage.mvcc import rows
 from dualmode.storage.mvcc.store import Store
 from tests.member.cluster.group import until

@@ -15,7 +15,7 @@ from dualmode.member.watch.large_sender import MAX_COMPACTED_VIEWS
 from dualmode.member.watch.watcher import WatchBounds
 from dualmode.runtime.memory_budget import Account, MemoryBudget
 from dualmode.storage.backend import Backend
-from dualmode.storage.engines.rocksdb.options import BLOB_BYTES
+from dualmode.storage.layout import BLOB_BYTES
 from dualmode.storage.mvcc.budget import ApplyBudget
 from dualmode.storage.mvcc.changes import LargeCommit
 from dualmode.storage.mvcc.store import Store

@@ -12,7 +12,7 @@ import pytest
 from dualmode.storage.backend import Backend
 from dualmode.storage.bbolt.files import open_mapped
 from dualmode.storage.bbolt.load import load
-from dualmode.storage.bbolt.record_tables import RunTables, write_runs
+from dualmode.storage.bbolt.record_tables import LoadedRun, write_runs
 from dualmode.storage.leases import LeaseRow, encode_lease
 from dualmode.storage.mvcc import keyvalue, rows
 from dualmode.storage.mvcc.digest import Digest
@@ -39,8 +39,7 @@ def store_with_history(directory: Path, rng: Random) -> Store:
     return store
 
 
-def load_runs(directory: Path, file: Path, runs: list[RunTables]) -> Store:
-    backend = Backend.open(directory)
+def load_runs(backend: Backend, file: Path, runs: list[LoadedRun]) -> Store:
     with open_mapped(file) as mapped:
         load(mapped.bbolt, backend, runs).write_state(backend, 1, 1)
     return Store(backend)
@@ -50,15 +49,15 @@ def load_runs(directory: Path, file: Path, runs: list[RunTables]) -> Store:
 def test_the_restored_store_is_the_same_however_many_records_each_table_file_run_holds(
     tmp_path: Path, max_records: int
 ) -> None:
-    """A restore converts the snapshot into RocksDB SST files in runs of about `max_records`, and ingests them."""
+    """A restore loads the snapshot in runs of about `max_records`."""
     store = store_with_history(tmp_path / "store", Random(max_records))
     file, copy_dir = tmp_path / "snapshot", tmp_path / "copy"
     file.write_bytes(dump_store(store))
-    copy_dir.mkdir()
+    backend = Backend.open(copy_dir)
     with open_mapped(file) as mapped:
-        runs = list(write_runs(mapped.bbolt, copy_dir, max_records))
+        runs = list(write_runs(mapped.bbolt, backend, max_records))
     assert (len(runs) > 1) == (max_records <= 100)
-    copy = load_runs(copy_dir, file, runs)
+    copy = load_runs(backend, file, runs)
     assert snapshot_rows(copy) == snapshot_rows(store)
     assert copy.hash_by_revision() == store.hash_by_revision()
     assert not list(copy_dir.glob("*.table"))
@@ -79,7 +78,7 @@ def test_only_the_latest_large_records_count_toward_the_digest_and_leases(tmp_pa
     file, backend = tmp_path / "snapshot", Backend.open(tmp_path / "copy")
     file.write_bytes(written({b"key": records, b"lease": leases}))
     with open_mapped(file) as mapped:
-        loaded = load(mapped.bbolt, backend, write_runs(mapped.bbolt, backend.directory, max_records))
+        loaded = load(mapped.bbolt, backend, write_runs(mapped.bbolt, backend, max_records))
     assert (backend.get(rows.DIGEST), loaded.lost_leases) == (digest.encode(main), {9})
     for lease in (7, -8):
         prefix = rows.attachment_prefix(lease)
@@ -106,11 +105,11 @@ def test_converting_a_snapshot_to_table_files_keeps_little_of_it_in_memory(tmp_p
     }
     file, copy_dir = tmp_path / "snapshot", tmp_path / "copy"
     file.write_bytes(written({b"key": dict(records)}))
-    copy_dir.mkdir()
+    backend = Backend.open(copy_dir)
     with open_mapped(file) as mapped:
-        runs = list(write_runs(mapped.bbolt, copy_dir))
+        runs = list(write_runs(mapped.bbolt, backend))
         assert mapped_bytes(file) < 8 << 20
-    copy = load_runs(copy_dir, file, runs)
+    copy = load_runs(backend, file, runs)
     heads = [head for _, head in copy.backend.scan(rows.HEAD, rows.HEAD_END)]
     assert heads == sorted(records.values(), key=keyvalue.key_of)
     copy.backend.close()

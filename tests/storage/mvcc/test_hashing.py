@@ -7,7 +7,7 @@ import pytest
 
 from dualmode import errors
 from dualmode.errors import RpcError
-from dualmode.storage.engines.rocksdb.options import LARGE_RECORD_BYTES
+from dualmode.storage.layout import LARGE_RECORD_BYTES
 from dualmode.storage.mvcc import history, rows
 from dualmode.storage.mvcc.hashing import HASH_STEP_BYTES, HashRun
 from dualmode.storage.mvcc.store import Store

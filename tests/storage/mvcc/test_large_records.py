@@ -9,7 +9,7 @@ import pytest
 
 from dualmode.errors import StorageError
 from dualmode.storage.backend import Backend
-from dualmode.storage.engines.rocksdb.options import BLOB_BYTES, LARGE_RECORD_BYTES
+from dualmode.storage.layout import BLOB_BYTES, LARGE_RECORD_BYTES
 from dualmode.storage.mvcc import keyvalue, large_records, rows
 from dualmode.storage.mvcc.budget import ApplyBudget
 from dualmode.storage.mvcc.store import Store

@@ -144,6 +144,7 @@ def test_the_rows_of_an_unpublished_revision_are_removed(tmp_path: Path) -> None
     assert all_rows(store) == before
 
 
+@pytest.mark.rocksdb
 def test_a_deletion_does_not_scan_what_the_leases_of_other_keys_have_left(tmp_path: Path) -> None:
     store = filled_store(tmp_path)
     store.begin_batch()
@@ -155,4 +156,4 @@ def test_a_deletion_does_not_scan_what_the_leases_of_other_keys_have_left(tmp_pa
     store.end_batch(62, 1)
     staged = stage(store)
     run(staged, staged.delete_range(b"k", b"l"))
-    assert (staged.count, store.backend.flushing.tombstones.steps) == (52, 0)
+    assert (staged.count, store.backend._engine.flushing.tombstones.steps) == (52, 0)

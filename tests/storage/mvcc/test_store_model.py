@@ -17,7 +17,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 from dualmode import errors
 from dualmode.errors import RpcError
 from dualmode.storage.backend import Backend
-from dualmode.storage.engines.rocksdb.options import BLOB_BYTES, LARGE_RECORD_BYTES
+from dualmode.storage.layout import BLOB_BYTES, LARGE_RECORD_BYTES
 from dualmode.storage.mvcc.changes import Change
 from dualmode.storage.mvcc.keyvalue import KeyValueFields, fields
 from dualmode.storage.mvcc.store import EMPTY_STORE_BYTES, Store

@@ -20,11 +20,9 @@ import grpc
 import pytest
 
 from dualmode.storage.backend import Backend
-from dualmode.storage.engines.rocksdb.migration import FORMAT, STATE_ROW
-from dualmode.storage.engines.rocksdb.options import open_families
+from dualmode.storage.layout import FORMAT, STATE_ROW
 from tests.harness.processes import ServerProcess, free_port, is_http_ok
 from tests.harness.servers import DUALMODE
-from tests.storage.engines.rocksdb.killed_migration import STEPS
 from tests.system.formats.facts import ROOT, MemberConnection, all_facts
 
 ARCHIVES = Path(__file__).parent
@@ -57,6 +55,8 @@ def as_json(facts: dict[str, Any]) -> Any:
 
 def unstarted_member(name: str, work: Path, probe: Callable[[int, ServerProcess], bool], *flags: str) -> Any:
     """Return an unstarted member on a copy of the directory, and its client port. `probe` tests readiness."""
+    if not name.startswith("format4/"):
+        pytest.importorskip("rocksdict")
     data_dir, expected = work / name, recorded_facts(name)
     work.mkdir(exist_ok=True)
     with tarfile.open(ARCHIVES / f"{name}.tar.xz") as archive:
@@ -128,11 +128,15 @@ def test_an_archived_data_dir_of_a_three_member_cluster_keeps_its_data_and_needs
 @pytest.mark.slow
 @pytest.mark.plain
 @pytest.mark.parametrize("name", ["format1/closed", "format2/closed", "format3/upgraded"])
+@pytest.mark.rocksdb
 def test_a_migration_that_is_killed_at_any_step_starts_over(name: str, tmp_path: Path) -> None:
     """Each copy of an old store is killed at a different step of its upgrade to the current format.
 
     When reopened, all hold the same rows as the last copy, which is upgraded without interruption.
     """
+    from dualmode.storage.engines.rocksdb.options import open_families
+    from tests.storage.engines.rocksdb.killed_migration import STEPS
+
     with tarfile.open(ARCHIVES / f"{name}.tar.xz") as archive:
         archive.extractall(tmp_path, [one for one in archive if "/store" in one.name], filter="data")
     copies = [shutil.copytree(tmp_path / "member" / "store", tmp_path / str(step)) for step in range(STEPS)]

@@ -54,8 +54,7 @@ def interrupt_deletion(program, directory):
             revision = client.Txn(success=puts).header.revision
         with pytest.raises(grpc.RpcError):
             client.DeleteRange(key=b"k", range_end=b"l")
-    [current] = member.data_directory.rglob("CURRENT")
-    backend = Backend.open(current.parent, read_only=True)
+    backend = Backend.open(member.data_directory / "member" / "store", read_only=True)
     tombstones = backend.count(rows.revision_row(revision + 1, 0), rows.revision_row(revision + 2, 0))
     backend.close()
     assert 0 < tombstones < len(KEYS)

@@ -6,8 +6,8 @@ from typing import Any
 
 from rocksdict import WriteBatch
 
-from dualmode.storage.engines.rocksdb.options import RECORDS_FROM
 from dualmode.storage.engines.rocksdb.tombstones import is_sampled
+from dualmode.storage.layout import RECORDS_FROM
 
 
 class RecordFamily:
@@ -25,13 +25,15 @@ class RecordFamily:
 class Batch:
     """A set of changes that is written atomically."""
 
-    __slots__ = ("_records", "range_deletions", "rows", "sampled_deletions")
+    __slots__ = ("_records", "deleted_rows", "range_deletions", "rows", "sampled_deletions")
 
     def __init__(self, records: RecordFamily) -> None:
         self._records = records
         #: The binding's batch. Hot paths may put rows of the main family into it directly.
         self.rows = WriteBatch(raw_mode=True)
         self.range_deletions = 0
+        #: The arguments of `note_deleted_rows`.
+        self.deleted_rows: tuple[bytes, int] | None = None
         #: The deleted rows of the main family that `tombstones.py` samples.
         self.sampled_deletions: list[bytes] = []
 
@@ -64,6 +66,10 @@ class Batch:
             self.rows.delete_range(low, min(high, RECORDS_FROM))
         if high > RECORDS_FROM:
             self.rows.delete_range(max(low, RECORDS_FROM), high, self._records.handle)
+
+    def note_deleted_rows(self, low: bytes, count: int) -> None:
+        """Note that the deleted ranges hold about `count` rows from `low` on, which scans will have to step over."""
+        self.deleted_rows = low, count
 
     def size_in_bytes(self) -> int:
         """Return the serialized size of the batch."""

@@ -25,7 +25,6 @@ from dualmode.storage.engines.rocksdb.migration import check_has_records, migrat
 from dualmode.storage.engines.rocksdb.options import (
     MARKS_MEMTABLE_BYTES,
     RECORDS,
-    RECORDS_FROM,
     TRIGGER_ROW,
     Families,
     compact_fully,
@@ -34,6 +33,7 @@ from dualmode.storage.engines.rocksdb.options import (
     raise_memtable_limit,
 )
 from dualmode.storage.failures import corruption
+from dualmode.storage.layout import RECORDS_FROM
 
 _LARGE_VALUE: Final = bytes(2 * MARKS_MEMTABLE_BYTES)
 
@@ -71,8 +71,8 @@ class Database:
 
     def __init__(self, main: Any, records: Any, marks: Any) -> None:
         """`marks` is None if the database is read-only."""
-        self._main = main
-        self._records = records
+        self.main = main
+        self.records = records
         self._marks = marks
         #: Serializes writes to the marks family.
         self._flushing = Lock()
@@ -98,18 +98,6 @@ class Database:
 
     # --- Reading -------------------------------------------------------------------------------------------------
 
-    def get(self, key: bytes, options: ReadOptions | None = None) -> bytes | None:
-        """Return the value of one row, or None if it does not exist."""
-        return (self._main if key < RECORDS_FROM else self._records).get(key, None, options)  # type: ignore[no-any-return]
-
-    def get_many(self, keys: list[bytes]) -> list[bytes | None]:
-        """Return the values of several rows, faster than separate reads."""
-        if max(keys, default=b"") < RECORDS_FROM:
-            return self._main.get(keys)  # type: ignore[no-any-return]
-        if min(keys) >= RECORDS_FROM:
-            return self._records.get(keys)  # type: ignore[no-any-return]
-        return [self.get(key) for key in keys]
-
     def items(self, low: bytes, high: bytes, options: ReadOptions) -> Iterator[tuple[bytes, bytes]]:
         """Return the binding's fast iterator over the rows in [low, high). `options` must have `high` as upper bound.
 
@@ -133,13 +121,13 @@ class Database:
 
     def all_cursors(self, options: ReadOptions) -> tuple[Any, Any]:
         """Return an unpositioned cursor for the main family and one for the records family."""
-        return self._main.iter(options), self._records.iter(options)
+        return self.main.iter(options), self.records.iter(options)
 
     def _family(self, low: bytes, high: bytes) -> Any:
         if low >= RECORDS_FROM:
-            return self._records
+            return self.records
         assert high <= RECORDS_FROM, "a scan reads one column family"
-        return self._main
+        return self.main
 
     # --- Writing -------------------------------------------------------------------------------------------------
 
@@ -149,17 +137,15 @@ class Database:
 
     def write(self, batch: Batch) -> None:
         """Write the batch atomically. This consumes it."""
-        self._main.write(batch.rows)
+        self.main.write(batch.rows)
 
     def delete(self, key: bytes) -> None:
         """Delete one row of the main family."""
-        self._main.delete(key)
+        self.main.delete(key)
 
-    def ingest(self, records: list[str], others: list[str]) -> None:
-        """Move table files into the database: `records` into the records family, then `others` into the main one."""
-        for family, paths in ((self._records, records), (self._main, others)):
-            if paths:
-                _ingest(family, paths)
+    def ingest(self, paths: list[str], key: bytes) -> None:
+        """Move table files durably into the family that holds `key`. Their rows override existing ones."""
+        _ingest(self._family(key, key), paths)
 
     def flush(self, wait: bool) -> None:
         """Flush all families atomically. Without `wait`, the flush starts in the background at the next write."""
@@ -175,32 +161,32 @@ class Database:
     def compact_range(self, low: bytes, high: bytes) -> None:
         """Rewrite the table and blob files that hold [low, high), without their deleted rows."""
         if low < RECORDS_FROM:
-            compact_fully(self._main, low, min(high, RECORDS_FROM))
+            compact_fully(self.main, low, min(high, RECORDS_FROM))
         if high > RECORDS_FROM:
-            compact_fully(self._records, max(low, RECORDS_FROM), high)
+            compact_fully(self.records, max(low, RECORDS_FROM), high)
 
     def property_int_value(self, name: str) -> int:
         """Return a RocksDB property, summed over both data families unless it describes the whole database."""
-        number: int = self._main.property_int_value(name) or 0
+        number: int = self.main.property_int_value(name) or 0
         if not name.endswith(("background-errors", "num-running-flushes")):
-            number += self._records.property_int_value(name) or 0
+            number += self.records.property_int_value(name) or 0
         return number
 
     def record_blob_bytes(self) -> int:
         """Return the size of the records family's current blob files."""
-        return self._records.property_int_value("rocksdb.live-blob-file-size") or 0
+        return self.records.property_int_value("rocksdb.live-blob-file-size") or 0
 
     def close(self) -> None:
         """Flush the database and release its directory."""
         try:
             if self._marks is not None:
                 self.flush(True)
-                for family in (self._records, self._marks, self._main):
+                for family in (self.records, self._marks, self.main):
                     family.close()
         finally:
             # After a failed flush, closing a family would flush it alone. Dropping the last reference instead makes
             # RocksDB try once more to flush all families together.
-            self._main = self._records = self._marks = self._record_family.handle = None
+            self.main = self.records = self._marks = self._record_family.handle = None
 
 
 def _check_blob_files(directory: Path, families: Families) -> None:

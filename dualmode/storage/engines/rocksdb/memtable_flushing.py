@@ -16,10 +16,13 @@ from typing import Any, Final
 from dualmode.errors import NoSpaceError
 from dualmode.runtime import platform
 from dualmode.storage import disk_space
-from dualmode.storage.engines.rocksdb.options import STORE_HELD_MEMTABLE_BYTES, STORE_MEMTABLE_BYTES
 from dualmode.storage.engines.rocksdb.tombstones import Tombstones
 from dualmode.storage.failures import FailureLatch
 
+#: The size at which a memtable is flushed if there is disk space. Up to three exist while flushes lag.
+STORE_MEMTABLE_BYTES: Final = 16 * 1024 * 1024
+#: The size at which RocksDB itself would flush. Without disk space a memtable may grow to half of this.
+STORE_HELD_MEMTABLE_BYTES: Final = 192 * 1024 * 1024
 #: The bytes written between two checks of the memtable's size.
 STORE_CHECK_BYTES: Final = 1024 * 1024
 #: With this much free space, no process can fill the disk during one flush (at most half a second).

@@ -23,26 +23,19 @@ from rocksdict import ReadOptions, WriteBatch
 from dualmode.errors import NoSpaceError, StorageError
 from dualmode.runtime import log, platform
 from dualmode.storage.disk_space import free_bytes
+from dualmode.storage.engines.rocksdb.memtable_flushing import STORE_MEMTABLE_BYTES
 from dualmode.storage.engines.rocksdb.options import (
     MARKS,
     RECORDS,
-    RECORDS_FROM,
-    STORE_MEMTABLE_BYTES,
     Families,
     compact_fully,
     flush_atomically,
     raise_memtable_limit,
 )
 from dualmode.storage.failures import corruption
-
-#: The store format that this release writes. It is the first byte of the state row's value. Format 2 introduced head
-#: rows that refer to large records, format 3 the records family.
-FORMAT: Final = 3
-STATE_ROW: Final = b"M"
+from dualmode.storage.layout import END, FORMAT, RECORDS_FROM, STATE_ROW
 
 _BOUNDARY_ROW: Final = b"boundary"
-#: Above every row key.
-_END: Final = b"\xff"
 _BATCH_BYTES: Final = 1024 * 1024
 #: Free space required in addition to the copy, for RocksDB's own files and the last flush.
 _MARGIN_BYTES: Final = 4 * 1024 * 1024
@@ -99,7 +92,7 @@ def migrate(directory: Path, families: Families) -> None:
         _record_boundary(families, last + b"\x00")
     count = _copy_records(families)
     _delete_originals(families)
-    compact_fully(families.main, b"", _END)
+    compact_fully(families.main, b"", END)
     _log.info("migrated the store", path=str(directory), records=count)
 
 
@@ -193,7 +186,7 @@ def _copy_records(families: Families) -> int:
 
 def _delete_originals(families: Families) -> None:
     batch = WriteBatch(raw_mode=True)
-    batch.delete_range(RECORDS_FROM, _END)
+    batch.delete_range(RECORDS_FROM, END)
     batch.delete(_BOUNDARY_ROW, families.main.get_column_family_handle(MARKS))
     families.main.write(batch)
     flush_atomically(families.marks)

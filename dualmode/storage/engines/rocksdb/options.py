@@ -21,29 +21,18 @@ from rocksdict import (
 
 from dualmode import limits
 from dualmode.runtime import platform
-
-#: A record of at least this size is stored only under its revision, and its head row refers to it. RocksDB rewrites a
-#: head row about ten times, while following a reference costs about 10 us per read. Readers accept either form at any
-#: size, so changing this needs no migration.
-LARGE_RECORD_BYTES: Final = 2 * 1024
-#: A value of at least this size goes to a blob file. Those are read at half the speed of table files, because the
-#: binding computes their checksums in software.
-BLOB_BYTES: Final = 16 * 1024
+from dualmode.storage.engines.rocksdb.memtable_flushing import STORE_HELD_MEMTABLE_BYTES, STORE_MEMTABLE_BYTES
+from dualmode.storage.engines.rocksdb.tombstones import STORE_DELETION_WINDOW_ROWS
+from dualmode.storage.layout import BLOB_BYTES
 
 #: The names of the column families other than the main one; see `column_families.py`.
 RECORDS: Final = "records"
 MARKS: Final = "marks"
-#: Rows from this key on belong to the records family; `mvcc/rows.py` has the schema.
-RECORDS_FROM: Final = b"R"
 #: The row of the marks family that is written to trigger a flush.
 TRIGGER_ROW: Final = b"bell"
 #: The smallest memtable that RocksDB accepts.
 MARKS_MEMTABLE_BYTES: Final = 64 * 1024
 
-#: The size at which a memtable is flushed if there is disk space. Up to three exist while flushes lag.
-STORE_MEMTABLE_BYTES: Final = 16 * 1024 * 1024
-#: The size at which RocksDB itself would flush. Without disk space a memtable may grow to half of this.
-STORE_HELD_MEMTABLE_BYTES: Final = 192 * 1024 * 1024
 #: The size of level 1 and of its files. Each flush rewrites this level, so a larger one increases write amplification.
 STORE_FIRST_LEVEL_BYTES: Final = 32 * 1024 * 1024
 STORE_FILE_BYTES: Final = 32 * 1024 * 1024
@@ -51,8 +40,6 @@ STORE_FILE_BYTES: Final = 32 * 1024 * 1024
 STORE_CACHE_BYTES: Final = 16 * 1024 * 1024
 #: A point read reads one block, so blocks are small. The index costs a few bytes per block.
 STORE_BLOCK_BYTES: Final = 4 * 1024
-#: A table file is compacted early if half of this many adjacent rows are tombstones.
-STORE_DELETION_WINDOW_ROWS: Final = 1024
 #: The free space that RocksDB waits for before it retries a flush that failed on a full disk.
 STORE_RESUME_SPACE_BYTES: Final = 1024 * 1024
 

@@ -26,13 +26,13 @@ _CHUNK_ROWS: Final = 256
 class TableFiles:
     """A writer of one strictly ascending run of rows into table files. `finish` completes the last file."""
 
-    def __init__(self, directory: Path, name: str) -> None:
-        """The files are created in `directory` as `name`-1.table, `name`-2.table and so on."""
+    def __init__(self, directory: Path) -> None:
+        """The files are created in `directory` as 1.table, 2.table and so on."""
         self._directory = directory
-        self._name = name
         self._writer: Any = None
         #: The files written so far, in row order.
         self.paths: list[Path] = []
+        self.last_key = b""
 
     def put_all(self, rows: Iterable[tuple[bytes, bytes | None]]) -> None:
         """Append rows. A value of None deletes a row that the store already has.
@@ -42,7 +42,7 @@ class TableFiles:
         rows = iter(rows)
         try:
             while chunk := list(islice(rows, _CHUNK_ROWS)):
-                writer = self._open()
+                writer, self.last_key = self._open(), chunk[-1][0]
                 for key, value in chunk:
                     if value is None:
                         del writer[key]
@@ -56,7 +56,7 @@ class TableFiles:
             self.finish()
         if self._writer is None:
             self._writer = SstFileWriter(options_for(read_only=False))
-            self.paths.append(self._directory / f"{self._name}-{len(self.paths) + 1}.table")
+            self.paths.append(self._directory / f"{len(self.paths) + 1}.table")
             self._writer.open(str(self.paths[-1]))
         return self._writer
 

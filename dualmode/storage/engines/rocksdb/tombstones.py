@@ -13,8 +13,8 @@ from bisect import bisect_left
 from typing import Final
 from zlib import crc32
 
-from dualmode.storage.engines.rocksdb.options import STORE_DELETION_WINDOW_ROWS
-
+#: A table file is compacted early if half of this many adjacent rows are tombstones.
+STORE_DELETION_WINDOW_ROWS: Final = 1024
 #: The number of deleted rows that one sampled row stands for.
 _SAMPLE_ROWS: Final = 31
 

@@ -1,66 +1,24 @@
-"""The two column families: one key space for writes, and consistent with each other after a crash."""
+"""The two column families: one key space for writes, and flushed together."""
 
 from __future__ import annotations
 
-import subprocess
-import sys
-import time
 from pathlib import Path
-from random import Random
 from typing import Any
 
 import pytest
 from hypothesis import HealthCheck, assume, given, settings
 from hypothesis import strategies as st
 
-from dualmode.storage.backend import Backend
-from dualmode.storage.engines.rocksdb.options import RECORDS_FROM
-from dualmode.storage.engines.rocksdb.table_files import TableFiles
-from dualmode.storage.mvcc import keyvalue, rows
-from dualmode.storage.mvcc.store import Store
+pytest.importorskip("rocksdict")
 
-KILLS = 12
+from dualmode.storage.backend import Backend
+from dualmode.storage.engines.rocksdb.table_files import TableFiles
+from dualmode.storage.layout import RECORDS_FROM
+from dualmode.storage.mvcc import rows
+
 ENTRIES_IN_MEMORY = "rocksdb.num-entries-active-mem-table"
 #: On both sides of the boundary, and at it.
 KEYS = st.binary(max_size=2) | st.sampled_from([b"Q\xff", b"R", b"R\0", b"S"])
-
-
-def assert_consistent(store: Store) -> None:
-    """Check that all counters and rows belong to the same apply batch."""
-    backend, state = store.backend, store.state
-    records = list(backend.scan(rows.REVISION, rows.REVISION_END))
-    assert len(records) == state.record_count
-    assert sum(len(row) - 1 + len(kv) + rows.RECORD_OVERHEAD_BYTES for row, kv in records) == state.record_bytes
-    assert len(list(backend.keys(rows.HISTORY, rows.HISTORY_END))) == len(records)
-    newest: dict[bytes, bytes] = {}
-    for row, kv in records:
-        if len(row) == rows.PUT_REVISION_ROW_BYTES:
-            newest[rows.HEAD + keyvalue.key_of(kv)] = kv
-        else:
-            newest.pop(rows.HEAD + keyvalue.key_of(kv), None)
-    assert dict(backend.scan(rows.HEAD, rows.HEAD_END)) == newest
-    if records:
-        assert rows.revision_of(records[-1][0])[0] == state.revision
-
-
-@pytest.mark.slow
-def test_both_families_are_consistent_after_any_kill(tmp_path: Path) -> None:
-    """RocksDB keeps records and their indexes in separate column families, which must recover to the same point."""
-    rng = Random(1)
-    revision = 0
-    for kill in range(KILLS):
-        command = [sys.executable, "-m", "tests.storage.killed_writer", str(tmp_path / "store"), str(kill)]
-        with subprocess.Popen(command, stdout=subprocess.PIPE) as writer:
-            assert writer.stdout is not None
-            assert writer.stdout.readline() == b"started\n"
-            time.sleep(rng.uniform(0.05, 0.5))  # kill at a random point
-            writer.kill()
-        store = Store(Backend.open(tmp_path / "store"))
-        assert_consistent(store)
-        assert store.revision >= revision
-        revision = store.revision
-        store.backend.close()
-    assert revision > KILLS
 
 
 def test_the_records_column_family_starts_at_the_prefix_of_revision_rows() -> None:
@@ -71,21 +29,18 @@ def test_the_records_column_family_starts_at_the_prefix_of_revision_rows() -> No
 def test_flushing_one_family_flushes_both(tmp_path: Path) -> None:
     """RocksDB flushes both for every trigger except the binding's own flush method, which dualmode does not use."""
     backend = Backend.open(tmp_path / "store")
-    database: Any = backend._database
-    table = TableFiles(tmp_path, "own")
-    table.put_all([(b"K", b"taken in")])
-    table.finish()
+    database: Any = backend._engine._database
     for flush in (
         backend.flush,
         lambda: backend.compact(b"K", b"L"),
         lambda: backend.compact(b"R", b"S"),
-        lambda: backend.ingest([], table.paths),
+        lambda: backend.load([[(b"K", b"loaded")]]),
     ):
         batch = backend.new_batch()
         batch.put(b"K", b"")
         batch.put(b"R", b"")
         backend.write(batch)
-        families = database._main, database._records
+        families = database.main, database.records
         assert [family.property_int_value(ENTRIES_IN_MEMORY) for family in families] == [1, 1]
         flush()
         assert [family.property_int_value(ENTRIES_IN_MEMORY) for family in families] == [0, 0]
@@ -138,7 +93,7 @@ def test_every_table_file_has_the_format_that_all_releases_read(tmp_path: Path) 
     batch.put(b"R", b"")
     backend.write(batch)
     backend.close()
-    table = TableFiles(tmp_path, "own")
+    table = TableFiles(tmp_path)
     table.put_all([(b"L", b"")])
     table.finish()
     files = [*(tmp_path / "store").glob("*.sst"), *map(Path, table.paths)]

@@ -10,11 +10,12 @@ import pytest
 from dualmode.errors import NoSpaceError
 from dualmode.storage.engines.rocksdb.memtable_flushing import (
     STORE_AMPLE_SPACE_BYTES,
+    STORE_HELD_MEMTABLE_BYTES,
+    STORE_MEMTABLE_BYTES,
     STORE_RANGE_DELETIONS,
     STORE_TOMBSTONE_STEPS,
     FlushControl,
 )
-from dualmode.storage.engines.rocksdb.options import STORE_HELD_MEMTABLE_BYTES, STORE_MEMTABLE_BYTES
 from dualmode.storage.failures import FailureLatch
 
 MIB = 1 << 20

@@ -8,12 +8,16 @@ from pathlib import Path
 from random import Random
 
 import pytest
+
+pytest.importorskip("rocksdict")
+
 from rocksdict import WriteBatch
 
 from dualmode.errors import CorruptionError, NoSpaceError, StorageError
 from dualmode.storage.backend import Backend
-from dualmode.storage.engines.rocksdb.migration import FORMAT, needs_migration
-from dualmode.storage.engines.rocksdb.options import RECORDS_FROM, flush_atomically, open_families
+from dualmode.storage.engines.rocksdb.migration import needs_migration
+from dualmode.storage.engines.rocksdb.options import flush_atomically, open_families
+from dualmode.storage.layout import FORMAT, RECORDS_FROM
 from dualmode.storage.mvcc import rows
 from dualmode.storage.mvcc.store import Store
 

@@ -2,6 +2,8 @@
 
 import pytest
 
+pytest.importorskip("rocksdict")
+
 from dualmode.storage.engines.rocksdb.tombstones import Tombstones, is_sampled
 from dualmode.storage.mvcc.budget import ApplyBudget
 
@@ -26,7 +28,7 @@ def flushes_after(store, scan):
     for _ in range(250):
         scan(store)
     assert store.backend.has_recovered
-    return store.backend._database.property_int_value("rocksdb.num-entries-active-mem-table") < len(KEYS)
+    return store.backend._engine._database.property_int_value("rocksdb.num-entries-active-mem-table") < len(KEYS)
 
 
 @pytest.fixture
@@ -42,7 +44,7 @@ def test_only_scans_across_deleted_keys_start_a_flush(filled, name):
     assert not flushes_after(filled, lambda store: store.select(b"r", b"s"))
     assert flushes_after(filled, SCANS[name])
     assert not SCANS[name](filled)
-    assert filled.backend.flushing.tombstones.steps == 0
+    assert filled.backend._engine.flushing.tombstones.steps == 0
 
 
 @pytest.mark.slow
