@@ -192,6 +192,11 @@ class Backend:
         return self._engine.can_write and (self._postponed is None or self._write_postponed())
 
     @property
+    def is_flush_behind(self) -> bool:
+        """Whether `can_write` is false only until a flush that is running has ended, and not for lack of space."""
+        return self._engine.is_flush_behind
+
+    @property
     def has_recovered(self) -> bool:
         """Whether the store accepts writes, which it does not for a few seconds after running out of disk space.
 

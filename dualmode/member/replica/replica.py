@@ -213,6 +213,7 @@ class Replica:
             snapshots,
             take_back=self.pending.take_back,
             is_backlog_full=self._is_backlog_full,
+            is_store_behind=self._is_store_behind,
             proposal_ticks=max(1, round(settings.request_timeout_seconds / settings.heartbeat_seconds)),
             commit_notice_delay_seconds=settings.commit_notice_delay_seconds,
         )
@@ -312,7 +313,10 @@ class Replica:
         return self._log_writer.is_disk_full or self._log_writer.waiting_ticks > self._stalled_ticks
 
     def _is_backlog_full(self) -> bool:
-        return self._log_writer.is_backlog_full and self.is_leader
+        return (self._log_writer.is_backlog_full or self._is_store_behind()) and self.is_leader
+
+    def _is_store_behind(self) -> bool:
+        return self._is_applying_held and self.store.backend.is_flush_behind
 
     def _process_inline(self) -> None:
         """Process pending work in the calling task, and wake the replica's own task only for what is left."""
@@ -488,9 +492,13 @@ class Replica:
                 self._deliver_written()
         entries = ready.committed_entries
         if entries:
-            if not self.store.backend.can_write:
+            if self.store.backend.can_write:
+                self._apply(entries)
+            elif self.store.backend.is_flush_behind:  # Unlike a full disk, that is no reason to fall silent.
+                node.report_applied(entries, entries[0].index - 1)
+                self._is_applying_held = True
+            else:
                 return _BlockedReady(ready, None)
-            self._apply(entries)
         self._note_leadership()
         return None
 

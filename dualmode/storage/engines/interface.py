@@ -96,6 +96,10 @@ class Engine(Protocol):
         """Whether a batch would be accepted without waiting. This is cheap while it is true."""
 
     @property
+    def is_flush_behind(self) -> bool:
+        """Whether `can_write` is false only until a flush that is running has ended, and not for lack of space."""
+
+    @property
     def has_recovered(self) -> bool:
         """Whether the engine is not waiting for disk space. Raises the fatal error that any thread has met.
 

@@ -162,6 +162,8 @@ def _keys_in(state: _State, low: bytes, high: bytes) -> list[bytes]:
 class Engine:
     """See `interface.Engine`."""
 
+    is_flush_behind = False
+
     def __init__(self, directory: Path, read_only: bool, failures: FailureLatch) -> None:
         self._database = Database(directory)
         self._failures = failures

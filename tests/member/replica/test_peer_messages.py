@@ -72,7 +72,11 @@ def make_peer_messages(
 ) -> tuple[PeerMessages, FakeNode, list[None]]:
     node, woken = FakeNode(), list[None]()
     transport, snapshots = transport or FakeTransport(), snapshots or FakeSnapshots()
-    options = {"take_back": lambda term, entries: None, "is_backlog_full": lambda: False} | options
+    options = {
+        "take_back": lambda term, entries: None,
+        "is_backlog_full": lambda: False,
+        "is_store_behind": lambda: False,
+    } | options
     return PeerMessages(cast(RawNode, node), lambda: woken.append(None), transport, snapshots, **options), node, woken
 
 

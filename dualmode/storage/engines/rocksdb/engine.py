@@ -199,6 +199,10 @@ class RocksDbEngine:
         return self.flushing.can_write
 
     @property
+    def is_flush_behind(self) -> bool:
+        return False  # RocksDB slows each write instead.
+
+    @property
     def has_recovered(self) -> bool:
         self.flushing.flush_if_scans_are_slow()
         return self.flushing.has_recovered

@@ -125,6 +125,10 @@ class SqliteEngine:
         return False
 
     @property
+    def is_flush_behind(self) -> bool:
+        return self._retry_at is None and not self.can_write
+
+    @property
     def has_recovered(self) -> bool:
         self._start_flush_if_due()
         return self._retry_at is None

@@ -1,0 +1,45 @@
+"""A store that flushes more slowly than clients write delays their writes, but not Raft."""
+
+import threading
+
+import pytest
+import trio
+
+from dualmode.api import etcdserverpb as pb
+from dualmode.raft import MessageType
+from dualmode.storage.engines import choice
+from dualmode.storage.engines.sqlite import engine, flushing
+from tests.member.cluster.group import running_group, until
+from tests.member.harness import submit
+
+
+@pytest.mark.slow
+async def test_heartbeats_continue_while_all_members_wait_for_a_flush(tmp_path, monkeypatch):
+    may_flush, write, responses = threading.Event(), flushing.BlockWriter.write, []
+    monkeypatch.setattr(choice, "resolve", lambda wanted: choice.SQLITE)
+    monkeypatch.setattr(engine, "MEMTABLE_BYTES", 100_000)
+    monkeypatch.setattr(engine, "HELD_MEMTABLE_BYTES", 100_000)
+    monkeypatch.setattr(flushing.BlockWriter, "write", lambda *arguments: (may_flush.wait(60), write(*arguments)))
+
+    async def put_all():
+        for number in range(30):
+            await submit(leader, pb.PutRequest(key=b"%02d" % number, value=bytes(20_000)))
+
+    def count_and_deliver(sender, message):
+        if message.type is MessageType.HEARTBEAT_RESPONSE:
+            responses.append(message)
+        deliver(sender, message)
+
+    async with running_group(tmp_path) as group:
+        leader, deliver = await group.leader(), group.deliver
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(put_all)
+            try:
+                await until(lambda: leader.store.revision > 10 and not leader.store.backend.can_write)
+                monkeypatch.setattr(group, "deliver", count_and_deliver)
+                await until(lambda: len(responses) > 20)
+                assert leader.store.count(b"0", b"9") < 15
+            finally:
+                may_flush.set()
+        await group.assert_converged()
+        assert leader.store.count(b"0", b"9") == 30
