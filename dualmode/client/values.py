@@ -63,8 +63,17 @@ def checked_revision(revision: int | None) -> int:
     return revision or 0
 
 
+NOT_GRANTED: Final = "the lease has not been granted yet: use it in a `with` block, or call grant()"
+
+
+class UngrantedId(int):
+    """The ID of a lease before its grant. It equals 0, but must not be taken for the 0 that means no lease."""
+
+
 def lease_id(lease: SupportsIndex | None) -> int:
-    """Return the ID of a lease, or 0 for no lease."""
+    """Return the ID of a lease, or 0 for no lease. Raises RuntimeError for an ungranted lease or its ID."""
+    if isinstance(lease, UngrantedId):
+        raise RuntimeError(NOT_GRANTED)
     return 0 if lease is None else lease.__index__()
 
 

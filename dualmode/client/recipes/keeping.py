@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 import os
+import warnings
 from abc import ABC, abstractmethod
 from collections import deque
 from types import TracebackType
@@ -218,10 +219,18 @@ Job = TypeVar("Job", bound=Keeper)
 class AsyncKept(ABC, Generic[Job]):
     """The common base of registrations and leader loops. Each `with` block has a job of its own."""
 
+    #: It stays False if a subclass refuses its arguments, which it checks before it calls `__init__`.
+    _is_unused = False
+
     def __init__(self, get_cluster: GetCluster) -> None:
         self._get_cluster = get_cluster
         self._job: Job | None = None
         self._is_entered = False
+        self._is_unused = True
+
+    def __del__(self) -> None:
+        if self._is_unused:
+            warnings.warn(f"{self!r} was never started, and had no effect: use it in a `with` block", stacklevel=2)
 
     async def wait(self, timeout: float | None = None) -> bool:
         """Wait until this object or its client is closed, and return False if `timeout` passes first.
@@ -235,6 +244,7 @@ class AsyncKept(ABC, Generic[Job]):
 
     def close(self) -> None:
         """Begin to stop, as the end of the block does, without waiting. Any thread may close a blocking object."""
+        self._is_unused = False
         if (job := self._job) is not None and job.pid == os.getpid():
             job.cluster.link.check_owner()
             job.stop()
@@ -242,6 +252,7 @@ class AsyncKept(ABC, Generic[Job]):
     async def __aenter__(self) -> Self:
         if self._is_entered:
             raise RuntimeError(f"{self!r} is already in use by another block; create one for each block")
+        self._is_unused = False
         job = self._job = self._create_job(self._get_cluster())
         try:
             self._is_entered = True

@@ -244,11 +244,11 @@ class AsyncLeaderLoop(AsyncKept[_Campaigner]):
         self, get_cluster: GetCluster, name: Text, value: Text, function: LeaderFunction, ttl_seconds: float
     ) -> None:
         check_function(function)
-        super().__init__(get_cluster)
         self._name = as_bytes(name)
         self._value = as_bytes(value)
         self._function = function
         self._ttl_seconds = ttl_seconds
+        super().__init__(get_cluster)
 
     def __repr__(self) -> str:
         state = "leading" if self._job is not None and self._job.is_leading else "not leading"

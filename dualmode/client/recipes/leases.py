@@ -23,6 +23,7 @@ from dualmode.client.core.link import CLEANUP_SECONDS
 from dualmode.client.core.logger import LOGGER
 from dualmode.client.core.renewals import Renewals, now, renewal
 from dualmode.client.status import CallError
+from dualmode.client.values import NOT_GRANTED, UngrantedId
 from dualmode.errors import Code
 
 #: A lease is renewed this many times per TTL.
@@ -181,7 +182,7 @@ class AsyncLease:
 
     def __index__(self) -> int:
         if not self.id:
-            raise RuntimeError("the lease has not been granted yet: use it in a `with` block, or call grant()")
+            raise RuntimeError(NOT_GRANTED)
         return self.id
 
     def __repr__(self) -> str:
@@ -195,8 +196,8 @@ class AsyncLease:
 
     @property
     def id(self) -> int:
-        """The lease ID, or 0 before the lease is granted."""
-        return 0 if self._grant is None else self._grant.id
+        """The lease ID, or 0 before the lease is granted. A put with that 0 raises RuntimeError."""
+        return self._grant.id if self._grant is not None and self._grant.id else UngrantedId()
 
     @property
     def ttl_seconds(self) -> int:

@@ -207,11 +207,11 @@ class AsyncRegistration(AsyncKept[_Registrar]):
     def __init__(
         self, get_cluster: GetCluster, key: Text, value: Text, ttl_seconds: float, timeout: float | None
     ) -> None:
-        super().__init__(get_cluster)
         self._key = as_bytes(key)
         self._value = as_bytes(value)
         self._ttl_seconds = ttl_seconds
         self._timeout_seconds = math.inf if timeout is None else call_seconds(timeout)
+        super().__init__(get_cluster)
 
     def __repr__(self) -> str:
         state = "registered" if self._job is not None and self._job.is_registered else "not registered"
