@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from dualmode.client.core.tracing import Call as Call
     from dualmode.client.public.asynchronous import AsyncClient as AsyncClient
     from dualmode.client.public.readers import AsyncObserver as AsyncObserver
+    from dualmode.client.public.readers import AsyncRevisionWatch as AsyncRevisionWatch
     from dualmode.client.public.readers import AsyncWatch as AsyncWatch
     from dualmode.client.public.synchronous import STM as STM
     from dualmode.client.public.synchronous import Client as Client
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
     from dualmode.client.public.synchronous import Observer as Observer
     from dualmode.client.public.synchronous import ReadWriteLock as ReadWriteLock
     from dualmode.client.public.synchronous import Registration as Registration
+    from dualmode.client.public.synchronous import RevisionWatch as RevisionWatch
     from dualmode.client.public.synchronous import Semaphore as Semaphore
     from dualmode.client.public.synchronous import Watch as Watch
     from dualmode.client.recipes.acquisition import AsyncHold as AsyncHold
@@ -56,6 +58,7 @@ if TYPE_CHECKING:
     from dualmode.client.values import MemberInfo as MemberInfo
     from dualmode.client.values import Permission as Permission
     from dualmode.client.values import PutResult as PutResult
+    from dualmode.client.values import Revision as Revision
     from dualmode.client.values import Status as Status
     from dualmode.embed.cluster import Cluster as Cluster
     from dualmode.embed.in_nursery import run_member as run_member
@@ -78,6 +81,7 @@ _PUBLIC = {
     "AsyncObserver": ("client.public.readers", "AsyncObserver"),
     "AsyncReadWriteLock": ("client.recipes.locks", "AsyncReadWriteLock"),
     "AsyncRegistration": ("client.recipes.registration", "AsyncRegistration"),
+    "AsyncRevisionWatch": ("client.public.readers", "AsyncRevisionWatch"),
     "AsyncSTM": ("client.recipes.stm", "AsyncSTM"),
     "AsyncSemaphore": ("client.recipes.locks", "AsyncSemaphore"),
     "AsyncWatch": ("client.public.readers", "AsyncWatch"),
@@ -110,6 +114,8 @@ _PUBLIC = {
     "PutResult": ("client.values", "PutResult"),
     "ReadWriteLock": ("client.public.synchronous", "ReadWriteLock"),
     "Registration": ("client.public.synchronous", "Registration"),
+    "Revision": ("client.values", "Revision"),
+    "RevisionWatch": ("client.public.synchronous", "RevisionWatch"),
     "STM": ("client.public.synchronous", "STM"),
     "Semaphore": ("client.public.synchronous", "Semaphore"),
     "StartError": ("errors", "StartError"),

@@ -15,22 +15,22 @@ _HEAD: Final = """# Python API reference
 Generated from the docstrings by `python -m tools.api_page`. [python.md](python.md) explains the API with examples.
 Keys, values and names are `str` or `bytes`, and times are in seconds.
 
-`AsyncClient`, `AsyncWatch`, `AsyncObserver`, `AsyncMirror`, `AsyncSTM`, `AsyncLease`, `AsyncHold`, `AsyncLock`,
-`AsyncLeadership`, `AsyncSemaphore`, `AsyncReadWriteLock`, `AsyncRegistration` and `AsyncLeaderLoop` have the methods of
-their blocking counterparts. Those that wait are coroutines, callbacks may be coroutine functions, and the function of
-`lead` must be one. `AsyncClient` closes with `aclose()`. An `AsyncMirror` starts with `async with` or
-`await mirror.start()`.
+`AsyncClient`, `AsyncWatch`, `AsyncRevisionWatch`, `AsyncObserver`, `AsyncMirror`, `AsyncSTM`, `AsyncLease`,
+`AsyncHold`, `AsyncLock`, `AsyncLeadership`, `AsyncSemaphore`, `AsyncReadWriteLock`, `AsyncRegistration` and
+`AsyncLeaderLoop` have the methods of their blocking counterparts. Those that wait are coroutines, callbacks may be
+coroutine functions, and the function of `lead` must be one. `AsyncClient` closes with `aclose()`. An `AsyncMirror`
+starts with `async with` or `await mirror.start()`.
 
 These earlier names still work: `is_ours` (`is_held`), `change` (`proclaim`), `leave` (`resign`), `give_role`
 (`grant_role`), `take_role` (`revoke_role`), `allow` (`grant_permission`), `answers` (`responses`) and `cut_off`
 (`isolate`).
 """
 _GROUPS: Final = {
-    "The client": "Client Client.users Watch Mirror Call",
+    "The client": "Client Client.users Watch RevisionWatch Mirror Call",
     "Transactions": "Key Condition Put Get Delete Txn Transaction STM",
     "Coordination": "Lease Hold Lock Leadership Observer Semaphore ReadWriteLock",
     "Services": "Registration LeaderLoop",
-    "Results": "KeyValue KeyValues Event PutResult DeleteResult LeaseInfo MemberInfo Status Alarm Permission",
+    "Results": "KeyValue KeyValues Event Revision PutResult DeleteResult LeaseInfo MemberInfo Status Alarm Permission",
     "Errors": "EtcdError CompactedError Code StartError",
     "Embedded members": "Member Cluster run_member",
 }

@@ -187,6 +187,13 @@ class Event(NamedTuple):
         return self.kv.mod_revision
 
 
+class Revision(NamedTuple):
+    """All events of one watch at one revision, such as those of a transaction, a prefix deletion or a lease's end."""
+
+    revision: int
+    events: tuple[Event, ...]
+
+
 class MemberInfo(NamedTuple):
     """A member of the cluster. Pass it wherever a member ID is expected."""
 

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import math
 import weakref
+from abc import abstractmethod
+from itertools import groupby
 from time import monotonic
 from typing import Any, Final
 
@@ -17,10 +19,10 @@ from dualmode.client.core.cluster import REQUIRE_LEADER, Cluster, retry_backoff
 from dualmode.client.core.link import CallStream
 from dualmode.client.core.logger import LOGGER
 from dualmode.client.core.namespaces import strip_prefix, with_prefix
-from dualmode.client.core.shared_reading import SharedReading, raised_while_waiting
+from dualmode.client.core.shared_reading import Item, SharedReading, raised_while_waiting
 from dualmode.client.status import CallError, CompactedError, RollbackError
 from dualmode.client.transactions import previous_of
-from dualmode.client.values import Event, KeyValue
+from dualmode.client.values import Event, KeyValue, Revision
 from dualmode.errors import Code
 
 _WATCH: Final = "/etcdserverpb.Watch/Watch"
@@ -29,8 +31,8 @@ _DELETE: Final = 1
 _SHORTEST_CALL_SECONDS: Final = 1.0
 
 
-class Feed(SharedReading[Event]):
-    """The events of one watch. Any number of tasks or threads may read them."""
+class _Feed(SharedReading[Item]):
+    """The items of one watch. Any number of tasks or threads may read them."""
 
     def __init__(self, cluster: Cluster, key: bytes, range_end: bytes, from_revision: int, **fields: Any) -> None:
         super().__init__(cluster)
@@ -38,18 +40,37 @@ class Feed(SharedReading[Event]):
         self.begin = self._responses.begin
         self.close = self._responses.close
 
+    @abstractmethod
+    def _items(self, events: list[Event]) -> list[Item]:
+        """Return the items for the events of one response."""
+
     async def _read(self, deadline: float | None) -> bool:
         undelivered_revision = self._responses.next_revision
         try:
             response = await self._responses.next(deadline)
             if response is None:
                 return False
-            self.waiting.extend([event_of(one) for one in response.events])
+            self.waiting.extend(self._items([event_of(one) for one in response.events]))
             return True
         except BaseException as error:
             if not raised_while_waiting(error, deadline) and not self.waiting:
                 self._responses.rewind(undelivered_revision)
             raise
+
+
+class Feed(_Feed[Event]):
+    """The events of one watch, one at a time."""
+
+    def _items(self, events: list[Event]) -> list[Event]:
+        return events
+
+
+class RevisionFeed(_Feed[Revision]):
+    """The events of one watch, a revision at a time."""
+
+    def _items(self, events: list[Event]) -> list[Revision]:
+        # A server splits a revision over several responses only for a watch that asks for fragments.
+        return [Revision(revision, tuple(same)) for revision, same in groupby(events, lambda event: event.revision)]
 
 
 class Responses:

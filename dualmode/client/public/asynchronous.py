@@ -18,8 +18,8 @@ from dualmode.client.core.link import DriverLink
 from dualmode.client.core.renewals import renewal
 from dualmode.client.core.snapshots import save_snapshot
 from dualmode.client.core.tracing import Trace
-from dualmode.client.core.watching import Feed
-from dualmode.client.public.readers import AsyncObserver, AsyncPages, AsyncWatch
+from dualmode.client.core.watching import Feed, RevisionFeed
+from dualmode.client.public.readers import AsyncObserver, AsyncPages, AsyncRevisionWatch, AsyncWatch
 from dualmode.client.public.users import AsyncUsers
 from dualmode.client.recipes import queue, stm
 from dualmode.client.recipes.leading import AsyncLeaderLoop, LeaderFunction
@@ -406,13 +406,25 @@ class AsyncClient:
         `previous=True` adds the previous key to each event. `without` omits "puts" or "deletes". The watch resumes
         after connection failures. Reading it raises CompactedError if events were lost to a compaction or a restore.
         """
-        if (without or "") not in _FILTERS:
-            raise ValueError(f'`without` must be "puts" or "deletes", not {without!r}')
-        first, range_end = interval(key, prefix, end)
-        if not first:  # the server would watch the key "\0"
-            raise CallError(errors.EMPTY_KEY.code, errors.EMPTY_KEY.message, may_have_left=False)
-        fields: dict[str, Any] = {"prev_kv": previous, "filters": _FILTERS[without or ""]}
-        return AsyncWatch(Feed(self.cluster, first, range_end, checked_revision(from_revision), **fields))
+        fields = _watch_fields(key, prefix, end, from_revision, previous, without)
+        return AsyncWatch(Feed(self.cluster, **fields))
+
+    def watch_revisions(
+        self,
+        key: Text,
+        *,
+        prefix: bool = False,
+        end: Text | None = None,
+        from_revision: int | None = 0,
+        previous: bool = False,
+        without: str | None = "",
+    ) -> AsyncRevisionWatch:
+        """Watch as `watch` does, but yield each revision's events together, as a Revision.
+
+        A program that has handled a Revision can save its `revision`, and later continue from the next one.
+        """
+        fields = _watch_fields(key, prefix, end, from_revision, previous, without)
+        return AsyncRevisionWatch(RevisionFeed(self.cluster, **fields))
 
     def mirror(self, prefix: Text, *, on_change: OnChange | None = None) -> AsyncMirror:
         """Return a local copy of the keys that start with `prefix`, kept current in the background.
@@ -629,3 +641,21 @@ def _link_of_running_loop() -> DriverLink:
 def _runs_on_trio() -> bool:
     trio = sys.modules.get("trio")
     return trio is not None and trio.lowlevel.in_trio_run()
+
+
+def _watch_fields(
+    key: Text, prefix: bool, end: Text | None, from_revision: int | None, previous: bool, without: str | None
+) -> dict[str, Any]:
+    """Return the arguments of a feed for those of `watch`. Raises ValueError or CallError if they are invalid."""
+    if (without or "") not in _FILTERS:
+        raise ValueError(f'`without` must be "puts" or "deletes", not {without!r}')
+    first, range_end = interval(key, prefix, end)
+    if not first:  # the server would watch the key "\0"
+        raise CallError(errors.EMPTY_KEY.code, errors.EMPTY_KEY.message, may_have_left=False)
+    return {
+        "key": first,
+        "range_end": range_end,
+        "from_revision": checked_revision(from_revision),
+        "prev_kv": previous,
+        "filters": _FILTERS[without or ""],
+    }

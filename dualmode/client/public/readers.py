@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable
 from typing import Generic, Protocol, Self, TypeVar
 
-from dualmode.client.values import Event, KeyValue, KeyValues
+from dualmode.client.values import Event, KeyValue, KeyValues, Revision
 
 Item = TypeVar("Item")
 
@@ -110,6 +110,10 @@ class AsyncWatch(AsyncReader[Event]):
 
     The watch starts when its `async with` block is entered, or else when the first event is requested.
     """
+
+
+class AsyncRevisionWatch(AsyncReader[Revision]):
+    """An async iterator of Revision, created by `watch_revisions()`. It starts like an AsyncWatch."""
 
 
 class AsyncObserver(AsyncReader[KeyValue]):

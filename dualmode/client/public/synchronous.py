@@ -33,7 +33,7 @@ from dualmode.client.recipes.mirror import AsyncMirror
 from dualmode.client.recipes.registration import AsyncRegistration
 from dualmode.client.recipes.stm import AsyncSTM
 from dualmode.client.transactions import Condition
-from dualmode.client.values import Event, KeyValue, Text
+from dualmode.client.values import Event, KeyValue, Revision, Text
 
 Arguments = ParamSpec("Arguments")
 Inner = TypeVar("Inner")
@@ -160,6 +160,10 @@ class _Reader(_Wrapper[AsyncReader[Item]]):
 
 class Watch(_Reader[Event]):
     """An iterator of Event, created by `watch()`, which returns once the watch is active. A `with` block closes it."""
+
+
+class RevisionWatch(_Reader[Revision]):
+    """An iterator of Revision, created by `watch_revisions()`. A `with` block closes it."""
 
 
 class Observer(_Reader[KeyValue]):
@@ -486,6 +490,7 @@ class Client(_Wrapper[AsyncClient]):
     compact = _blocking(AsyncClient.compact)
 
     watch = _wrapping(AsyncClient.watch, Watch)
+    watch_revisions = _wrapping(AsyncClient.watch_revisions, RevisionWatch)
     mirror = _wrapping(AsyncClient.mirror, Mirror)
 
     lease = _wrapping(AsyncClient.lease, Lease)
