@@ -137,7 +137,12 @@ def test_a_folder_renamed_to_its_parent_moves_once(screen: Screen, member: dualm
 
 def import_keys(screen: Screen, member: dualmode.Member, file: Path, keys: list[dict[str, object]]) -> None:
     """Write the keys to `file` and import it through the page."""
-    file.write_text(json.dumps({"keys": keys}))
+    import_file(screen, member, file, json.dumps({"keys": keys}).encode())
+
+
+def import_file(screen: Screen, member: dualmode.Member, file: Path, content: bytes) -> None:
+    """Write `content` to `file` and import it through the page."""
+    file.write_bytes(content)
     screen.open(member.url)
     screen.press("Import", "#value")
     screen.element("dialog input[type=file]").send_keys(str(file))
@@ -154,10 +159,31 @@ def test_a_failed_import_reports_its_cause_and_progress(
     assert len(contents(client)) == 80
 
 
-def test_non_string_values_are_not_imported(
+def test_an_invalid_file_is_refused_as_a_whole_with_its_cause(
     screen: Screen, member: dualmode.Member, client: Client, tmp_path: Path
 ) -> None:
-    for value in ({"value": {"port": 80}}, {"value": 12345678901234567890}, {}):
-        import_keys(screen, member, tmp_path / "keys.json", [{"key": "fine", "value": "v"}, {"key": "a", **value}])
-        screen.wait_for_text("dialog [role=alert]", "not in a supported format")
+    second_entries = {
+        '{"key": "a", "value": "Zürich"}': "not valid UTF-8",
+        '{"key": "a", "value": "\\ud83d"}': "half of a surrogate pair",
+        '{"key": "a", "value": 12345678901234567890}': '"value" of entry 2 is not a string',
+        '{"key": "a"}': '"value" of entry 2 is missing',
+        '{"key": "a", "value_base64": "?"}': "not valid base64",
+        '{"key": "", "value": "v"}': "the key of entry 2 is empty",
+        '{"key": "fine", "value": "other"}': "entry 2 repeats the key fine",
+        "": "not valid JSON",
+    }
+    for entry, cause in second_entries.items():
+        text = '{"keys": [{"key": "fine", "value": "v"}, ' + entry + "]}"
+        import_file(screen, member, tmp_path / "keys.json", text.encode("cp1252"))
+        screen.wait_for_text("dialog [role=alert]", cause)
         assert contents(client) == {}
+
+
+def test_a_byte_order_mark_selects_the_encoding(
+    screen: Screen, member: dualmode.Member, client: Client, tmp_path: Path
+) -> None:
+    for encoding in ("utf-8", "utf-16-le", "utf-16-be"):
+        text = "\ufeff" + json.dumps({"keys": [{"key": encoding, "value": "Zürich 😀"}]}, ensure_ascii=False)
+        import_file(screen, member, tmp_path / "keys.json", text.encode(encoding))
+        screen.wait_for_text("body", "1 key written")
+        assert contents(client)[encoding.encode()] == "Zürich 😀".encode()

@@ -23,15 +23,42 @@ async function exportFolder(prefix) {
   });
 }
 
+const refusedImport = cause => new Conflict(`Nothing was imported: ${cause}.`);
+
+// Windows PowerShell redirects output as UTF-16 with a byte order mark. Any other encoding could only be guessed.
+async function readImport(file) {
+  if (!file) throw refusedImport("no file was chosen");
+  const bytes = new Uint8Array(await file.arrayBuffer().catch(() => { throw refusedImport("the file cannot be read. If it has changed, choose it again"); }));
+  const encoding = { "255,254": "UTF-16LE", "254,255": "UTF-16BE" }[bytes.subarray(0, 2).join()] ?? "UTF-8";
+  try {
+    return new TextDecoder(encoding, { fatal: true }).decode(bytes);
+  } catch { throw refusedImport(`the file is not valid ${encoding}. Save it as UTF-8`); }
+}
+
+// Return the bytes of a field. `place` names its entry for errors.
+function importedBytes(entry, name, isBase64, place) {
+  const text = entry[name], refused = flaw => refusedImport(`"${name}" of ${place} ${flaw}`);
+  if (typeof text !== "string") throw refused(text === undefined ? "is missing" : "is not a string");
+  if (/\p{Surrogate}/u.test(text)) throw refused("has half of a surrogate pair, which is not valid text");
+  if (!isBase64) return fromText(text);
+  try { return decoded(text); } catch { throw refused("is not valid base64"); }
+}
+
 function pairsOf(text) {
-  const file = JSON.parse(text);
-  if (file.kvs) return file.kvs.map(kv => ({ key: decoded(kv.key), value: decoded(kv.value) }));
-  const bytes = (entry, name) => {
-    if (name + "_base64" in entry) return decoded(entry[name + "_base64"]);
-    if (typeof entry[name] !== "string") throw new TypeError(`${name} is not a string`);
-    return fromText(entry[name]);
-  };
-  return file.keys.map(entry => ({ key: bytes(entry, "key"), value: bytes(entry, "value") }));
+  let file;
+  try { file = JSON.parse(text); } catch (error) { throw refusedImport(`the file is not valid JSON (${error.message})`); }
+  const entries = file?.kvs ?? file?.keys, seen = new Set();
+  if (!Array.isArray(entries)) throw refusedImport('the file has no list named "keys" or "kvs"');
+  return entries.map((listed, index) => {
+    const entry = file.kvs ? { value: "", ...listed } : { ...listed }; // etcdctl omits an empty value.
+    const place = `entry ${index + 1}`;
+    const [key, value] = ["key", "value"].map(name => name + "_base64" in entry
+      ? importedBytes(entry, name + "_base64", true, place) : importedBytes(entry, name, Boolean(file.kvs), place));
+    if (!key) throw refusedImport(`the key of ${place} is empty`);
+    if (seen.has(key)) throw refusedImport(`${place} repeats the key ${keyText(key)}`);
+    seen.add(key);
+    return { key, value };
+  });
 }
 
 function askToImport(prefix) {
@@ -41,8 +68,7 @@ function askToImport(prefix) {
     text: "Choose a file exported from this page, or the output of etcdctl get --prefix -w json. Only keys in this folder are imported.",
     fields: [{ name: "file", label: "File", type: "file" }, { name: "existing", label: "Existing keys", choices: [KEEP, WRITE] }],
     async act({ file, existing }, report) {
-      let pairs;
-      try { pairs = pairsOf(await file.text()); } catch { throw new Conflict("This file is not in a supported format."); }
+      const pairs = pairsOf(await readImport(file));
       const within = pairs.filter(({ key }) => key.startsWith(prefix));
       if (!within.length) throw new Conflict(`None of its ${counted(pairs.length, "key")} begins with ${keyText(prefix)}.`);
       const { written, left } = await putAll(within, existing === WRITE, report);
