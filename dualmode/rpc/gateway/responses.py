@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from google.protobuf.message import DecodeError
 
-from dualmode.errors import HTTP_STATUS, Code, RpcError, fixed_error
+from dualmode.errors import DEADLINE_EXCEEDED, HTTP_STATUS, Code, RpcError, fixed_error
 from dualmode.http.interface import Fields, RequestHead
 from dualmode.http.routing import Link
 from dualmode.rpc.gateway.json_encode import encode
@@ -48,7 +48,7 @@ def error_head(error: RpcError) -> Fields:
 
 def error_body(error: RpcError) -> bytes:
     """Return the response body for a unary call's error."""
-    body = {"error": error.message, "message": error.message, "code": error.code, "details": []}
+    body = {"error": _message(error), "message": _message(error), "code": error.code, "details": []}
     return json.dumps(body, separators=(",", ":")).encode()
 
 
@@ -68,7 +68,12 @@ def stream_refusal_line(error: RpcError) -> bytes:
     etcd uses either the unary or the streaming format here, depending on where the error arises, so the line has the
     fields of both.
     """
-    return _line({"error": _stream_error(error), "message": error.message, "code": error.code, "details": []})
+    return _line({"error": _stream_error(error), "message": _message(error), "code": error.code, "details": []})
+
+
+def _message(error: RpcError) -> str:
+    """Return an error's text. etcd's gateway enforces a deadline itself, so that error lacks the server's prefix."""
+    return "context deadline exceeded" if error.message == DEADLINE_EXCEEDED.message else error.message
 
 
 def _stream_error(error: RpcError) -> dict[str, Any]:
@@ -76,7 +81,7 @@ def _stream_error(error: RpcError) -> dict[str, Any]:
     return {
         "grpc_code": error.code,
         "http_code": http_code,
-        "message": error.message,
+        "message": _message(error),
         "http_status": "" if http_code == _CLIENT_CLOSED_REQUEST else HTTPStatus(http_code).phrase,
         "code": error.code,
         "details": [],

@@ -58,7 +58,7 @@ def test_a_put_is_converted_from_and_to_json() -> None:
 def test_an_already_expired_timeout_fails_the_call_immediately() -> None:
     response = call(echo_key_and_lease, b'{"key":"YQ=="}', (b"grpc-timeout", b"1n")).response()
     assert response.field(b":status") == b"504"
-    assert json.loads(response.body)["message"].endswith("context deadline exceeded")
+    assert json.loads(response.body)["message"] == "context deadline exceeded"
 
 
 def test_an_empty_body_is_an_empty_message() -> None:
