@@ -107,6 +107,11 @@ def test_top_shows_rates_and_replica_lag():
     assert lost[-1] == "no answer"
 
 
+def test_a_subcommand_without_its_group_is_suggested_in_full(capsys):
+    assert run("health") == 1
+    assert "Did you mean this?\n\tendpoint health\n\n" in capsys.readouterr().err
+
+
 def test_commands_can_be_abbreviated(capsys):
     assert run("compact") == 128  # resolves to `compaction`, whose argument is missing
     assert "compaction command needs 1 argument" in capsys.readouterr().err

@@ -134,8 +134,10 @@ class Invocation:
         return None
 
 
-def _suggestions(word: str, names: Iterable[str]) -> str:
+def _suggestions(word: str, commands: Mapping[str, Command]) -> str:
+    """Suggest the subcommands named `word`, such as `endpoint health`, or else the commands that resemble it."""
     from difflib import get_close_matches  # deferred: needed only for errors
 
-    suggestions = "".join(f"\n\t{name}" for name in get_close_matches(word, list(names)))
+    nested = [f"{name} {word}" for name, group in commands.items() if word in group.commands]
+    suggestions = "".join(f"\n\t{name}" for name in nested or get_close_matches(word, list(commands)))
     return f"\n\nDid you mean this?{suggestions}\n" if suggestions else ""

@@ -17,6 +17,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.client.status import CallError
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import Flag
+from dualmode.ctl.diagnosis.queries import dualmode_release
 from dualmode.ctl.errors import Exit, server_reason
 from dualmode.ctl.invocation.concurrent_session import ConcurrentSession, concurrent_command
 from dualmode.ctl.output.go_strings import format_size
@@ -170,7 +171,10 @@ async def _query_statuses(session: ConcurrentSession, endpoints: list[str]) -> d
     async def query(endpoint: str) -> None:
         try:
             async with session.client(endpoint) as etcd:
-                responses[endpoint] = await etcd.status()
+                status = responses[endpoint] = await etcd.status()
+            # The status has the etcd version that dualmode implements. A space would add a column for scripts.
+            release = await dualmode_release(session, session.url_of(endpoint))
+            status.version = release.replace(" ", "/") or status.version
         except* CallError as group:
             responses[endpoint] = server_reason(group)
 

@@ -157,7 +157,7 @@ async def _query(session: ConcurrentSession, url: str) -> _Outcome:
         over_http = failure_of(error)  # The port may serve only gRPC.
     try:
         async with session.client(url) as etcd:
-            return await _read_api(etcd, await _dualmode_release(session, url))
+            return await _read_api(etcd, await dualmode_release(session, url))
     except CallError as error:
         if is_login_failure(error):
             raise
@@ -173,7 +173,7 @@ async def _from_health(session: ConcurrentSession, url: str) -> Diagnosis | None
     with suppress(httpx.HTTPError, OSError, KeyError, TypeError):
         if (await _get_json(session, url, "/health"))["reason"] == "RAFT NO LEADER":
             found = finding(Problem.NO_LEADER, "", "", WaitKind.NO_LEADER.remedy)
-            return Diagnosis(await _dualmode_release(session, url), LEADERLESS, (found,), has_details=False)
+            return Diagnosis(await dualmode_release(session, url), LEADERLESS, (found,), has_details=False)
     return None
 
 
@@ -199,7 +199,8 @@ async def _fetch_diagnosis(session: ConcurrentSession, url: str, token: str = ""
         return None
 
 
-async def _dualmode_release(session: ConcurrentSession, url: str) -> str:
+async def dualmode_release(session: ConcurrentSession, url: str) -> str:
+    """Return the release at `url`, such as "dualmode 0.6.0", or "" if it names none, as etcd does."""
     try:
         return f"dualmode {(await _get_json(session, url, '/version'))['dualmode']}"
     except (httpx.HTTPError, OSError, KeyError, TypeError):

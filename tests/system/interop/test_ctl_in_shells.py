@@ -256,6 +256,12 @@ def read_until(terminal: int, wanted: str) -> str:
     return text
 
 
+def test_top_names_the_release_of_dualmode(member: dualmode.Member, shell: Shell) -> None:
+    command = ["etcdctl", "--endpoints", member.url, "top"]
+    with run_in_terminal(command, shell.environment, 200) as (terminal, _):
+        assert f" dualmode/{dualmode.__version__} " in read_until(terminal, "dualmode/")
+
+
 def test_top_fits_its_table_into_80_columns(member: dualmode.Member, shell: Shell) -> None:
     """`top` names the unreachable member and exits on `q`."""
     unreachable = f"http://127.0.0.1:{free_port()}"
