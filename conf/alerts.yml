@@ -89,7 +89,9 @@ groups:
           summary: "Proposals are failing on {{ $labels.instance }}"
 
       - alert: CertificateEnds
-        expr: dualmode_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        expr: >-
+          dualmode_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+          unless dualmode_certificate_expiry_timestamp_seconds - time() >= 0.2 * dualmode_certificate_lifetime_seconds
         labels: {severity: warning}
         annotations:
           runbook_url: "{{ $externalLabels.manual }}docs/recover/certificates.md"

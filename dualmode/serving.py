@@ -158,6 +158,7 @@ class Serving:
             "dualmode_connections": lambda: self.admission.open,
             "dualmode_connections_refused_total": lambda: self.admission.refused,
             "dualmode_certificate_expiry_timestamp_seconds": self.certificates.metric,
+            "dualmode_certificate_lifetime_seconds": self.certificates.lifetime_metric,
             "dualmode_memory_limit_bytes": lambda: self.budget.limit_bytes,
             "dualmode_memory_budget_bytes": lambda: {labels: pool.limit_bytes for labels, pool in pools},
             "dualmode_memory_budget_used_bytes": lambda: {labels: pool.used_bytes for labels, pool in pools},

@@ -15,6 +15,7 @@ from dualmode.diagnosis.lasting import lasting_findings
 from dualmode.diagnosis.observation import Explanation, Observation, ObservedPeer
 from dualmode.diagnosis.waits import WaitKind
 from dualmode.peer.failures import FailureKind
+from dualmode.runtime.certificate_expiry import describe_remaining, notice_seconds
 from dualmode.runtime.problems import NOTE, Problem
 
 #: A bound of the histogram of WAL syncs. The disk is slow if that many syncs, and that share of them, exceed it.
@@ -23,10 +24,9 @@ _SLOW_SYNCS: Final = 5
 _SLOW_SHARE: Final = 0.01
 #: These two match conf/alerts.yml.
 _QUOTA_SHARE: Final = 0.8
-_EXPIRY_DAYS: Final = 14
+_EXPIRY_SECONDS: Final = 14 * 86_400
 #: Missing compaction is reported from these shares of the quota and numbers of revisions. Large values need few.
 _MANY_REVISIONS: Final = ((0.0, 100_000), (0.5, 1_000), (_QUOTA_SHARE, 100))
-_DAY_SECONDS: Final = 86_400
 
 #: The remedy for members that run but cannot complete a TLS handshake with each other.
 TLS_REMEDY: Final = (
@@ -226,7 +226,7 @@ def _member_down(seen: Observation, peer: ObservedPeer) -> Finding:
 
 def _margin(seen: Observation) -> str:
     """Describe how many more failures the cluster can tolerate, unless another finding denies it."""
-    if seen.read_error or any(seconds <= 0 for _, seconds in seen.certificates):
+    if seen.read_error or any(one.remaining_seconds <= 0 for one in seen.certificates):
         return ""
     spare = _spare_voters(seen)
     if spare < 0:
@@ -308,9 +308,14 @@ def _disk(seen: Observation) -> Iterator[Finding]:
 
 def _certificates(seen: Observation) -> Iterator[Finding]:
     remedy = "Replace the files with renewed certificates. No restart is needed."
-    days = {f"{file} on {seen.name}": seconds / _DAY_SECONDS for file, seconds in seen.certificates}
-    if expired := [f"{file} has expired" for file, left in days.items() if left <= 0]:
+    expired, soon = [], []
+    for one in seen.certificates:
+        if one.remaining_seconds <= 0:
+            expired.append(f"{one.file} on {seen.name} has expired")
+        elif one.remaining_seconds < notice_seconds(one.lifetime_seconds, _EXPIRY_SECONDS):
+            soon.append(f"{one.file} on {seen.name} expires in {describe_remaining(one.remaining_seconds)}")
+    if expired:
         clock = f"If they should still be valid, correct the clock of {seen.name}."
         yield finding(Problem.CERTIFICATE_EXPIRED, seen.name, sentences(*expired), f"{remedy} {clock}")
-    if soon := [f"{file} expires in {left:.1f} days" for file, left in days.items() if 0 < left < _EXPIRY_DAYS]:
+    if soon:
         yield finding(Problem.CERTIFICATE_EXPIRING, seen.name, sentences(*soon), remedy)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+
 from dualmode.diagnosis.findings import RemedyKind
 from dualmode.diagnosis.waits import WaitKind
 from dualmode.peer.exit_notice import ExitNotice
@@ -32,6 +34,15 @@ class ObservedPeer:
     #: For an outdated etcd, the release to which it should be upgraded.
     needs_release: str | None = None
     conditions: tuple[Condition, ...] = ()
+
+
+@frozen
+class ObservedCertificate:
+    """The certificate with which one of a member's files expires."""
+
+    file: str
+    remaining_seconds: float
+    lifetime_seconds: float = math.inf
 
 
 @frozen
@@ -96,8 +107,7 @@ class Observation:
     #: The number of recent WAL syncs, and of those that took over `checks.SLOW_SYNC_SECONDS`.
     syncs: int = 0
     slow_syncs: int = 0
-    #: Each certificate file, with the seconds until it expires.
-    certificates: tuple[tuple[str, float], ...] = ()
+    certificates: tuple[ObservedCertificate, ...] = ()
     #: What the member's components have reported.
     conditions: tuple[Condition, ...] = ()
     #: The name and the hexadecimal ID of each learner that should have been promoted by now.

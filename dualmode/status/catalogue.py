@@ -260,6 +260,12 @@ _PROCESS: Final = (
         ("file",),
     ),
     Family(
+        "dualmode_certificate_lifetime_seconds",
+        GAUGE,
+        "Total time for which the certificate in the file is valid.",
+        ("file",),
+    ),
+    Family(
         "dualmode_connections_refused_total",
         COUNTER,
         "Number of client connections closed because of a connection limit.",

@@ -6,7 +6,7 @@ import pytest
 
 from dualmode.diagnosis.comparison import combine
 from dualmode.diagnosis.findings import Diagnosis, ListedMember, RemedyKind
-from dualmode.diagnosis.observation import Explanation, ObservedPeer
+from dualmode.diagnosis.observation import Explanation, ObservedCertificate, ObservedPeer
 from dualmode.peer.failures import FailureKind
 from tests.diagnosis.observations import ALSO_DOWN, DOWN, LEARNER, UP, findings, member
 
@@ -39,8 +39,13 @@ DAY = 86_400
         ({"syncs": 1000, "slow_syncs": 9}, []),
         ({"syncs": 1000, "slow_syncs": 10}, ["slow-disk"]),
         ({"syncs": 50, "slow_syncs": 5}, ["slow-disk"]),
-        ({"certificates": (("a.pem", 15 * DAY),)}, []),
-        ({"certificates": (("a.pem", 13 * DAY), ("b.pem", -1))}, ["certificate-expired", "certificate-expiring"]),
+        ({"certificates": (ObservedCertificate("a.pem", 2 * DAY, lifetime_seconds=7 * DAY),)}, []),
+        ({"certificates": (ObservedCertificate("a.pem", DAY, lifetime_seconds=7 * DAY),)}, ["certificate-expiring"]),
+        ({"certificates": (ObservedCertificate("a.pem", 15 * DAY),)}, []),
+        (
+            {"certificates": (ObservedCertificate("a.pem", 13 * DAY), ObservedCertificate("b.pem", -1))},
+            ["certificate-expired", "certificate-expiring"],
+        ),
     ],
 )
 def test_problems_are_found_from_their_thresholds_with_the_most_urgent_first(facts, problems):
@@ -97,7 +102,7 @@ def test_members_of_different_clusters_are_reported():
 
 
 def test_a_caller_without_credentials_learns_no_name_address_or_file():
-    found = findings(peers=(UP, DOWN), certificates=(("a.pem", 1),), alarms=(("CORRUPT", "m2"),))
+    found = findings(peers=(UP, DOWN), certificates=(ObservedCertificate("a.pem", 1),), alarms=(("CORRUPT", "m2"),))
     diagnosis = Diagnosis("dualmode", "leader", found, "m1", members=(ListedMember("a", ("http://10.0.0.1",)),))
     public = json.dumps(diagnosis.without_details().to_json())
     assert not [text for text in ("m1", "m2", "m3", "10.0.0", "a.pem") if text in public]
@@ -184,7 +189,7 @@ def test_a_voter_that_never_joined_is_named_after_a_restart_but_not_from_a_parti
     [
         {"peers": (ALSO_DOWN, DOWN)},
         {"peers": (UP, DOWN), "read_error": "timeout"},
-        {"peers": (UP, DOWN), "certificates": (("a.pem", -1),)},
+        {"peers": (UP, DOWN), "certificates": (ObservedCertificate("a.pem", -1),)},
     ],
 )
 def test_the_cluster_is_not_called_available_against_the_evidence(facts):
@@ -192,7 +197,9 @@ def test_the_cluster_is_not_called_available_against_the_evidence(facts):
 
 
 def test_an_expired_certificate_explains_why_a_running_member_cannot_be_reached():
-    expired = member("m1", "leader", *findings(peers=(ALSO_DOWN, DOWN), certificates=(("a.pem", -1),)))
+    expired = member(
+        "m1", "leader", *findings(peers=(ALSO_DOWN, DOWN), certificates=(ObservedCertificate("a.pem", -1),))
+    )
     found = combine([expired, member("m2", "follower")])
     assert [(one.problem, one.member) for one in found] == [("certificate-expired", "m1"), ("member-down", "m3")]
 

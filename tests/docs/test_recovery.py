@@ -26,6 +26,11 @@ healthy() { until dualmode ctl endpoint health; do sleep 1; done; }
 export ETCD_QUOTA_BACKEND_BYTES=8000000 DUALMODE_WAL_SEGMENT_BYTES=4194304
 """
 FILL_QUOTA = "while head -c 1000000 /dev/zero | dualmode ctl put old/key; do :; done"
+#: Certificates of a year with 3 days left. Those that were issued for only 3 days would need no warning yet.
+AGE_CERTIFICATES = """rm certs/{server,peer}*; $PYTHON -c 'import datetime
+from dualmode.ctl.tls import certificates, certs
+certificates._BACKDATED = datetime.timedelta(days=362)
+certs.main(["create", "--days=3"])'"""
 #: The alarm of a check in which no majority agrees, which no member repairs by itself.
 RAISE_CORRUPT = """$PYTHON -c 'import httpx, ssl
 context = ssl.create_default_context(cafile="certs/ca.pem")
@@ -118,7 +123,7 @@ def test_the_pages_for_space_speed_and_certificates(reader):
     recover(reader, "membership")
     recover(reader, "connections")
     recover(reader, "settings")
-    recover(reader, "certificates", {"Symptom": "rm certs/{server,peer}*; dualmode certs create --days 3"})
+    recover(reader, "certificates", {"Symptom": AGE_CERTIFICATES})
     recover(reader, "quota", {"Symptom": FILL_QUOTA}, value="again")
 
 

@@ -1,15 +1,16 @@
-"""A daily check of a server's certificate files, reported in the log and as a metric."""
+"""A periodic check of a server's certificate files, reported in the log and as a metric."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import trio
 
 from dualmode.runtime import log
+from dualmode.runtime.certificate_expiry import describe_remaining, notice_seconds
 from dualmode.runtime.lazy_imports import import_in_thread, lazily
 
 if TYPE_CHECKING:
@@ -19,11 +20,28 @@ if TYPE_CHECKING:
 else:  # slow to import, and not needed by a server without TLS
     certificates, compatibility = lazily("dualmode.edge.tls.certificates"), lazily("dualmode.edge.tls.compatibility")
 
-#: Warnings start this long before a certificate expires.
+#: Warnings start this long before a certificate expires, unless it is short-lived.
 EXPIRY_NOTICE: Final = timedelta(days=30)
 CHECK_INTERVAL_SECONDS: Final = 24 * 3600.0
+_MIN_INTERVAL_SECONDS: Final = 60.0
 
 _log = log.get("edge")
+
+
+class Validity(NamedTuple):
+    """The period in which a certificate is valid. The one that expires first sorts first."""
+
+    not_after: datetime
+    not_before: datetime
+
+    @property
+    def lifetime_seconds(self) -> float:
+        return (self.not_after - self.not_before).total_seconds()
+
+    @property
+    def notice_seconds(self) -> float:
+        """How long before the expiry the log begins to warn."""
+        return notice_seconds(self.lifetime_seconds, EXPIRY_NOTICE.total_seconds())
 
 
 class CertificateMonitor:
@@ -51,41 +69,47 @@ class CertificateMonitor:
         """Take the contents in use from these TLS configurations. None is ignored."""
         self._users += [user for user in users if user is not None]
 
-    def expiry_times(self) -> dict[str, datetime]:
-        """Return when each readable file expires: a chain with its first certificate, a CA bundle with its last."""
+    def validities(self) -> dict[str, Validity]:
+        """Return each readable file's validity. A chain expires with its first certificate, a bundle with its last."""
         loaded = [user.loaded_files(trio.current_time()) for user in self._users]
         times = {}
         for file in self._files:
             in_use = {files[file] for files in loaded if file in files}
             versions = [certificates.read_certificates(pem) for pem in in_use] or [_read(file)]
             choose = max if file in self._ca_files else min
-            if found := [choose(one.not_valid_after_utc for one in version) for version in versions if version]:
+            if found := [choose(map(_validity, version)) for version in versions if version]:
                 times[file] = min(found)
         return times
 
     def metric(self) -> dict[tuple[str, ...], float]:
         """Return the expiry time of each file in Unix seconds."""
-        return {(file,): expiry.timestamp() for file, expiry in self.expiry_times().items()}
+        return {(file,): one.not_after.timestamp() for file, one in self.validities().items()}
+
+    def lifetime_metric(self) -> dict[tuple[str, ...], float]:
+        """Return the lifetime in seconds of the certificate with which each file expires."""
+        return {(file,): one.lifetime_seconds for file, one in self.validities().items()}
 
     async def run(self) -> None:
-        """Check the files now and then daily, until cancelled."""
+        """Check the files now and then daily, or twice within the shortest notice, until cancelled."""
         while self._files:
             await import_in_thread("dualmode.edge.tls.compatibility")
             self._report_expiry()
             await self._report_problems()
-            await trio.sleep(CHECK_INTERVAL_SECONDS)
+            intervals = [CHECK_INTERVAL_SECONDS, *(one.notice_seconds / 2 for one in self.validities().values())]
+            await trio.sleep(max(_MIN_INTERVAL_SECONDS, min(intervals)))
 
     def _report_expiry(self) -> None:
         now = self._now()
-        for file, expiry in self.expiry_times().items():
+        for file, validity in self.validities().items():
+            expiry = validity.not_after
             if expiry <= now:
                 _log.error(
                     f"the certificate in {file} has expired; replace the file (no restart is needed)",
                     not_after=expiry.isoformat(),
                 )
-            elif expiry - now < EXPIRY_NOTICE:
+            elif (seconds := (expiry - now).total_seconds()) < validity.notice_seconds:
                 _log.warning(
-                    f"the certificate in {file} expires in {(expiry - now).days} days; "
+                    f"the certificate in {file} expires in {describe_remaining(seconds)}; "
                     "replace the file (no restart is needed)",
                     not_after=expiry.isoformat(),
                 )
@@ -107,6 +131,10 @@ class CertificateMonitor:
             if message not in self._logged_irregularities:
                 self._logged_irregularities.add(message)
                 _log.warning(message)
+
+
+def _validity(certificate: x509.Certificate) -> Validity:
+    return Validity(certificate.not_valid_after_utc, certificate.not_valid_before_utc)
 
 
 def _read(file: str) -> list[x509.Certificate]:

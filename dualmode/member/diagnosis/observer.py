@@ -13,8 +13,8 @@ import trio
 from dualmode.config.settings import MemberSettings
 from dualmode.diagnosis.checks import diagnose
 from dualmode.diagnosis.findings import LEADERLESS, RELEASE, WAITING, Diagnosis, ListedMember
-from dualmode.diagnosis.observation import Explanation, Observation
-from dualmode.edge.tls.monitor import CertificateMonitor
+from dualmode.diagnosis.observation import Explanation, Observation, ObservedCertificate
+from dualmode.edge.tls.monitor import CertificateMonitor, Validity
 from dualmode.errors import RpcError
 from dualmode.member.diagnosis.options import compare_with_members
 from dualmode.member.diagnosis.running_member import CallChecks, RunningMember
@@ -48,8 +48,8 @@ class Observer:
         self._certificates = certificates
         self._explain = explain
         self._running: RunningMember | None = None
-        #: The Unix time at which each certificate file expires. Parsing them for every check would be too slow.
-        self._expiry: dict[str, float] = {}
+        #: The validity of each certificate file. Parsing them for every check would be too slow.
+        self._validities: dict[str, Validity] = {}
         #: Set when the member begins to serve clients.
         self.serving = trio.Event()
 
@@ -111,7 +111,7 @@ class Observer:
         return self._diagnose({int(row["id"], 16): row for row in overview["members"]}, overview["fault"])
 
     def _read_certificates(self) -> None:
-        self._expiry = {file: expiry.timestamp() for file, expiry in self._certificates.expiry_times().items()}
+        self._validities = self._certificates.validities()
 
     def _diagnose(self, rows: Mapping[int, Mapping[str, Any]], read_error: str) -> Diagnosis:
         seen = Observation(
@@ -119,7 +119,10 @@ class Observer:
             self._explain(),
             is_serving=self.serving.is_set(),
             read_error=read_error,
-            certificates=tuple((file, expiry - time.time()) for file, expiry in self._expiry.items()),
+            certificates=tuple(
+                ObservedCertificate(file, one.not_after.timestamp() - time.time(), one.lifetime_seconds)
+                for file, one in self._validities.items()
+            ),
             conditions=self.conditions.current(),
         )
         told, takes_certificates = seen.unattended or Explanation(), self._verifies_clients

@@ -25,10 +25,10 @@ from tests.edge.tls.shapes import with_three_letter_country
 NOW = datetime(2030, 1, 1, tzinfo=UTC)
 
 
-def certificate(end: datetime) -> bytes:
+def certificate(end: datetime, start: datetime = datetime(1960, 1, 1, tzinfo=UTC)) -> bytes:
     key, name = ec.generate_private_key(ec.SECP256R1()), x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "m")])
     builder = x509.CertificateBuilder().subject_name(name).issuer_name(name).public_key(key.public_key())
-    builder = builder.serial_number(1 << 100).not_valid_before(datetime(1960, 1, 1, tzinfo=UTC)).not_valid_after(end)
+    builder = builder.serial_number(1 << 100).not_valid_before(start).not_valid_after(end)
     return builder.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
 
 
@@ -67,7 +67,7 @@ async def test_expiry_warnings_start_weeks_ahead_and_repeat_daily(tmp_path: Path
     with capture_logs() as lines, trio.move_on_after(33.5 * 24 * 3600):
         await monitor.run()
     warnings = [line["event"] for line in lines if "not_after" in line]
-    assert warnings[0].startswith(f"the certificate in {chain} expires in 29 days; replace the file")
+    assert warnings[0].startswith(f"the certificate in {chain} expires in 29.0 days; replace the file")
     assert warnings[-1].startswith(f"the certificate in {chain} has expired")
     assert len(warnings) == 32
 
@@ -84,13 +84,13 @@ async def test_expiry_refers_to_the_certificate_in_use_until_a_renewal_loads(tmp
 
     renewed = ca.issue_cert("m1", not_after=renewed_until)
     write_pair(renewed, cert, str(tmp_path / "misplaced-key.pem"))
-    assert monitor.expiry_times() == {cert: NOW}
+    assert monitor.validities()[cert].not_after == NOW
     await trio.Path(cert).unlink()
     await trio.sleep(2)
-    assert monitor.expiry_times() == {cert: NOW}
+    assert monitor.validities()[cert].not_after == NOW
     write_pair(renewed, cert, key)
     await trio.sleep(2)
-    assert monitor.expiry_times() == {cert: renewed_until}
+    assert monitor.validities()[cert].not_after == renewed_until
 
 
 @pytest.mark.filterwarnings("ignore:Attribute's length")  # pytest replaces the filter of `certificates.py`
@@ -103,3 +103,16 @@ async def test_a_library_warning_is_logged_once_for_each_file(tmp_path: Path, au
     assert [line["event"].partition(" is not standard")[0] for line in lines] == [
         f"a certificate in {file}" for file in files
     ]
+
+
+async def test_a_short_lived_certificate_is_reported_only_in_its_last_fifth(
+    tmp_path: Path, autojump_clock: Any
+) -> None:
+    file, started_at = tmp_path / "server.pem", trio.current_time()
+    file.write_bytes(certificate(NOW + timedelta(hours=10), start=NOW))
+    monitor = CertificateMonitor([str(file)], [], lambda: NOW + timedelta(seconds=trio.current_time() - started_at))
+    with capture_logs() as lines, trio.move_on_after(9.5 * 3600):
+        await monitor.run()
+    [warning] = [line["event"] for line in lines if "not_after" in line]
+    assert "expires in 1.0 hours" in warning
+    assert monitor.lifetime_metric() == {(str(file),): 36_000}
