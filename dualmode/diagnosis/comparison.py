@@ -11,13 +11,20 @@ m1 leads and m3 has responded, so the result says that writes continue, and that
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from itertools import combinations
 from typing import Final
 
 from dualmode.diagnosis.checks import TLS_REMEDY
-from dualmode.diagnosis.endpoints import failed_endpoints, local_url_at, shared_local_urls
+from dualmode.diagnosis.endpoints import (
+    Outcomes,
+    failed_endpoints,
+    local_url_at,
+    out_of_reach,
+    shared_local_urls,
+    unchecked_members,
+)
 from dualmode.diagnosis.findings import WAITING, Diagnosis, Finding, RemedyKind, causes, finding
 from dualmode.peer.failures import Failure, FailureKind
 from dualmode.runtime.problems import Problem
@@ -32,15 +39,14 @@ _CHECK_NETWORK: Final = (
 _ASSUMES_STOPPED: Final = (RemedyKind.START_MEMBERS, RemedyKind.REPLACE_CLUSTER)
 _FILLING: Final = (Problem.QUOTA_EXCEEDED, Problem.QUOTA_NEARLY_FULL, Problem.STORE_GROWING_FAST)
 
-#: The response or the error of each endpoint, by URL.
-Outcomes = Mapping[str, Diagnosis | Failure]
 
-
-def compare(outcomes: Outcomes, inspected: Mapping[str, Finding], recent_writes: str = "") -> tuple[Finding, ...]:
+def compare(
+    outcomes: Outcomes, inspected: Mapping[str, Finding], recent_writes: str = "", given_urls: Collection[str] = ()
+) -> tuple[Finding, ...]:
     """Return a cluster's findings, the most urgent first.
 
     `inspected` has the cause for each failed URL at which `ctl` has found one. `recent_writes` describes what is
-    filling the store.
+    filling the store. `given_urls` are the endpoints that the operator has named, by default all.
     """
     responses = {url: one for url, one in outcomes.items() if isinstance(one, Diagnosis)}
     failures = {url: one for url, one in outcomes.items() if isinstance(one, Failure)}
@@ -54,7 +60,10 @@ def compare(outcomes: Outcomes, inspected: Mapping[str, Finding], recent_writes:
         is_known_from_peers = found.problem == Problem.DESCRIPTORS and found.problem in reported
         if not is_known_from_peers:
             findings.append(found)
-    findings += failed_endpoints({url: one for url, one in failures.items() if url not in inspected}, diagnoses)
+    if unchecked := out_of_reach(outcomes, given_urls or outcomes):
+        findings.append(unchecked_members(unchecked))
+    unexplained = {url: one for url, one in failures.items() if url not in inspected and url not in unchecked}
+    findings += failed_endpoints(unexplained, diagnoses)
     if Problem.WRONG_CLIENT_ADDRESS not in reported:
         findings += filter(None, (local_url_at(url, one) for url, one in responses.items()))
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from ipaddress import ip_address
 from typing import Final
@@ -10,10 +10,13 @@ from urllib.parse import urlsplit
 
 from dualmode import errors
 from dualmode.client.status import CONNECTION_REFUSED
-from dualmode.diagnosis.findings import WAITING, Diagnosis, Finding, RemedyKind, finding
+from dualmode.diagnosis.findings import LEADERLESS, WAITING, Diagnosis, Finding, RemedyKind, finding
 from dualmode.peer.failures import Failure, FailureKind
-from dualmode.runtime.problems import Problem
+from dualmode.runtime.problems import NOTE, Problem
 from dualmode.urls import is_loopback
+
+#: The response or the error of each endpoint, by URL.
+Outcomes = Mapping[str, Diagnosis | Failure]
 
 _FIX_TLS: Final = (
     "The member is running, so keep its data. `certificate verify failed` is about its certificate, and an `alert` "
@@ -44,6 +47,29 @@ def failed_endpoints(failures: Mapping[str, Failure], diagnoses: Sequence[Diagno
     others = {url: failure for url, failure in failures.items() if url not in rejected}
     if others:
         yield finding(Problem.ENDPOINT_DOWN, "", _errors(others), _reaching(others, diagnoses))
+
+
+def out_of_reach(outcomes: Outcomes, given_urls: Collection[str]) -> dict[str, Failure]:
+    """Return the failures that may only show that `ctl` runs outside the members' network, as at a forwarded port.
+
+    They are those at URLs from the member list, if the cluster has a leader and no advertised URL responds.
+    """
+    responses = {url: one for url, one in outcomes.items() if isinstance(one, Diagnosis)}
+    advertised = {url for one in responses.values() for listed in one.members for url in listed.client_urls}
+    if not advertised.isdisjoint(responses) or all(one.state in (WAITING, LEADERLESS) for one in responses.values()):
+        return {}
+    failures = {url: one for url, one in outcomes.items() if isinstance(one, Failure) and url not in given_urls}
+    return {url: one for url, one in failures.items() if one.kind is not FailureKind.TLS}
+
+
+def unchecked_members(failures: Mapping[str, Failure]) -> Finding:
+    """Return the note for the result of `out_of_reach`."""
+    remedy = (
+        "Their URLs may work only within their own network. To check them too, run this command there, or forward a "
+        "port to each member and give all of them to --endpoints."
+    )
+    found = finding(Problem.ENDPOINT_DOWN, "", _errors(failures), remedy)
+    return replace(found, severity=NOTE, summary="some members cannot be reached from here, and were not checked")
 
 
 def _errors(failures: Mapping[str, Failure]) -> str:

@@ -15,7 +15,8 @@ from dualmode.ctl.diagnosis.recent_writes import describe_recent_writes
 from dualmode.ctl.errors import CommandError, Exit, bad_arguments, check_count
 from dualmode.ctl.invocation.concurrent_session import ConcurrentSession, concurrent_command
 from dualmode.ctl.tls.certificate_dates import check_dates
-from dualmode.diagnosis.comparison import Outcomes, compare, is_filling
+from dualmode.diagnosis.comparison import compare, is_filling
+from dualmode.diagnosis.endpoints import Outcomes
 from dualmode.diagnosis.findings import Diagnosis, Finding, urgency
 from dualmode.edge.tls import ClientTlsOptions
 from dualmode.peer.failures import Failure, FailureKind
@@ -37,7 +38,8 @@ async def diagnose(session: ConcurrentSession, words: tuple[str, ...]) -> int:
     outcomes = _once_per_member(await diagnose_members(session))
     diagnoses = [outcome for outcome in outcomes.values() if isinstance(outcome, Diagnosis)]
     inspected = await _inspect_failures(outcomes, session.tls)
-    findings = compare(outcomes, inspected, await _recent_writes(outcomes, session))
+    given_urls = set(map(session.url_of, session.endpoints))
+    findings = compare(outcomes, inspected, await _recent_writes(outcomes, session), given_urls)
     status = max(map(urgency, findings), default=0) if diagnoses else _EXIT_UNREACHABLE
     members = sorted((_row(*pair) for pair in outcomes.items()), key=lambda row: (not row["name"], row["name"]))
     if session.options.form == "json":

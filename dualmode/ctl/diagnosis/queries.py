@@ -23,6 +23,7 @@ from dualmode.ctl.invocation.concurrent_session import ConcurrentSession
 from dualmode.ctl.invocation.global_flags import GlobalOptions
 from dualmode.ctl.tls.certificate_dates import is_rejected
 from dualmode.diagnosis.checks import diagnose
+from dualmode.diagnosis.endpoints import out_of_reach
 from dualmode.diagnosis.findings import DIAGNOSIS_PATH, LEADERLESS, WAITING, Diagnosis, ListedMember, finding
 from dualmode.diagnosis.observation import Observation, ObservedPeer
 from dualmode.diagnosis.waits import WaitKind
@@ -81,7 +82,10 @@ async def diagnose_members(session: ConcurrentSession) -> dict[str, Diagnosis | 
     async with trio.open_nursery() as nursery:
         for urls in others:
             nursery.start_soon(query, [url for url in urls if _is_tls(url) or not needs_tls])
-    return {url: _completed(url, outcomes) for url in outcomes}
+    # These failures are no evidence that an etcd member is down.
+    unchecked = out_of_reach({url: _completed(url, outcomes) for url in outcomes}, endpoints)
+    checked = {url: outcome for url, outcome in outcomes.items() if url not in unchecked}
+    return {url: _completed(url, checked) for url in checked} | unchecked
 
 
 def _completed(url: str, outcomes: dict[str, _Outcome]) -> Diagnosis | Failure:

@@ -264,6 +264,21 @@ def test_a_member_behind_a_proxy_or_a_forwarded_port_is_healthy(tmp_path, capsys
         assert advertised not in httpx.get(f"{proxy.url}/status/diagnosis", trust_env=False, timeout=30).text
 
 
+@pytest.mark.full
+@pytest.mark.parametrize("program", ["dualmode", "etcd"])
+def test_a_cluster_behind_one_forwarded_port_is_healthy(tmp_path, capsys, program):
+    with Cluster(tmp_path, has_relays=False) as cluster:
+        cluster.start_new(
+            dict.fromkeys(NAMES, program), lambda name: [f"--advertise-client-urls=http://127.0.0.1:{free_port()}"]
+        )
+        operator = Operator(cluster, capsys)
+        status, report = operator.until(
+            lambda report: [one["severity"] for one in report["findings"]] == ["note"], via=["m1"]
+        )
+        assert (status, "not checked" in report["findings"][0]["summary"]) == (0, True)
+        operator.is_healthy_again()
+
+
 def test_a_running_copy_of_a_volume_is_not_taken_for_another_url_of_the_member(tmp_path, capsys):
     with Cluster(tmp_path, has_relays=False) as cluster:
         cluster.start_new({"m1": "dualmode"})
