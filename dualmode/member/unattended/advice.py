@@ -206,10 +206,26 @@ def _after_quorum_loss(own: Report, survey: Survey) -> str:
     how = "once with --force-new-cluster"
     if longest.has_force_flag and not longest.is_forcing:
         how = "first without --force-new-cluster, which counts as used there, and then once with it"
-    return _export_first(longest, (own, *survey.reports)) + (
+    first = _finish_restore((own, *survey.reports)) + _export_first(longest, (own, *survey.reports))
+    return first + (
         f"If a quorum's data is {LOST_FOR_GOOD}, start {longest.name}, which has the longest log, {how}. The others "
         "then join it, and writes that it lacks are lost. Before you force, check that `dualmode ctl diagnose` with "
         "all endpoints agrees: a silent member may be running with more writes"
+    )
+
+
+def _finish_restore(reports: Sequence[Report]) -> str:
+    """Return the sentences about the members whose data keeps the empty ones from restoring a backup, or "".
+
+    --restore-from may also be set permanently, so only the operator knows whether the remaining data is wanted.
+    """
+    if not any(report.state is State.EMPTY and report.backups for report in reports):
+        return ""
+    names = sorted((one.name or one.peer_urls[0] for one in reports if one.state is not State.EMPTY), key=name_order)
+    return (
+        "--restore-from takes effect only once all members are empty. If you are restoring a backup, force nothing: "
+        f"on {' and '.join(names)}, stop the member, move its data directory aside, and start it with the same "
+        "--restore-from as the others. The rest applies only if you want to keep that data. "
     )
 
 

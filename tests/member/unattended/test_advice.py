@@ -23,3 +23,10 @@ def test_etcd_members_are_not_reported_as_leaderless():
     reason = decide(empty_report(0), Survey((Report("", ("http://m1:2380",), State.UNKNOWN),))).reason
     assert "no leader" not in reason
     assert "member add" in reason
+
+
+@pytest.mark.parametrize("backups", ["", "digest of the location"])
+def test_a_half_done_restore_is_named_before_forcing(backups):
+    others = empty_report(1, backups=backups), restarting_report(2)
+    before_forcing, _ = decide(empty_report(0, backups=backups), Survey(others)).reason.split("--force-new-cluster")
+    assert ("on m2, stop the member, move its data directory aside" in before_forcing) == bool(backups)
