@@ -286,6 +286,9 @@ def _disk(seen: Observation) -> Iterator[Finding]:
     if seen.is_disk_full:
         remedy = "Enlarge the volume, or delete unrelated files, but none in member/. Writes resume automatically."
         evidence = f"The data or WAL volume of {name} has too little free space."
+        if seen.lacks_inodes:
+            evidence = f"The data or WAL volume of {name} has run out of inodes, so no file can be created."
+            remedy = f"The number of files counts, not their size: see `df -i` and `du --inodes`. {remedy}"
         yield finding(Problem.DISK_FULL, name, f"{evidence} It refuses writes unless a quorum has space.", remedy)
     if seen.is_disk_hung:
         evidence = f"{name} cannot write its log, so it takes no part in the cluster."

@@ -103,6 +103,8 @@ class Observation:
     #: The number of stored revisions, or 0 if something compacts them regularly.
     uncompacted_revisions: int = 0
     is_disk_full: bool = False
+    #: Whether the full disk has no inodes left.
+    lacks_inodes: bool = False
     is_disk_hung: bool = False
     #: The number of recent WAL syncs, and of those that took over `checks.SLOW_SYNC_SECONDS`.
     syncs: int = 0

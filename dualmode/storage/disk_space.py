@@ -4,6 +4,10 @@ from __future__ import annotations
 
 import os
 import sys
+from typing import Final
+
+#: A failed operation deletes its temporary files, so a few inodes may be free again afterwards.
+_MIN_INODES: Final = 16
 
 
 def free_bytes(status: os.statvfs_result) -> int:
@@ -12,3 +16,8 @@ def free_bytes(status: os.statvfs_result) -> int:
     ramfs, tmpfs with size=0 and some FUSE file systems report 0 free blocks out of 0. They are not full.
     """
     return status.f_bavail * status.f_frsize if status.f_blocks else sys.maxsize
+
+
+def lacks_inodes(status: os.statvfs_result) -> bool:
+    """Return whether too few files can be created. Btrfs and others have no such limit, and report a total of 0."""
+    return status.f_files > 0 and status.f_favail < _MIN_INODES

@@ -54,7 +54,10 @@ def classify(operation: str, path: Path, error: BaseException) -> StorageError:
     if text.startswith("Corruption") or (not isinstance(error, OSError) and "No such file or directory" in text):
         return corruption(path, text.removeprefix("Corruption: "))
     if (isinstance(error, OSError) and error.errno in OUT_OF_SPACE) or _mentions(text, _NO_SPACE_TEXTS):
-        return NoSpaceError(f"{failure}; free some space on this file system (no acknowledged write is lost)")
+        return NoSpaceError(
+            f"{failure}; free some space on this file system, or inodes if `df -i` shows none "
+            "(no acknowledged write is lost)"
+        )
     if "lock" in text and _mentions(text, _LOCKED_TEXTS):
         return InUseError(f"{failure}; another process is using this data directory: stop it, or use another directory")
     if _mentions(text, _NOT_WRITABLE_TEXTS):

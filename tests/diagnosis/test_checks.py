@@ -230,3 +230,8 @@ def test_a_member_that_cannot_resolve_a_running_peer_is_named():
     [found] = combine([member("m1", "follower", *findings(peers=(UP, unresolved))), member("m3", "leader")])
     assert found.evidence.startswith("m3 is running, but m1 cannot reach it.")
     assert "resolver of m1" in found.remedy
+
+
+def test_a_volume_without_inodes_is_not_said_to_lack_space():
+    [found] = findings(is_disk_full=True, lacks_inodes=True)
+    assert ("inodes" in found.evidence, "free space" in found.evidence) == (True, False)

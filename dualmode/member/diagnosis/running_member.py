@@ -27,6 +27,7 @@ from dualmode.peer.member import Member
 from dualmode.peer.member_state import MemberState
 from dualmode.rpc.loop_monitor import LOOP_MONITOR
 from dualmode.runtime.conditions import QUIET_SECONDS, Condition
+from dualmode.storage.disk_space import lacks_inodes
 
 #: A client, such as kube-apiserver, is taken to compact regularly for this long after each compaction.
 _COMPACTION_SECONDS: Final = 86_400.0
@@ -95,6 +96,7 @@ class RunningMember:
             or store.compacted > self._compacted
             or now - self._compacted_at < _COMPACTION_SECONDS
         )
+        is_disk_full = not replica.free_space.has_space or member.log_writer.is_disk_full
         return replace(
             seen,
             has_joined=self.has_joined,
@@ -110,7 +112,8 @@ class RunningMember:
             minute_growth_bytes=self._growth_bytes(now),
             has_heavy_writes=self._written.increase(store.total_size, now) >= HEAVY_WRITES_BYTES,
             uncompacted_revisions=0 if is_compacting else store.revision - self._compacted,
-            is_disk_full=not replica.free_space.has_space or member.log_writer.is_disk_full,
+            is_disk_full=is_disk_full,
+            lacks_inodes=is_disk_full and self._lacks_inodes(),
             is_disk_hung=replica.is_cut_off_by_disk,
             syncs=syncs - earlier,
             slow_syncs=slow_syncs - earlier_slow,
@@ -125,6 +128,10 @@ class RunningMember:
             prefix_shares=self._prefix_shares(),
             conditions=(*seen.conditions, *(one for check in self._calls for one in check(now))),
         )
+
+    def _lacks_inodes(self) -> bool:
+        directories = self._settings.member_dir, self._settings.wal_dir
+        return any(lacks_inodes(self.member.environment.statvfs(directory)) for directory in directories)
 
     def _peer(self, member: Member, row: Mapping[str, Any], now: float) -> ObservedPeer:
         peer = ObservedPeer(
