@@ -42,7 +42,7 @@ _OTHER_CLUSTER: Final = (
 
 def diagnose(seen: Observation) -> tuple[Finding, ...]:
     """Return the problems that an observation shows, the most urgent first."""
-    checks = (_exits, _availability, _alarms, _space, _disk, _certificates, lasting_findings)
+    checks = (_exits, _availability, _alarms, _space, _disk, _certificates, _tokens, lasting_findings)
     return causes(found for check in checks for found in check(seen))
 
 
@@ -322,3 +322,15 @@ def _certificates(seen: Observation) -> Iterator[Finding]:
         yield finding(Problem.CERTIFICATE_EXPIRED, seen.name, sentences(*expired), f"{remedy} {clock}")
     if soon:
         yield finding(Problem.CERTIFICATE_EXPIRING, seen.name, sentences(*soon), remedy)
+
+
+def _tokens(seen: Observation) -> Iterator[Finding]:
+    if len(seen.token_groups) > 1:
+        groups = "; ".join(" and ".join(names) for names in seen.token_groups)
+        evidence = (
+            f"These differ in their kind of token, JWT key or signing method: {groups}. A client that logs in at one "
+            'gets "invalid auth token" at another.'
+        )
+        remedy = "Give all members the same --auth-token and key files, and restart those that change, one at a time."
+        found = finding(Problem.AUTH_DIFFERS, "", evidence, remedy)
+        yield replace(found, summary="the members reject each other's tokens", page="docs/recover/settings.md")

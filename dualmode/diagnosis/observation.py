@@ -125,6 +125,8 @@ class Observation:
     #: For how long proposals have kept failing, and requests have kept being refused for lack of memory.
     failing_writes_seconds: float = 0.0
     memory_refusals_seconds: float = 0.0
+    #: The names of the members that were queried, in groups that accept each other's tokens.
+    token_groups: tuple[tuple[str, ...], ...] = ()
     #: Each prefix with a quota, and the part of it that is used.
     prefix_shares: tuple[tuple[str, float], ...] = ()
 

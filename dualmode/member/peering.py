@@ -97,6 +97,7 @@ class Peering:
             highest_cluster_version=member.settings.highest_cluster_version,
             quota_bytes=member.settings.quota_bytes or 0,
             watches=lambda: client_watches(member.watch_hub, member.access.name_of),
+            token_fingerprint=lambda: member.management.tokens.fingerprint if member.access.is_on else "",
         )
         self.overview = Overview(self._replica, self.client, self._peer_service)
 

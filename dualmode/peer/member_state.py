@@ -34,6 +34,8 @@ class MemberState:
     conditions: tuple[Condition, ...] = ()
     #: Whether its disks have their reserve free. False from releases that do not report it.
     has_space: bool = False
+    #: Equal on members that accept each other's tokens. Empty without authentication, and from releases up to 0.6.0.
+    token_fingerprint: str = ""
 
     def to_json(self) -> dict[str, Any]:
         """Return the JSON form that the peer endpoint serves."""
@@ -47,6 +49,7 @@ class MemberState:
             "release": self.release,
             "conditions": [asdict(one) for one in self.conditions],
             "has_space": self.has_space,
+            "token_fingerprint": self.token_fingerprint,
         }
 
     @classmethod
@@ -60,7 +63,8 @@ class MemberState:
             for one in listed
         )
         has_space = fields.get("has_space") is True
-        return cls(str(fields["version"]), index, size, in_use, quota, auth_revision, release, conditions, has_space)
+        version, tokens = str(fields["version"]), str(fields.get("token_fingerprint", ""))
+        return cls(version, index, size, in_use, quota, auth_revision, release, conditions, has_space, tokens)
 
 
 @frozen

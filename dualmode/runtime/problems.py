@@ -202,7 +202,8 @@ class Problem(StrEnum):
     )
     AUTH_DIFFERS = (
         "auth-differs", WARNING, "corruption", "a member's users and roles differ from the others'",
-        "The corruption check found another auth revision, while authentication is disabled",
+        "The corruption check found another auth revision, while authentication is disabled. Or the members reject "
+        "[each other's tokens](recover/settings.md#the-members-reject-each-others-tokens)",
     )
     CLOCK_SKEW = (
         "clock-skew", WARNING, "settings", "the members' clocks differ",

@@ -6,6 +6,7 @@ changes. They are configured as `--auth-token jwt,sign-method=RS256,pub-key=FILE
 
 from __future__ import annotations
 
+import hmac
 import warnings
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -15,7 +16,12 @@ from typing import Any, Final
 import jwt
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
-from cryptography.hazmat.primitives.serialization import load_pem_private_key, load_pem_public_key
+from cryptography.hazmat.primitives.serialization import (
+    Encoding,
+    PublicFormat,
+    load_pem_private_key,
+    load_pem_public_key,
+)
 from cryptography.x509 import load_pem_x509_certificate
 from jwt.warnings import InsecureKeyLengthWarning
 
@@ -154,12 +160,21 @@ def _check_curve(method: str, key: Any) -> None:
         raise StartError("--auth-token jwt: EdDSA needs an Ed25519 key")
 
 
+def _fingerprint(keys: JwtKeys) -> str:
+    """Return a digest of the method and the verifying key. It reveals no more of a shared secret than a token does."""
+    key = keys.checking
+    if keys.method in _KEY_PAIR_METHODS:
+        key = key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
+    return hmac.digest(key, keys.method.encode(), "sha256")[:4].hex()
+
+
 class JwtTokens:
     """The JWTs of one key. `now` returns Unix seconds, because other machines check the expiry times too."""
 
     def __init__(self, keys: JwtKeys, now: Callable[[], float], most_checked: int = VERIFIED_JWTS) -> None:
         self._most_checked = most_checked
         self._keys = keys
+        self.fingerprint = _fingerprint(keys)
         self._now = now
         self._engine = jwt.PyJWT()
         # The length of the shared secret is the operator's choice, so do not warn about it for every token.

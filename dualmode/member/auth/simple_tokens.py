@@ -60,6 +60,11 @@ class SimpleTokens:
     def __len__(self) -> int:
         return len(self._tokens)
 
+    @property
+    def fingerprint(self) -> str:
+        """A constant, because every member learns these tokens from the log."""
+        return "simple"
+
     def sign(self, username: str, auth_revision: int) -> str | None:
         """Return None: a simple token is not signed but created by a log entry (see `assign`)."""
         return None

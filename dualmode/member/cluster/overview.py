@@ -142,6 +142,7 @@ def rows(
     """
     newest = max(committed, *(state.applied_index for state in responses.values() if isinstance(state, MemberState)))
     result = []
+    token_groups: dict[str, int] = {}
     for member in members:
         response = responses.get(member.id, "")
         row: dict[str, Any] = {
@@ -154,6 +155,9 @@ def rows(
         if isinstance(response, MemberState):
             expected = newest if member.id == own_id else committed
             row |= response.to_json() | {"behind": max(0, expected - response.applied_index)}
+            # Clients read these rows, and could test guesses of a shared secret against its fingerprint.
+            if fingerprint := row.pop("token_fingerprint"):
+                row["token_group"] = token_groups.setdefault(fingerprint, len(token_groups))
         elif response is None and member.id in match_indexes:
             row["behind"] = max(0, committed - match_indexes[member.id])
         result.append(row)

@@ -30,6 +30,7 @@ class MemberPeerService:
         highest_cluster_version: str,
         quota_bytes: int = 0,
         watches: Callable[[], list[ClientWatches]] = list,
+        token_fingerprint: Callable[[], str] = str,
     ) -> None:
         """Create the service. A `quota_bytes` of 0 means no quota."""
         self._highest_cluster_version = highest_cluster_version
@@ -38,6 +39,7 @@ class MemberPeerService:
         self._lease = lease
         self._hasher = hasher
         self._quota_bytes = quota_bytes
+        self._token_fingerprint = token_fingerprint
         #: Returns the watches of this member's clients.
         self.watches = watches
 
@@ -61,7 +63,14 @@ class MemberPeerService:
         auth_revision = self._replica.applier.accounts.revision
         has_space = self._replica.free_space.has_space
         return MemberState(
-            ETCD_VERSION, store.applied_index, *sizes, auth_revision, __version__, conditions.current(), has_space
+            ETCD_VERSION,
+            store.applied_index,
+            *sizes,
+            auth_revision,
+            __version__,
+            conditions.current(),
+            has_space,
+            self._token_fingerprint(),
         )
 
     def is_downgrade_enabled(self) -> bool:

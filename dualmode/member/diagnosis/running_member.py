@@ -125,6 +125,7 @@ class RunningMember:
             blocked_share=min(1.0, self._blocked.increase(LOOP_MONITOR.blocked_seconds, now) / _LOAD_SECONDS),
             failing_writes_seconds=self._failing_writes.seconds(member.counters.proposals_failed, now),
             memory_refusals_seconds=self._refusing.seconds(self._memory_refusals(), now),
+            token_groups=_token_groups(rows.values()),
             prefix_shares=self._prefix_shares(),
             conditions=(*seen.conditions, *(one for check in self._calls for one in check(now))),
         )
@@ -214,3 +215,11 @@ class RunningMember:
         """Return the number of WAL syncs so far, and of the slow ones."""
         syncs = self.member.wal_sync_seconds
         return syncs.count, sum(syncs.counts[bisect_right(syncs.bounds, slow_seconds) :])
+
+
+def _token_groups(rows: Iterable[Mapping[str, Any]]) -> tuple[tuple[str, ...], ...]:
+    groups: dict[int, list[str]] = defaultdict(list)
+    for row in rows:
+        if "token_group" in row:
+            groups[row["token_group"]].append(row["name"] or row["id"])
+    return tuple(sorted(tuple(sorted(names)) for names in groups.values()))

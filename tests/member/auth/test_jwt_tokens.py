@@ -237,3 +237,16 @@ def test_log_entries_neither_issue_nor_revoke_a_jwt(key_dir: Path) -> None:
 def test_invalid_options_are_rejected(key_dir: Path, text: str, message: str) -> None:
     with pytest.raises(StartError, match=message):
         read_keys(text.replace("{}", str(key_dir)))
+
+
+@pytest.mark.parametrize(("method", "name"), [("RS256", "RS"), ("ES256", "ES256"), ("EdDSA", "EdDSA")])
+def test_the_fingerprint_depends_only_on_the_verifying_key(key_dir: Path, method: str, name: str) -> None:
+    signer, verifier, other = (
+        JwtTokens(read_keys(f"sign-method={method},{key}"), time.time).fingerprint
+        for key in (
+            f"priv-key={key_dir}/{name}.key,ttl=1h",
+            f"pub-key={key_dir}/{name}.pub",
+            f"pub-key={key_dir}/{name}x.pub",
+        )
+    )
+    assert signer == verifier != other

@@ -299,3 +299,21 @@ def test_the_status_is_2_if_no_endpoint_responds(capsys):
     printed = " ".join(capsys.readouterr().out.split())
     assert "Connection refused" in printed
     assert "no response within 1 s" in printed
+
+
+@pytest.mark.full
+def test_a_member_with_another_jwt_key_is_a_warning_until_it_gets_the_same(tmp_path, capsys):
+    for name in NAMES:
+        (tmp_path / f"{name}.key").write_text("another secret" if name == "m3" else "the secret")
+    with secure_cluster(tmp_path) as cluster:
+        cluster.start_new(
+            dict.fromkeys(NAMES, "dualmode"),
+            lambda name: [f"--auth-token=jwt,sign-method=HS256,priv-key={tmp_path / name}.key"],
+        )
+        operator = Operator(cluster, capsys)
+        operator.is_healthy_again()  # Without authentication, there are no tokens.
+        cluster.enable_authentication()
+        operator.finds("auth-differs", "m1 and m2; m3.", "the same --auth-token", status=1)
+        shutil.copy(tmp_path / "m1.key", tmp_path / "m3.key")
+        operator.restart("m3")
+        operator.is_healthy_again()

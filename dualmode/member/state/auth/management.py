@@ -26,6 +26,10 @@ HashPassword = Callable[[str], bytes]
 class Tokens(Protocol):
     """A token provider, implemented by `member.auth.simple_tokens` and `member.auth.jwt_tokens`."""
 
+    @property
+    def fingerprint(self) -> str:
+        """A value that is equal on members that accept each other's tokens."""
+
     def sign(self, username: str, auth_revision: int) -> str | None:
         """Return a token for an authenticated user, or None if tokens are created through the log."""
 
