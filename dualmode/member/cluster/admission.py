@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from dualmode import errors
 from dualmode.config.options import DEFAULT_CLUSTER_TOKEN
-from dualmode.errors import PeerError, RpcError
+from dualmode.errors import ErrorResponseError, PeerError, RpcError
 from dualmode.http.interface import RequestHead
 from dualmode.member.cluster import peer_urls
 from dualmode.member.cluster.reconfiguration import Roster
@@ -38,6 +38,10 @@ _NOT_CONFIGURED: Final = (
 )
 
 _log = log.get("member")
+
+
+class CannotAdmitError(PeerError):
+    """A member's release or options keep it from admitting this one, even if it is the leader."""
 
 
 @frozen
@@ -186,9 +190,10 @@ async def request_admission(client: PeerClient, url: str, applicant: Applicant) 
     }
     status, content = await client.post_json(url, JOIN_PATH, request, _JOIN_EXTRA_SECONDS)
     if status == 404:
-        raise PeerError(f"the leader at {url} cannot admit members: upgrade it, or move the leadership")
+        raise CannotAdmitError(f"the leader at {url} cannot admit members: upgrade it, or move the leadership")
     if status != 200:
-        raise PeerError(content[:1000].decode(errors="replace").strip())
+        error = CannotAdmitError if status == 403 else ErrorResponseError
+        raise error(content[:1000].decode(errors="replace").strip())
     try:
         fields: dict[str, Any] = json.loads(content)
         return JoinedCluster(int(fields["id"]), applicant.cluster_id, tuple(map(Member.from_json, fields["members"])))

@@ -5,7 +5,8 @@ and promote it once it has caught up. A dualmode leader with mutual TLS on its p
 (`admission.py`), which needs no credentials. Otherwise they are requested through the client API.
 
 The intent is recorded before the removal (`replacement_record.py`), so that the next start can finish an interrupted
-replacement. That start repeats every step, and finds the removal done.
+replacement. That start repeats every step, and finds the removal done. `joining.join` repeats them in the same way
+if the leader fails meanwhile.
 """
 
 from __future__ import annotations
@@ -22,12 +23,12 @@ from dualmode.client.etcd import EtcdClient
 from dualmode.client.status import CallError
 from dualmode.client.upstream.connecting import calls_to
 from dualmode.edge.tls import ClientTlsOptions
-from dualmode.errors import PeerError, StartError
-from dualmode.member.cluster.admission import Applicant, request_admission
+from dualmode.errors import ErrorResponseError, PeerError, StartError
+from dualmode.member.cluster.admission import Applicant, CannotAdmitError, request_admission
 from dualmode.member.cluster.reconfiguration import HEALTHY_AFTER_SECONDS, Roster
 from dualmode.member.directory.open_member import JoinedCluster
 from dualmode.member.manual.replacement_record import ReplacementRecord
-from dualmode.member.startup.joining import manual_replacement
+from dualmode.member.startup.joining import InterruptedReplacementError, manual_replacement
 from dualmode.peer.client import PeerClient
 from dualmode.peer.member import Member
 from dualmode.runtime import log
@@ -36,7 +37,8 @@ from dualmode.urls import parse_address
 _log = log.get("member")
 _RETRY_SECONDS: Final = 0.5
 _AUTH_ERRORS: Final = frozenset(
-    error.message for error in (errors.USER_EMPTY, errors.PERMISSION_DENIED, errors.INVALID_AUTH_TOKEN)
+    error.message
+    for error in (errors.USER_EMPTY, errors.USER_NOT_FOUND, errors.PERMISSION_DENIED, errors.INVALID_AUTH_TOKEN)
 )
 _HEALTHY_WITHIN_SECONDS: Final = 3 * HEALTHY_AFTER_SECONDS
 
@@ -53,6 +55,12 @@ def check_is_safe(lost: Member, roster: Roster) -> None:
         )
     if refusal := roster.refusal_to_join(lost):
         raise StartError(f"member {lost.id:x} cannot be replaced: {refusal}")
+
+
+def may_admit_later(refusals: Sequence[PeerError]) -> bool:
+    """Return whether asking again can help: a member did not respond, or each would admit if it were the leader."""
+    have_all_responded = all(isinstance(one, CannotAdmitError | ErrorResponseError) for one in refusals)
+    return not (have_all_responded and any(isinstance(one, CannotAdmitError) for one in refusals))
 
 
 async def when_healthy(change: Callable[[], Awaitable[Response]]) -> Response:
@@ -95,21 +103,31 @@ class LostMemberReplacer:
                     "it was removed, add this member to the cluster first. Nothing was changed"
                 )
             self._record.write(cluster.cluster_id, lost)
-        joined = await self._through_peer_port(lost, cluster) or await self._through_client_port(lost, cluster.members)
+        joined = await self._request(lost, cluster)
         _log.warning("replaced a lost member with a new one", lost=f"{lost.id:x}", member_id=f"{joined.member_id:x}")
         return joined
 
-    async def _through_peer_port(self, lost: Member, cluster: JoinedCluster) -> JoinedCluster | None:
-        """Ask each member for admission, which only the leader grants. Return None if none does."""
-        applicant = Applicant(lost.name, lost.peer_urls, cluster.cluster_id)
+    async def _request(self, lost: Member, cluster: JoinedCluster) -> JoinedCluster:
+        """Ask each member for admission, which only the leader grants. If none does, use the client API."""
+        applicant, refusals = Applicant(lost.name, lost.peer_urls, cluster.cluster_id), list[PeerError]()
         for url in (url for member in cluster.members if member.id != lost.id for url in member.peer_urls):
             try:
                 return await request_admission(self._peers, url, applicant)
             except PeerError as error:
-                _log.debug("not admitted through the peer port", url=url, error=str(error))
-        return None
+                refusals.append(error)
+        try:
+            return await self._through_client_port(lost, cluster.members)
+        except CallError as error:
+            failure = InterruptedReplacementError if may_admit_later(refusals) else StartError
+            raise failure(
+                f"member {lost.id:x} cannot be replaced automatically: no leader has admitted it at its peer port "
+                f"({'; '.join(dict.fromkeys(map(str, refusals)))}), and for the client port, authentication is enabled "
+                f"and this member has no root credentials ({error.message}). If the leader has just failed, start this "
+                f"member again. Otherwise, as root (--user), run {manual_replacement(lost.name, lost)}"
+            ) from None
 
     async def _through_client_port(self, lost: Member, members: Sequence[Member]) -> JoinedCluster:
+        """Make the changes at any member. Raises CallError if that needs credentials, and otherwise StartError."""
         problems: list[str] = []
         for member in members:
             if member.id == lost.id or not member.client_urls:
@@ -118,16 +136,11 @@ class LostMemberReplacer:
                 new_id = await self._remove_and_add(lost, member.client_urls[0])
             except (CallError, PeerError, OSError) as error:
                 if isinstance(error, CallError) and error.message in _AUTH_ERRORS:
-                    raise StartError(
-                        f"member {lost.id:x} cannot be replaced automatically: authentication is enabled and this "
-                        f"member has no root credentials ({error.message}). As root (--user), run "
-                        f"{manual_replacement(lost.name, lost)}. A dualmode leader with mutual TLS on its peer port "
-                        "needs no credentials, so if one has just failed, start this member again instead"
-                    ) from None
+                    raise
                 problems.append(f"{member.client_urls[0]}: {error}")
                 continue
             return await self._joined(member, new_id)
-        raise StartError(
+        raise InterruptedReplacementError(
             f"member {lost.id:x} cannot be replaced: " + "; ".join(problems or ["no other member has client URLs"])
         )
 
@@ -184,4 +197,6 @@ class LostMemberReplacer:
                 continue
             if any(member.id == new_id for member in members):
                 return JoinedCluster(new_id, cluster_id, tuple(members))
-        raise StartError(f"member {new_id:x} was added, but is not in the member list yet: start this member again")
+        raise InterruptedReplacementError(
+            f"member {new_id:x} was added, but is not in the member list yet: start this member again"
+        )

@@ -28,6 +28,9 @@ from dualmode.version import ETCD_VERSION
 #: The longest wait for a peer before a first start. A peer that is opening its data accepts connections but does not
 #: respond yet. One without data responds immediately.
 FIRST_START_QUERY_SECONDS: Final = 2.0
+#: For how long an interrupted replacement is tried again, and the pause between the attempts.
+_RESUME_SECONDS: Final = 60.0
+_RESUME_PAUSE_SECONDS: Final = 2.0
 
 _log = log.get("member")
 
@@ -35,6 +38,10 @@ _log = log.get("member")
 InitialCluster = Mapping[str, Sequence[str]]
 #: The addresses that each URL resolves to. A URL without an entry matches only itself.
 Addresses = Mapping[str, frozenset[object]]
+
+
+class InterruptedReplacementError(StartError):
+    """A replacement has failed in a way that another attempt may cure, as when the leader dies."""
 
 
 class Replacer(Protocol):
@@ -125,6 +132,23 @@ async def join(
     Raises StartError if no member responds, if this member has not been added, or if it has run before and
     `replacer` is None.
     """
+    deadline = None
+    while True:
+        try:
+            return await _join_once(name, initial_cluster, client, resolve, replacer)
+        except StartError as error:
+            if deadline is None and isinstance(error, InterruptedReplacementError):
+                deadline = trio.current_time() + _RESUME_SECONDS
+            # Until there is a leader again, any of the checks may fail.
+            if deadline is None or trio.current_time() >= deadline:
+                raise
+            _log.warning("the replacement was interrupted; trying again, so do nothing yet", error=str(error))
+        await trio.sleep(_RESUME_PAUSE_SECONDS)
+
+
+async def _join_once(
+    name: str, initial_cluster: InitialCluster, client: PeerClient, resolve: Resolve, replacer: Replacer | None
+) -> JoinedCluster:
     others = [url for member_name, urls in initial_cluster.items() if member_name != name for url in urls]
     cluster_id, members = await _fetch_members(others, client)
     # Evidence that this member may add itself: its own record that it requested the removal. An operator who removed it

@@ -11,10 +11,11 @@ import trio
 from dualmode import errors
 from dualmode.client.status import CallError
 from dualmode.edge.tls import ClientTlsOptions
-from dualmode.errors import PeerError, RpcError, StartError
+from dualmode.errors import ErrorResponseError, PeerError, RpcError, StartError
+from dualmode.member.cluster.admission import CannotAdmitError
 from dualmode.member.cluster.reconfiguration import Roster
 from dualmode.member.manual.replacement_record import ReplacementRecord
-from dualmode.member.manual.replacing import LostMemberReplacer, check_is_safe, when_healthy
+from dualmode.member.manual.replacing import LostMemberReplacer, check_is_safe, may_admit_later, when_healthy
 from dualmode.member.startup.joining import join
 from dualmode.peer.member import Member
 from tests.campaigns.sim.program import run_seed
@@ -114,12 +115,38 @@ async def interrupt_replacement(data_dir: Path) -> Peers:
     return peers
 
 
-async def test_the_next_start_finishes_a_replacement_that_failed_after_the_removal(tmp_path: Path) -> None:
+async def test_the_next_start_finishes_a_replacement_that_failed_after_the_removal(
+    autojump_clock: Any, tmp_path: Path
+) -> None:
     assert await start_lost_member(await interrupt_replacement(tmp_path), tmp_path) == 7
 
 
+async def test_a_replacement_outlasts_the_death_of_the_leader(autojump_clock: Any, tmp_path: Path) -> None:
+    peers = Peers()
+    peers.fails_after_removal = True
+
+    async def restart_leader() -> None:
+        await trio.sleep(1)
+        listed = peers.lists.pop("http://2:1")
+        await trio.sleep(20)
+        peers.lists["http://2:1"], peers.fails_after_removal = listed, False
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(restart_leader)
+        assert await start_lost_member(peers, tmp_path) == 7
+
+
+def test_admission_is_not_awaited_from_a_leader_that_cannot_grant_it() -> None:
+    follower, etcd, dead = ErrorResponseError("not leader"), CannotAdmitError("404"), PeerError("connection reset")
+    assert may_admit_later([follower, follower])
+    assert may_admit_later([etcd, dead])
+    assert not may_admit_later([follower, etcd])
+
+
 @pytest.mark.parametrize("flaw", ["another cluster", "damaged", "deleted"])
-async def test_a_removed_member_does_not_add_itself_without_a_valid_record(tmp_path: Path, flaw: str) -> None:
+async def test_a_removed_member_does_not_add_itself_without_a_valid_record(
+    autojump_clock: Any, tmp_path: Path, flaw: str
+) -> None:
     peers, path = await interrupt_replacement(tmp_path), tmp_path / "member" / "replacing.json"
     if flaw == "another cluster":
         peers.cluster_id = 8
