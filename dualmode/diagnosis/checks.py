@@ -56,7 +56,7 @@ def _exits(seen: Observation) -> Iterator[Finding]:
             if seen.is_serving and not seen.lacks_leader and _spare_voters(seen) >= 0:
                 margin = _margin(seen)
                 if peer.has_started:
-                    remedy += f" If its data is lost, {_replacement(seen)}."
+                    remedy += f" If its data is lost, {_replacement(seen, peer.name)}."
             yield finding(Problem.MEMBER_EXITED, peer.name, sentences(evidence, margin), remedy)
     if notice := seen.unlisted_exit:
         unlisted = f"Its peer URL {','.join(notice.peer_urls)} is not in the member list"
@@ -212,15 +212,15 @@ def _member_down(seen: Observation, peer: ObservedPeer) -> Finding:
         kind = RemedyKind.START_MEMBERS
         remedy = (
             "It was added but has never joined. Check that it runs at that address, or remove it with "
-            f"`dualmode ctl member remove {peer.name}`."
+            f"`dualmode ctl member remove {peer.member_id}`."
         )
     elif peer.error_kind in (FailureKind.UNKNOWN, FailureKind.HUNG, FailureKind.LOST_DATA, FailureKind.EXITED):
-        remedy, kind = f"{remedy} If its data is lost, {_replacement(seen)}.", RemedyKind.START_MEMBERS
+        remedy, kind = f"{remedy} If its data is lost, {_replacement(seen, peer.name)}.", RemedyKind.START_MEMBERS
     evidence = sentences(f"{peer.name} is not responding: {peer.error}", _margin(seen))
     if not peer.is_voter and sum(not one.is_voter for one in seen.peers) >= seen.max_learners:
         evidence += ' It is a learner, so adding another fails with "too many learner members in cluster".'
         if peer.has_started:
-            remedy += f" If it is not needed, run `dualmode ctl member remove {peer.name}`."
+            remedy += f" If it is not needed, run `dualmode ctl member remove {peer.member_id}`."
     return finding(Problem.MEMBER_DOWN, peer.name, evidence, remedy, kind)
 
 
@@ -235,11 +235,19 @@ def _margin(seen: Observation) -> str:
     return f"The cluster is available, {margin}"
 
 
-def _replacement(seen: Observation) -> str:
+def _replacement(seen: Observation, name: str) -> str:
+    """Return how the member `name`, which may be the observing one, rejoins without its data."""
+    lost = next((peer for peer in seen.peers if peer.name == name), ObservedPeer(name, seen.is_voter))
     if seen.unattended:
         return "start it with its usual command, and it copies the cluster's data"
-    if seen.is_etcd:
-        return "remove it and add it again with an empty data directory"
+    # etcd lacks --replace-lost-member, and dualmode refuses it while the cluster has a learner.
+    if seen.is_etcd or lost.may_be_etcd or seen.voters <= len(seen.peers):
+        learner = "" if lost.is_voter else " --learner"
+        return (
+            f"remove it and add it again: run `dualmode ctl member remove {lost.member_id}` and "
+            f"`dualmode ctl member add {name} --peer-urls {','.join(lost.peer_urls)}{learner}`, and start it with an "
+            "empty data directory and the printed options"
+        )
     return "start it with an empty data directory and `--initial-cluster-state existing --replace-lost-member`"
 
 
@@ -255,7 +263,7 @@ def _alarms(seen: Observation) -> Iterator[Finding]:
         elif seen.unattended:
             remedy = f"{name} replaces its data automatically if a quorum agrees. If this lasts, read its log."
         else:
-            remedy = f"Stop {name}, move its data aside, and {_replacement(seen)}. {disarm}"
+            remedy = f"Stop {name}, move its data aside, and {_replacement(seen, name)}. {disarm}"
         yield finding(Problem.CORRUPT, name, f"The CORRUPT alarm is active for {name or 'no current member'}.", remedy)
 
 
@@ -294,7 +302,7 @@ def _disk(seen: Observation) -> Iterator[Finding]:
         evidence = f"{name} cannot write its log, so it takes no part in the cluster."
         others = [peer for peer in seen.peers if peer.is_voter]
         if sum(not peer.error for peer in others) > (len(others) + seen.is_voter) // 2:
-            repair = f"and the others have a leader, give {name} a new disk and {_replacement(seen)}"
+            repair = f"and the others have a leader, give {name} a new disk and {_replacement(seen, name)}"
         else:
             repair = f"stop {name} and copy its data to a new disk: it may have the only copy of some writes"
         remedy = f"Check the disk and its other users. If it has failed, {repair}."

@@ -34,6 +34,10 @@ class ObservedPeer:
     #: For an outdated etcd, the release to which it should be upgraded.
     needs_release: str | None = None
     conditions: tuple[Condition, ...] = ()
+    #: Its hexadecimal ID and its peer URLs, as a remedy passes them to `ctl member`. The defaults are placeholders.
+    member_id: str = "ID"
+    peer_urls: tuple[str, ...] = ("URL",)
+    may_be_etcd: bool = False
 
 
 @frozen

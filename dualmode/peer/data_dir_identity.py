@@ -29,7 +29,10 @@ _NOTHING: Final = "-"
 _REQUIRED_FIELDS: Final = 4
 #: The instructions for rejoining the cluster with an empty data directory. The old one may be the only copy of some
 #: writes until the replacement has succeeded, so it is not deleted.
-REPLACE: Final = "move the data directory aside and start with --initial-cluster-state existing --replace-lost-member"
+REPLACE: Final = (
+    "move the data directory aside and start with --initial-cluster-state existing --replace-lost-member "
+    "(without those flags if the member has --cluster-hosts)"
+)
 
 
 @frozen

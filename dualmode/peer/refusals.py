@@ -28,7 +28,7 @@ _FAILURES: Final = {
     CLUSTER_MISMATCH: Failure(
         "cluster ID mismatch: the peer belongs to another cluster. To join a cluster, run `member add`, and start with "
         "a new data directory and --initial-cluster-state existing. The members of a new cluster need the same "
-        "--initial-cluster and --initial-cluster-token",
+        "--initial-cluster and --initial-cluster-token. With --cluster-hosts, check those hosts instead",
         FailureKind.OTHER_CLUSTER,
     ),
     INCOMPATIBLE_VERSION: Failure("incompatible version: upgrade the older of the two members", FailureKind.REJECTED),

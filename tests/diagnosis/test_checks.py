@@ -222,7 +222,7 @@ def test_the_error_of_an_exit_is_protected_and_is_shown_until_the_member_runs(la
 @pytest.mark.parametrize(("max_learners", "blocks"), [(1, True), (2, False)])
 def test_a_learner_that_is_down_is_named_as_what_blocks_new_members(max_learners, blocks):
     [found] = findings(peers=(UP, ObservedPeer("m4", False, error="refused")), max_learners=max_learners)
-    assert ("too many learner members" in found.evidence) == ("member remove m4" in found.remedy) == blocks
+    assert ("too many learner members" in found.evidence) == ("If it is not needed" in found.remedy) == blocks
 
 
 def test_a_member_that_cannot_resolve_a_running_peer_is_named():
@@ -235,3 +235,18 @@ def test_a_member_that_cannot_resolve_a_running_peer_is_named():
 def test_a_volume_without_inodes_is_not_said_to_lack_space():
     [found] = findings(is_disk_full=True, lacks_inodes=True)
     assert ("inodes" in found.evidence, "free space" in found.evidence) == (True, False)
+
+
+@pytest.mark.parametrize(
+    ("lost", "others", "flags"),
+    [
+        pytest.param({"may_be_etcd": True}, (UP,), "", id="etcd"),
+        pytest.param({"is_voter": False}, (UP,), " --learner", id="a learner"),
+        pytest.param({}, (UP, ObservedPeer("m4", is_voter=False)), "", id="a voter beside a learner"),
+    ],
+)
+def test_a_member_that_cannot_replace_itself_gets_the_commands(lost, others, flags):
+    down = ObservedPeer("m3", error="refused", member_id="3c", peer_urls=("http://m3:2380",), **lost)
+    [found] = findings(peers=(*others, down))
+    commands = {"dualmode ctl member remove 3c", f"dualmode ctl member add m3 --peer-urls http://m3:2380{flags}"}
+    assert set(found.remedy.split("`")[1::2]) == commands

@@ -267,6 +267,7 @@ def _from_api(facts: _ApiFacts, outcomes: dict[str, _Outcome]) -> Diagnosis:
 
 def _peer(member: pb.Member, outcomes: dict[str, _Outcome]) -> ObservedPeer:
     peer = ObservedPeer(member.name or f"{member.ID:x}", not member.isLearner, bool(member.name))
+    peer = replace(peer, member_id=f"{member.ID:x}", peer_urls=tuple(member.peerURLs))
     if f"{member.ID:x}" in map(_member_id, outcomes.values()):
         return peer
     failures = {url: one for url in member.clientURLs if isinstance(one := outcomes.get(url), Failure)}

@@ -53,7 +53,7 @@ async def compare_with_members(settings: MemberSettings, member: MemberServer, t
 def _check_password_variable(variable: str, is_auth_enabled: bool) -> None:
     if variable and not is_auth_enabled:
         evidence = f"{variable} is ignored and authentication is disabled, so every client has full access"
-        remedy = "Run `etcdctl user add root` and `etcdctl auth enable`, or remove the variable."
+        remedy = "Run `dualmode ctl user add root` and `dualmode ctl auth enable`, or remove the variable."
         conditions.hold(Problem.AUTH_DISABLED, evidence, remedy)
     else:
         conditions.release(Problem.AUTH_DISABLED)

@@ -136,7 +136,13 @@ class RunningMember:
 
     def _peer(self, member: Member, row: Mapping[str, Any], now: float) -> ObservedPeer:
         peer = ObservedPeer(
-            member.name or f"{member.id:x}", not member.is_learner, bool(member.name), row.get("fault", "")
+            member.name or f"{member.id:x}",
+            not member.is_learner,
+            bool(member.name),
+            row.get("fault", ""),
+            member_id=f"{member.id:x}",
+            peer_urls=member.peer_urls,
+            may_be_etcd=not self.peering.transport.runs_dualmode(member.id),
         )
         if "conditions" in row:
             peer = replace(peer, conditions=MemberState.from_json(row).conditions)

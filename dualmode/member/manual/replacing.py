@@ -51,7 +51,7 @@ def check_is_safe(lost: Member, roster: Roster) -> None:
         # The replacement would promote itself and so change the size of the quorum.
         raise StartError(
             f"member {lost.id:x} was a learner, and learners are not replaced automatically. Run "
-            f"{manual_replacement(lost.name, lost, is_learner=True)}, without --replace-lost-member"
+            f"{manual_replacement(lost.name, lost)}, without --replace-lost-member"
         )
     if refusal := roster.refusal_to_join(lost):
         raise StartError(f"member {lost.id:x} cannot be replaced: {refusal}")

@@ -48,7 +48,7 @@ from dualmode.storage.wal.files import list_segments
 from dualmode.urls import Url
 
 _COMPARISON_PAUSE_SECONDS: Final = 1.0
-_REJOIN: Final = "move the data directory aside, run `member add`, and start with --initial-cluster-state existing"
+_REJOIN: Final = "move the data directory aside, run `dualmode ctl member add`, and start with the printed options"
 
 _log = log.get("member")
 

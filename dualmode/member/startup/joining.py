@@ -70,7 +70,8 @@ def match_members(
     if len(initial_cluster) != len(members):
         raise StartError(
             f"error validating peerURLs {_format_members(members)}: member count is unequal: --initial-cluster names "
-            f"{len(initial_cluster)} members, the cluster has {len(members)}; add this member to the cluster first"
+            f"{len(initial_cluster)} members, the cluster has {len(members)}; add this member to the cluster first, "
+            "with `dualmode ctl member add`. If it is listed, make --initial-cluster match the list"
         )
     found: dict[str, Member] = {}
     for member_name, urls in initial_cluster.items():
@@ -169,7 +170,7 @@ async def _join_once(
         return joined
     # A member publishes its name at its first start, so this one has run before.
     if replacer is None:
-        raise LostDataError(_lost_data_message(name, own))
+        raise LostDataError(_lost_data_message(name, own, joined.members))
     return await replacer.replace(own, joined)
 
 
@@ -190,20 +191,23 @@ async def _fetch_members(urls: Sequence[str], client: PeerClient) -> tuple[int, 
     )
 
 
-def _lost_data_message(name: str, own: Member) -> str:
+def _lost_data_message(name: str, own: Member, members: Sequence[Member]) -> str:
+    has_learner = any(member.is_learner for member in members)
     return (
         f"member {own.id:x} of this cluster has run before, but its data is not in this data dir. If the data is "
-        "lost, the member must be replaced, because it has forgotten its votes and acknowledged writes. Start it "
-        f"with --replace-lost-member, or run {manual_replacement(name, own)}"
+        "lost, the member must be replaced, because it has forgotten its votes and acknowledged writes. "
+        + ("Run " if has_learner else "Start it with --replace-lost-member, or run ")
+        + manual_replacement(name, own)
     )
 
 
-def manual_replacement(name: str, lost: Member, is_learner: bool = False) -> str:
+def manual_replacement(name: str, lost: Member) -> str:
     """Return the instructions for replacing a member manually, to follow the word "run" in an error message."""
-    learner_flag = "--learner " if is_learner else ""
+    learner_flag = "--learner " if lost.is_learner else ""
     return (
-        f"these commands with the --endpoints of the other members: etcdctl member remove {lost.id:x}; etcdctl "
-        f"member add {name} {learner_flag}--peer-urls={','.join(lost.peer_urls)}; then start this member again"
+        f"these commands with the --endpoints of the other members: `dualmode ctl member remove {lost.id:x}`; "
+        f"`dualmode ctl member add {name} {learner_flag}--peer-urls={','.join(lost.peer_urls)}`; then start this "
+        "member again"
     )
 
 
@@ -237,7 +241,7 @@ def _incompatible_message(known: Sequence[str]) -> str:
     hint = f"this release can join clusters of version 3.0 to {major}.{minor}"
     if max(map(release_of, known)) > (major, minor):
         hint += (
-            f". Upgrade dualmode, or run `etcdctl downgrade enable {major}.{minor}` with the --endpoints of the "
+            f". Upgrade dualmode, or run `dualmode ctl downgrade enable {major}.{minor}` with the --endpoints of the "
             "other members (one minor version at a time) and start this member again"
         )
     return f"{prefix}the cluster version is {', '.join(sorted(set(known)))}, and {hint}"

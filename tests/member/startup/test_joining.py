@@ -162,7 +162,7 @@ async def test_a_member_can_join_a_cluster_that_is_downgrading_to_its_version(
         if joins:
             assert (await join("new", initial, PeerClient(None))).member_id == 2
         else:
-            with pytest.raises(StartError, match=r"incompatible .*`etcdctl downgrade enable 3\.7"):
+            with pytest.raises(StartError, match=r"incompatible .*`dualmode ctl downgrade enable 3\.7"):
                 await join("new", initial, PeerClient(None))
 
 
@@ -171,7 +171,7 @@ async def test_a_former_member_without_data_gets_instructions_to_rejoin(
 ) -> None:
     old, own = Member(1, (peer.url,), "old"), Member(0xBEEF, ("http://new:1",), "new", ("http://new:2",))
     stub_responses(monkeypatch, [old, own])
-    with pytest.raises(StartError, match=r"member remove beef; .* member add new --peer-urls=http://new:1; "):
+    with pytest.raises(StartError, match=r"member remove beef`; .* member add new --peer-urls=http://new:1`; "):
         await join("new", {"old": old.peer_urls, "new": own.peer_urls}, PeerClient(None))
 
 

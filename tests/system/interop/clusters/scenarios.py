@@ -316,7 +316,7 @@ def lost_member(directory: Path, scale: float, report: Reporter, etcd: str = "et
         shutil.rmtree(lost.directory)
         initial = cluster.initial_cluster()
         cluster.launch(lost, initial)
-        eventually(lambda: f"etcdctl member remove {lost.id:x}" in lost.running.log_tail(), "the log names the remedy")
+        eventually(lambda: f"ctl member remove {lost.id:x}" in lost.running.log_tail(), "the log names the remedy")
         cluster.kill("d2")
         lost.flags = ("--replace-lost-member",)
         cluster.launch(lost, initial)
