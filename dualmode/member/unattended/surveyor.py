@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
 
 import trio
 
@@ -12,7 +13,27 @@ from dualmode.member.startup.reports import Report, State
 from dualmode.member.startup.survey import Survey
 from dualmode.member.unattended.hosts import Hosts
 from dualmode.peer.client import PeerClient
+from dualmode.runtime.frozen import frozen
 from dualmode.urls import Url
+
+
+@frozen
+class _Outcome:
+    """The result of querying one URL."""
+
+    url: str
+    #: The entry of --cluster-hosts that has led to it, or None for a peer URL.
+    host: Url | None
+    report: Report | None = None
+    #: Why it counts as silent, or "". A report that comes with a problem is from another cluster.
+    problem: str = ""
+    is_tls_failure: bool = False
+    #: Whether any process has responded there, if only with an error.
+    has_responded: bool = False
+    is_this_process: bool = False
+    #: Whether nothing has responded, at an address that seems to be this member's.
+    seems_own: bool = False
+    is_ipv6: bool = False
 
 
 class Surveyor:
@@ -27,74 +48,49 @@ class Surveyor:
 
     async def survey(self, own: Report, peer_urls: Iterable[str], with_hosts: bool = True) -> Survey:
         """Query `peer_urls` and the hosts concurrently. Only hosts are listed as silent, and never this member's."""
-        reports: dict[object, Report] = {}
-        foreign: dict[object, Report] = {}
-        silent: list[str] = []
-        tls_failures: set[str] = set()
-
-        #: The URLs at which a process has responded, with whether it is this one.
-        is_self: dict[str, bool] = {}
-        #: The hosts at which this process was found, and the failures at addresses that seem to be its own.
-        own_hosts: set[Url] = set()
-        excused: list[tuple[Url, str]] = []
-
-        async def query(url: str, host: Url | None = None) -> str:
-            """Keep the report from `url`, or return why there is none."""
-            try:
-                report = await self._report_from(url, host)
-            except PeerError as error:
-                if isinstance(error, TlsError):
-                    tls_failures.add(str(error))
-                elif isinstance(error, ErrorResponseError):
-                    is_self[url] = False
-                return str(error)
-            is_self[url] = report.run == own.run
-            if _is_foreign(report, own):
-                foreign[report.run] = report
-                return f"{url}: {report.name} has a different --initial-cluster-token"
-            self._hosts.trust((*report.callers, *report.peer_urls))
-            if report.run != own.run:
-                reports[report.run or url] = report
-            return ""
-
-        async def query_host(host: Url) -> None:
-            addresses: set[tuple[str, int]] = set()
-            with trio.move_on_after(self._client.dialer.call_seconds):
-                addresses = await self._hosts.resolve(host)
-            if not addresses:
-                problem = f"{host.host} (the name has no address)"
-                if await self._is_own(host, ""):
-                    excused.append((host, problem))
-                else:
-                    silent.append(problem)
-            problems: dict[str, str] = {}
-
-            async def query_address(address: str) -> None:
-                # Any other address is queried, because a typo or a DNS cache can put another member at this one's.
-                url, is_listening = str(host._replace(host=address)), self._hosts.listens_at(address, host.port)
-                problem = "" if is_listening else await query(url, host)
-                if is_listening or is_self.get(url):
-                    own_hosts.add(host)
-                if problem and url not in is_self and await self._is_own(host, address):
-                    excused.append((host, problem))
-                else:
-                    problems[address] = problem
-
-            async with trio.open_nursery() as nursery:
-                for address, _ in addresses:
-                    nursery.start_soon(query_address, address)
-            silent.extend(_failures(problems))
-
+        outcomes: list[_Outcome] = []
         async with trio.open_nursery() as nursery:
             for url in set(peer_urls).difference(own.peer_urls):
-                nursery.start_soon(query, url)
+                nursery.start_soon(self._add_peer_url, outcomes, own, url)
             for host in self._hosts.configured if with_hosts else ():
-                nursery.start_soon(query_host, host)
-        # A member that is at one host is not at another as well, whatever a copied configuration advertises.
-        silent += [problem for host, problem in excused if own_hosts - {host}]
-        rejecting = tuple(sorted(tls_failures.intersection(silent)))
-        survey = Survey(tuple(reports.values()), tuple(sorted(silent)), tuple(foreign.values()), rejecting)
-        return survey.without_outcasts(own)
+                nursery.start_soon(self._add_host, outcomes, own, host)
+        return _survey_of(outcomes).without_outcasts(own)
+
+    async def _add_peer_url(self, outcomes: list[_Outcome], own: Report, url: str) -> None:
+        outcomes.append(await self._query(own, url, None))
+
+    async def _add_host(self, outcomes: list[_Outcome], own: Report, host: Url) -> None:
+        addresses: set[tuple[str, int]] = set()
+        with trio.move_on_after(self._client.dialer.call_seconds):
+            addresses = await self._hosts.resolve(host)
+        if not addresses:
+            problem = f"{host.host} (the name has no address)"
+            outcomes.append(_Outcome(str(host), host, problem=problem, seems_own=await self._is_own(host, "")))
+        async with trio.open_nursery() as nursery:
+            for address, _ in addresses:
+                nursery.start_soon(self._add_address, outcomes, own, host, address)
+
+    async def _add_address(self, outcomes: list[_Outcome], own: Report, host: Url, address: str) -> None:
+        url = str(host._replace(host=address))
+        if self._hosts.listens_at(address, host.port):
+            outcome = _Outcome(url, host, has_responded=True, is_this_process=True)
+        else:  # Any other address is queried, because a typo or a DNS cache can put another member at this one's.
+            outcome = await self._query(own, url, host)
+        has_responded = any(one.has_responded for one in (outcome, *outcomes) if one.url == url)
+        seems_own = not has_responded and await self._is_own(host, address)
+        outcomes.append(replace(outcome, seems_own=seems_own, is_ipv6=":" in address))
+
+    async def _query(self, own: Report, url: str, host: Url | None) -> _Outcome:
+        try:
+            report = await self._report_from(url, host)
+        except PeerError as error:
+            is_tls_failure, has_responded = isinstance(error, TlsError), isinstance(error, ErrorResponseError)
+            return _Outcome(url, host, problem=str(error), is_tls_failure=is_tls_failure, has_responded=has_responded)
+        outcome = _Outcome(url, host, report, has_responded=True, is_this_process=report.run == own.run)
+        if _is_foreign(report, own):
+            return replace(outcome, problem=f"{url}: {report.name} has a different --initial-cluster-token")
+        self._hosts.trust((*report.callers, *report.peer_urls))
+        return outcome
 
     async def _is_own(self, host: Url, address: str) -> bool:
         with trio.move_on_after(self._client.dialer.call_seconds):
@@ -117,10 +113,30 @@ def _is_foreign(report: Report, own: Report) -> bool:
     return not is_same_cluster or (bool(report.hosts) and set(report.hosts).isdisjoint(own.hosts))
 
 
-def _failures(problems: dict[str, str]) -> list[str]:
-    """Return the failures among the outcomes for one name's addresses.
+def _survey_of(outcomes: Sequence[_Outcome]) -> Survey:
+    """Combine the outcomes, which are in their order of arrival, and keep the latest report of each process."""
+    reports = {
+        one.report.run or one.url: one.report
+        for one in outcomes
+        if one.report and not (one.problem or one.is_this_process)
+    }
+    foreign = {one.report.run: one.report for one in outcomes if one.report and one.problem}
+    silent = [one for one in outcomes if _is_silent_host(one, outcomes)]
+    return Survey(
+        reports=tuple(reports.values()),
+        silent=tuple(sorted(one.problem for one in silent)),
+        foreign=tuple(foreign.values()),
+        tls_failures=tuple(sorted({one.problem for one in silent if one.is_tls_failure})),
+    )
 
-    Members often listen on only one of IPv4 and IPv6, so a family without any response is ignored if the other has one.
-    """
-    responding = {":" in address for address, problem in problems.items() if not problem}
-    return [text for address, text in problems.items() if text and (not responding or (":" in address) in responding)]
+
+def _is_silent_host(outcome: _Outcome, outcomes: Sequence[_Outcome]) -> bool:
+    """Return whether `outcome` is a failure at a host behind which there may be another member."""
+    if outcome.host is None or not outcome.problem:
+        return False
+    if outcome.seems_own:
+        # A member that is at one host is not at another as well, whatever a copied configuration advertises.
+        return any(one.is_this_process and one.host not in (None, outcome.host) for one in outcomes)
+    # Members often listen on only one of IPv4 and IPv6, so a family without a response is ignored if the other has one.
+    responding_families = {one.is_ipv6 for one in outcomes if one.host == outcome.host and not one.problem}
+    return not responding_families or outcome.is_ipv6 in responding_families
