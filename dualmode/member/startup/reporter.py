@@ -15,35 +15,14 @@ from dualmode.member.directory import term_starts
 from dualmode.member.directory.open_member import OpenMember
 from dualmode.member.directory.vote_floor import is_only_learner, log_end_of
 from dualmode.member.server import MemberServer
+from dualmode.member.startup.replay_preview import preview_replay
 from dualmode.member.startup.reports import REPORT_PATH, Report, State
-from dualmode.member.state.buckets import BucketRows
-from dualmode.member.state.cluster.conf_changes import change_members
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.peer.client import PeerClient
 from dualmode.peer.data_dir_identity import KnownDataDirs
 from dualmode.peer.responses import JSON, TEXT
 from dualmode.peer.routes import Endpoint
-from dualmode.raft import ConfChange, EntryType, decode_change
 from dualmode.raft.log_end import LogEnd
-
-
-class _ScratchRows:
-    """The rows of a store for a `Membership`, which keeps its changes in memory as well. Writes are discarded."""
-
-    def __init__(self, store: BucketRows) -> None:
-        self._store = store
-
-    def bucket_get(self, bucket: bytes, key: bytes) -> bytes | None:
-        return self._store.bucket_get(bucket, key)
-
-    def bucket_rows(self, bucket: bytes) -> list[tuple[bytes, bytes]]:
-        return self._store.bucket_rows(bucket)
-
-    def bucket_put(self, bucket: bytes, key: bytes, value: bytes) -> None:
-        """Do nothing."""
-
-    def bucket_delete(self, bucket: bytes, key: bytes) -> None:
-        """Do nothing."""
 
 
 def empty_report(settings: MemberSettings) -> Report:
@@ -68,25 +47,17 @@ def starting_report(empty: Report, opened: OpenMember, data_dirs: KnownDataDirs,
 
     After a crash the store can be far behind the log, so this describes it as it will be once that is replayed.
     """
-    storage, membership = opened.raft_storage, Membership(_ScratchRows(opened.store), max_learners)
-    (term, _, committed), last_index = storage.initial_state()[0], storage.last_index()
-    applied_index, starts = opened.store.applied_index, list(term_starts.decode(term_starts.read(opened.store)))
-    for entry in storage.entries(applied_index + 1, committed + 1) if committed > applied_index else ():
-        if entry.type != EntryType.NORMAL and isinstance(change := decode_change(entry), ConfChange):
-            change_members(membership, change)
-        if not starts or entry.term > starts[-1].term:
-            starts += [LogEnd(storage.term(entry.index - 1), entry.index - 1), LogEnd(entry.term, entry.index)]
-    applied_index = max(committed, applied_index)
-    unapplied = storage.entries(applied_index + 1, last_index + 1) if last_index > applied_index else ()
+    log, replayed = opened.raft_storage, preview_replay(opened, max_learners)
+    term, _, _ = log.initial_state()[0]
     return replace(
-        _with_store(empty, opened, membership, data_dirs),
+        _with_store(empty, opened, replayed.membership, data_dirs),
         state=State.STARTING,
-        applied_index=applied_index,
-        is_only_learner=is_only_learner(opened.member_id, membership.members(), unapplied),
+        applied_index=replayed.committed.last_index,
+        is_only_learner=is_only_learner(opened.member_id, replayed.membership.members(), replayed.uncommitted),
         term=term,
-        log_end=LogEnd(storage.term(last_index), last_index),
-        committed=LogEnd(storage.term(applied_index), applied_index),
-        term_starts=tuple(starts),
+        log_end=LogEnd(log.term(log.last_index()), log.last_index()),
+        committed=replayed.committed,
+        term_starts=replayed.term_starts,
     )
 
 
