@@ -1,4 +1,12 @@
-"""When --force-new-cluster is refused, and which members give up their logs for a successor."""
+"""When --force-new-cluster is refused, and which members give up their logs for a successor.
+
+Forcing makes one member a cluster of its own, and begins an *epoch*. The *fork* is where that member's log ended then.
+A *successor* of a member has continued from that member's data without it. An *outcast* is in a cluster that was forced
+on a member which the original cluster had already removed.
+
+The helpers take the number in a member's name. Its ID is one higher, so m0 has the ID 1. Unless a test says otherwise,
+the members are m0, m1 and m2, and each log ends at entry 50 of term 2, which is written `LogEnd(2, 50)`.
+"""
 
 from __future__ import annotations
 
@@ -19,16 +27,26 @@ from tests.member.startup.reports import empty_report, members, restarting_repor
 @pytest.mark.parametrize(
     ("other", "is_better"),
     [
-        (restarting_report(2), False),
-        (restarting_report(2, log_end=LogEnd(2, 51)), True),
-        (running_report(2, log_end=LogEnd(3, 40)), True),
-        (running_report(2, log_end=LogEnd(1, 90)), False),
-        (running_report(2, log_end=LogEnd(2, 51), state=State.DAMAGED, has_lost_log_end=True), True),
-        (running_report(2, log_end=LogEnd(2, 51), state=State.DAMAGED), False),
-        (restarting_report(2, log_end=LogEnd(2, 51), cluster_id=8), False),
-        (restarting_report(0, is_forcing=True), True),
-        (restarting_report(2, is_forcing=True), False),
-        (restarting_report(2, log_end=LogEnd(2, 40), removed=frozenset({2})), True),  # It has just been forced.
+        pytest.param(restarting_report(2), False, id="an equal log"),
+        pytest.param(restarting_report(2, log_end=LogEnd(2, 51)), True, id="a longer log"),
+        pytest.param(running_report(2, log_end=LogEnd(3, 40)), True, id="a later term"),
+        pytest.param(running_report(2, log_end=LogEnd(1, 90)), False, id="more entries of an earlier term"),
+        pytest.param(
+            running_report(2, log_end=LogEnd(2, 51), state=State.DAMAGED, has_lost_log_end=True),
+            True,
+            id="a longer log that has lost its end",
+        ),
+        pytest.param(
+            running_report(2, log_end=LogEnd(2, 51), state=State.DAMAGED), False, id="a longer log with other damage"
+        ),
+        pytest.param(restarting_report(2, log_end=LogEnd(2, 51), cluster_id=8), False, id="another cluster"),
+        pytest.param(restarting_report(0, is_forcing=True), True, id="also forcing, with an earlier name"),
+        pytest.param(restarting_report(2, is_forcing=True), False, id="also forcing, with a later name"),
+        pytest.param(
+            restarting_report(2, log_end=LogEnd(2, 40), removed=frozenset({2})),
+            True,
+            id="has just been forced, and has removed m1",
+        ),
     ],
 )
 def test_forcing_yields_to_a_longer_log_and_to_an_earlier_name(other, is_better: bool) -> None:
@@ -36,15 +54,18 @@ def test_forcing_yields_to_a_longer_log_and_to_an_earlier_name(other, is_better:
     assert (better_survivor(restarting_report(1), Survey((other,))) is other) is is_better
 
 
-def cluster_of(*numbers: int, removed: tuple[int, ...] = (), **fields):
-    """Return the report of the first of these members, which lists them all and has removed the others."""
+def report_of_first(*numbers: int, removed: tuple[int, ...] = (), **fields):
+    """Return the report of the first of these members, which lists them all and has removed those in `removed`."""
     listed = tuple(members(9)[number] for number in numbers)
     return running_report(numbers[0], members=listed, removed=frozenset(number + 1 for number in removed), **fields)
 
 
 #: m0 was forced while it knew m1 and m2, and m5 and m6 have joined it since.
-EPOCH = Epoch("first", LogEnd(2, 40), None, 1, frozenset({2, 3}))
-LEADER = cluster_of(5, 0, 6, removed=(1, 2), epoch=EPOCH, is_leader=True)
+EPOCH = Epoch("first", fork=LogEnd(2, 40), parent=None, member_id=1, removed=frozenset({2, 3}))
+FORCED_LEADER = report_of_first(5, 0, 6, removed=(1, 2), epoch=EPOCH, is_leader=True)
+#: A restore of the same cluster, which is unrelated to that forcing.
+RESTORED_EPOCH = restored_epoch(9, 5, 5)
+#: The wait for absent members is over, so any further wait has another reason.
 TIMED_OUT = Circumstances(has_timed_out=True)
 
 
@@ -54,30 +75,30 @@ TIMED_OUT = Circumstances(has_timed_out=True)
     [
         pytest.param(running_report(1), id="removed by the forcing"),
         pytest.param(running_report(0), id="the original of the forced copy"),
-        pytest.param(cluster_of(3, 0, 2, removed=(1,)), id="added after the copy"),
+        pytest.param(report_of_first(3, 0, 2, removed=(1,)), id="added after the copy"),
     ],
 )
-def test_a_member_of_an_earlier_epoch_joins_unaided_only_if_its_log_ends_by_the_fork(old, state):
-    old, survey = replace(old, state=state), Survey((LEADER,))
-    assert decide(replace(old, log_end=EPOCH.fork), survey) == Join(LEADER)
+def test_a_member_of_an_earlier_epoch_joins_automatically_only_if_its_log_ends_by_the_fork(old, state):
+    old, survey = replace(old, state=state), Survey((FORCED_LEADER,))
+    assert decide(replace(old, log_end=EPOCH.fork), survey) == Join(FORCED_LEADER)
     assert decide(old, survey).has_lost_writes
-    assert decide(old, survey, Circumstances(may_discard=True)) == Join(LEADER)
+    assert decide(old, survey, Circumstances(may_discard=True)) == Join(FORCED_LEADER)
     assert survey.epoch_of(old) is None
-    assert find_defect(cluster_of(0, removed=(1, 2), epoch=EPOCH, name="elsewhere"), Survey((old,))) is None
+    assert find_defect(report_of_first(0, removed=(1, 2), epoch=EPOCH, name="elsewhere"), Survey((old,))) is None
 
 
 def after_removal(number: int, **fields):
     """Return the report of a member of the cluster m1, m2 and m3, which removed m0 before that was forced."""
-    return cluster_of(number, *{1, 2, 3} - {number}, removed=(0,), **fields)
+    return report_of_first(number, *{1, 2, 3} - {number}, removed=(0,), **fields)
 
 
-@pytest.mark.parametrize("outcast", [LEADER, cluster_of(0, removed=(1, 2), epoch=EPOCH, is_leader=True)])
+@pytest.mark.parametrize("outcast", [FORCED_LEADER, report_of_first(0, removed=(1, 2), epoch=EPOCH, is_leader=True)])
 @pytest.mark.parametrize(
     ("own", "peers"),
     [
         pytest.param(after_removal(1, is_leader=True), (after_removal(2),), id="serving"),
         pytest.param(after_removal(1, state=State.STARTING), (), id="the first to restart"),
-        pytest.param(cluster_of(1, 0, 2, 3, log_end=EPOCH.fork), (after_removal(2),), id="has missed the removal"),
+        pytest.param(report_of_first(1, 0, 2, 3, log_end=EPOCH.fork), (after_removal(2),), id="has missed the removal"),
     ],
 )
 def test_a_removed_member_that_is_forced_cannot_stop_its_old_cluster(own, peers, outcast):
@@ -88,12 +109,12 @@ def test_a_removed_member_that_is_forced_cannot_stop_its_old_cluster(own, peers,
 
 def test_a_damaged_member_rejoins_its_own_cluster_and_not_the_removed_member():
     own, leader = after_removal(1, state=State.DAMAGED), after_removal(2, is_leader=True)
-    assert decide(own, Survey((LEADER, leader)).without_outcasts(own)) == Join(leader)
+    assert decide(own, Survey((FORCED_LEADER, leader)).without_outcasts(own)) == Join(leader)
 
 
 def test_an_empty_member_joins_the_cluster_and_not_its_removed_member():
     own, leader = empty_report(1), after_removal(2, is_leader=True)
-    assert decide(own, Survey((LEADER, leader)).without_outcasts(own)) == Join(leader)
+    assert decide(own, Survey((FORCED_LEADER, leader)).without_outcasts(own)) == Join(leader)
 
 
 @pytest.mark.parametrize(
@@ -105,30 +126,31 @@ def test_an_empty_member_joins_the_cluster_and_not_its_removed_member():
     ],
 )
 def test_no_member_joins_the_removed_one_while_its_old_cluster_has_no_leader(own, peers):
-    decision = decide(own, Survey((LEADER, *peers)).without_outcasts(own), Circumstances(may_discard=True))
+    decision = decide(own, Survey((FORCED_LEADER, *peers)).without_outcasts(own), Circumstances(may_discard=True))
     assert "m5 is in a second cluster" in decision.reason
     assert "join-anyway" not in decision.reason
 
 
 def test_the_removed_member_gives_the_same_advice_as_its_old_cluster():
-    own = cluster_of(0, removed=(1, 2), epoch=EPOCH, state=State.STARTING)
+    own = report_of_first(0, removed=(1, 2), epoch=EPOCH, state=State.STARTING)
     survey = Survey((after_removal(2, is_leader=True),)).without_outcasts(own)
     assert "m0 is in a second cluster" in decide(own, survey, TIMED_OUT).reason
 
 
 @pytest.mark.parametrize("state", [State.STARTING, State.DAMAGED, State.REMOVED])
 def test_a_log_that_was_knowingly_replaced_is_given_up_although_it_has_the_removal(state):
+    """With `force-anyway`, the fork is the end of the longest visible log, which here is that of m1."""
     own = after_removal(1, state=state, log_end=EPOCH.fork)
-    assert decide(own, Survey((LEADER,)).without_outcasts(own)) == Join(LEADER)
+    assert decide(own, Survey((FORCED_LEADER,)).without_outcasts(own)) == Join(FORCED_LEADER)
 
 
 @pytest.mark.parametrize(("epoch", "expected"), [(None, Wait), (EPOCH, Join)])
 def test_an_unreadable_log_is_given_up_only_within_its_epoch(epoch, expected):
-    assert isinstance(decide(empty_report(1, state=State.DAMAGED, epoch=epoch), Survey((LEADER,))), expected)
+    assert isinstance(decide(empty_report(1, state=State.DAMAGED, epoch=epoch), Survey((FORCED_LEADER,))), expected)
 
 
 def test_a_member_that_was_added_in_an_epoch_learns_it_from_a_peer():
-    own, survey = cluster_of(6, 0, 5, removed=(1, 2), state=State.STARTING), Survey((LEADER,))
+    own, survey = report_of_first(6, 0, 5, removed=(1, 2), state=State.STARTING), Survey((FORCED_LEADER,))
     assert survey.epoch_of(own) == EPOCH
     assert isinstance(decide(own, survey, TIMED_OUT), Start)
 
@@ -138,7 +160,9 @@ def test_a_learner_that_replays_the_old_member_list_passes_the_epoch_to_none_of_
 
 
 def test_an_empty_member_joins_the_later_of_two_epochs():
-    assert decide(empty_report(7), Survey((running_report(1, is_leader=True, term=99), LEADER))) == Join(LEADER)
+    assert decide(empty_report(7), Survey((running_report(1, is_leader=True, term=99), FORCED_LEADER))) == Join(
+        FORCED_LEADER
+    )
 
 
 def test_only_the_operator_overrules_a_successor_that_has_become_silent():
@@ -147,21 +171,21 @@ def test_only_the_operator_overrules_a_successor_that_has_become_silent():
     assert isinstance(decide(restarting_report(1, has_waived=True), Survey(), known), Start)
 
 
-@pytest.mark.parametrize(("own", "expected"), [(cluster_of(0), EPOCH), (cluster_of(0, 1, 2), None)])
+@pytest.mark.parametrize(("own", "expected"), [(report_of_first(0), EPOCH), (report_of_first(0, 1, 2), None)])
 def test_an_epoch_begins_only_once_the_other_members_are_removed(own, expected):
     assert begun_epoch(replace(own, epoch=EPOCH)) == expected
 
 
 @pytest.mark.parametrize("state", [State.STARTING, State.REMOVED])
-@pytest.mark.parametrize("epoch", [replace(EPOCH, id="other"), restored_epoch(9, 5, 5)])
+@pytest.mark.parametrize("epoch", [replace(EPOCH, id="other"), RESTORED_EPOCH])
 def test_members_that_were_forced_or_restored_separately_are_two_clusters(state, epoch):
-    decision = decide(cluster_of(0, removed=(1, 2), state=state, epoch=epoch), Survey((LEADER,)))
+    decision = decide(report_of_first(0, removed=(1, 2), state=state, epoch=epoch), Survey((FORCED_LEADER,)))
     assert "belongs to another one (restored or forced separately" in decision.reason
 
 
-@pytest.mark.parametrize("own", [cluster_of(0, 1, 3, removed=(2,)), cluster_of(3, 0, 1, removed=(2,))])
+@pytest.mark.parametrize("own", [report_of_first(0, 1, 3, removed=(2,)), report_of_first(3, 0, 1, removed=(2,))])
 def test_a_member_that_was_restored_alone_does_not_affect_the_running_cluster(own):
-    survey = Survey((running_report(2, epoch=restored_epoch(9, 5, 5)),))
+    survey = Survey((running_report(2, epoch=RESTORED_EPOCH),))
     assert (survey.successors_of(own), survey.epoch_of(own)) == ([], None)
 
 
@@ -169,14 +193,15 @@ def test_a_member_that_was_restored_alone_does_not_affect_the_running_cluster(ow
 def test_later_forcings_keep_the_fork_of_each_remembered_epoch(forcings):
     epoch = EPOCH
     for number in range(forcings):
-        epoch = bounded(Epoch(f"later{number}", LogEnd(3, 60 + number), epoch, 6, frozenset({1, 2, 3, 7})))
-    leader = cluster_of(5, removed=(0, 1, 2, 6), epoch=epoch)
+        fork = LogEnd(3, 60 + number)
+        epoch = bounded(Epoch(f"later{number}", fork, parent=epoch, member_id=6, removed=frozenset({1, 2, 3, 7})))
+    leader = report_of_first(5, removed=(0, 1, 2, 6), epoch=epoch)
     assert fork_of(running_report(1), leader) == EPOCH.fork
     assert fork_of(running_report(6, epoch=epoch.parent), leader) == epoch.fork
     assert len(ancestry(epoch)) <= MAX_EPOCHS
 
 
-#: m1 was rolled back, and has continued from entry 44.
+#: m1 was started on an older copy of its volume, which ended at entry 44, and has led term 99 from there.
 ROLLED_BACK = running_report(1, is_leader=True, term_starts=(LogEnd(99, 45),), committed=LogEnd(99, 46))
 
 
@@ -192,7 +217,7 @@ def test_the_holder_of_lost_entries_does_not_stop_the_cluster_that_has_continued
 
 
 def test_a_later_forcing_does_not_hide_entries_that_a_rollback_has_lost():
-    leader = replace(LEADER, epoch=replace(EPOCH, fork=LogEnd(99, 46)), term_starts=ROLLED_BACK.term_starts)
+    leader = replace(FORCED_LEADER, epoch=replace(EPOCH, fork=LogEnd(99, 46)), term_starts=ROLLED_BACK.term_starts)
     assert decide(restarting_report(1, committed=LogEnd(2, 50)), Survey((leader,))).has_lost_writes
 
 
@@ -201,18 +226,18 @@ def test_an_early_copy_of_a_sole_voter_that_has_elected_itself_yields_to_the_clu
     assert (succeeds(peer, copy), succeeds(copy, peer)) == (True, False)
 
 
-def test_that_copy_keeps_its_writes_after_the_cluster_has_passed_its_term():
+def test_an_early_copy_of_a_sole_voter_keeps_its_writes_after_the_cluster_has_passed_its_term():
     copy = replace(ROLLED_BACK, members=members(2)[1:], state=State.STARTING, is_leader=False)
     peer = running_report(0, term_starts=(LogEnd(2, 70), LogEnd(100, 71)), committed=LogEnd(100, 72), reached={2: 70})
     assert decide(copy, Survey((peer,))).has_lost_writes
 
 
 def test_a_damaged_member_does_not_give_up_a_later_epoch_for_an_earlier_one():
-    own = cluster_of(0, removed=(1, 2), epoch=EPOCH, state=State.DAMAGED)
+    own = report_of_first(0, removed=(1, 2), epoch=EPOCH, state=State.DAMAGED)
     assert decide(own, Survey((running_report(1, is_leader=True),))).has_lost_writes
 
 
 def test_a_member_learns_the_epoch_from_a_peer_that_was_away_when_it_joined():
     """m5 and m6 run etcd, which names no epoch."""
-    forced = cluster_of(0, 5, 6, removed=(1, 2), epoch=EPOCH)
-    assert Survey((forced,)).epoch_of(cluster_of(7, 0, 5, 6, removed=(1, 2))) == EPOCH
+    forced = report_of_first(0, 5, 6, removed=(1, 2), epoch=EPOCH)
+    assert Survey((forced,)).epoch_of(report_of_first(7, 0, 5, 6, removed=(1, 2))) == EPOCH
