@@ -23,6 +23,10 @@ _FIX_TLS: Final = (
     "about this command's --cert. Check the URL's scheme, --cacert, and that the member's certificate has that "
     "address. `dualmode certs show --ca CA_FILE FILE` inspects one."
 )
+_FIX_PROXY: Final = (
+    "The proxy is running. Run this command with the members' own URLs. If they are healthy, check the proxy's "
+    "--endpoints, --cacert and --cert, and the network between them. It reconnects automatically."
+)
 #: The remedies for endpoints, by whether their members are known to run, and whether the connections were refused.
 _REACHING: Final = {
     (True, True): "The member is running, but does not listen at the address that it advertises. Make its "
@@ -34,17 +38,27 @@ _REACHING: Final = {
     "address; the default is only localhost.",
     (False, False): "Check that the member is running, that this is its client port and no firewall blocks it, and "
     "that this command's TLS flags and --user are right. If so, it may be out of connections or file descriptors: run "
-    "this command on its machine, or read its log.",
+    "this command on its machine, or read its log. If this is a TCP proxy or a load balancer, query the members "
+    "behind it.",
 }
 
 
+class ProxyFailure(Failure):
+    """The error from a proxy that runs, but reports that it has no working member."""
+
+
 def failed_endpoints(failures: Mapping[str, Failure], diagnoses: Sequence[Diagnosis]) -> Iterator[Finding]:
-    """Yield one finding for the URLs at which TLS has failed, and one for the other `failures`."""
+    """Yield one finding for the URLs at which TLS has failed, one for proxies, and one for the other `failures`."""
     rejected = {url: failure for url, failure in failures.items() if failure.kind is FailureKind.TLS}
     if rejected:
         found = finding(Problem.ENDPOINT_DOWN, "", _errors(rejected), _FIX_TLS, RemedyKind.FIX_TLS)
         yield replace(found, summary="TLS fails at an endpoint")
-    others = {url: failure for url, failure in failures.items() if url not in rejected}
+    proxies = {url: failure for url, failure in failures.items() if isinstance(failure, ProxyFailure)}
+    if proxies:
+        yield replace(
+            finding(Problem.ENDPOINT_DOWN, "", _errors(proxies), _FIX_PROXY), summary="a proxy reaches no member"
+        )
+    others = {url: failure for url, failure in failures.items() if url not in rejected and url not in proxies}
     if others:
         yield finding(Problem.ENDPOINT_DOWN, "", _errors(others), _reaching(others, diagnoses))
 

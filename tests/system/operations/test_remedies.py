@@ -120,3 +120,14 @@ def test_a_half_done_restore_of_an_unattended_cluster(operator, tmp_path):
     operator.lose("m3")
     operator.restart("m3", f"--restore-from={backups}")
     operator.is_healthy_again()
+
+
+def test_a_proxy_without_members_is_not_taken_for_a_stopped_member(operator):
+    operator.cluster.start_new({"m1": "dualmode"})
+    through_proxy = f"--endpoints={operator.cluster.launch_proxy('proxy').url}"
+    operator.until(lambda report: not report["findings"], through_proxy, via=[])
+    operator.cluster.kill("m1")
+    _, report = operator.until(lambda report: "The proxy is running" in str(report), through_proxy, via=[])
+    assert "Nothing listens" not in str(report)
+    start(operator, "m1")
+    operator.until(lambda report: not report["findings"], through_proxy, via=[])
