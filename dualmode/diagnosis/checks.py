@@ -238,7 +238,7 @@ def _margin(seen: Observation) -> str:
 def _replacement(seen: Observation, name: str) -> str:
     """Return how the member `name`, which may be the observing one, rejoins without its data."""
     lost = next((peer for peer in seen.peers if peer.name == name), ObservedPeer(name, seen.is_voter))
-    if seen.unattended:
+    if seen.unattended and not lost.may_be_etcd:
         return "start it with its usual command, and it copies the cluster's data"
     # etcd lacks --replace-lost-member, and dualmode refuses it while the cluster has a learner.
     if seen.is_etcd or lost.may_be_etcd or seen.voters <= len(seen.peers):

@@ -250,3 +250,8 @@ def test_a_member_that_cannot_replace_itself_gets_the_commands(lost, others, fla
     [found] = findings(peers=(*others, down))
     commands = {"dualmode ctl member remove 3c", f"dualmode ctl member add m3 --peer-urls http://m3:2380{flags}"}
     assert set(found.remedy.split("`")[1::2]) == commands
+
+
+def test_an_etcd_member_beside_unattended_ones_is_not_expected_to_repair_itself():
+    [found] = findings(peers=(UP, ObservedPeer("m3", error="refused", may_be_etcd=True)), unattended=Explanation())
+    assert "member add m3" in found.remedy

@@ -142,7 +142,7 @@ class RunningMember:
             row.get("fault", ""),
             member_id=f"{member.id:x}",
             peer_urls=member.peer_urls,
-            may_be_etcd=not self.peering.transport.runs_dualmode(member.id),
+            may_be_etcd=self._may_be_etcd(member.id),
         )
         if "conditions" in row:
             peer = replace(peer, conditions=MemberState.from_json(row).conditions)
@@ -162,6 +162,12 @@ class RunningMember:
             round_trip_seconds=min(remote.round_trips),
             needs_release=self.member.etcd_members.needed_release(member.id),
         )
+
+    def _may_be_etcd(self, member_id: int) -> bool:
+        transport = self.peering.transport
+        if self._settings.cluster.unattended and transport.server_version(member_id) is None:
+            return False  # A peer that has not connected yet is almost certainly unattended too.
+        return not transport.runs_dualmode(member_id)
 
     def _unlisted_exit(self, now: float) -> ExitNotice | None:
         """Return the last notice from outside the member list, unless it is old, foreign, or its sender has joined."""
