@@ -39,9 +39,11 @@ def test_referenced_source_files_exist(page: Path) -> None:
 RELEASED_HEADINGS = [
     ("clusters.md", "changing-all-addresses"),
     ("containers.md", "replacing-bitnamis-image"),
+    ("containers.md", "restoring"),
     ("containers.md", "the-user"),
     ("kubernetes.md", "installing"),
     ("kubernetes.md", "resizing"),
+    ("kubernetes.md", "restoring"),
     ("limits.md", "prefix-quotas"),
 ]
 

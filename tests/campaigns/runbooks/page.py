@@ -41,11 +41,14 @@ _MEMBER_ADDRESS = re.compile(r"127\.0\.0\.1(?=:(?:([1-3])23\d\d|\$\{(\w+)\}))")
 _BACKGROUND_COMMAND = re.compile(r"^ *dualmode (?:member --config-file|backup take) ([\w$]+).* &$", re.MULTILINE)
 
 
-def runbooks(pages: Sequence[str] = PAGES) -> dict[str, str]:
-    """Return the commands of each section that has any, by heading, exactly as the manual shows them."""
+def runbooks(pages: Sequence[str] = PAGES, heading_levels: int = 2) -> dict[str, str]:
+    """Return the commands of each section that has any, by heading, exactly as the manual shows them.
+
+    A heading that is deeper than `heading_levels` does not begin a section.
+    """
     text = "\n".join((ROOT / "docs" / f"{page}.md").read_text(encoding="utf-8") for page in pages)
     found = {}
-    for part in re.split(r"^##? ", text, flags=re.MULTILINE)[1:]:
+    for part in re.split(rf"^#{{1,{heading_levels}}} ", text, flags=re.MULTILINE)[1:]:
         commands = re.findall(r"^```sh\n(.*?)^```", part, re.MULTILINE | re.DOTALL)
         if commands and not part.startswith("Symptom\n"):
             found[part.partition("\n")[0]] = "\n".join(commands)

@@ -12,11 +12,12 @@ CONFIRMED = "The cluster has the state of"
 
 
 def steps(page):
-    """Return the blocks of a page's section "Restoring", each as (the line that introduces it, its commands)."""
+    """Return the blocks of a page's section "Restoring", as (the paragraph before it, unwrapped, its commands)."""
     text = (ROOT / "docs" / f"{page}.md").read_text(encoding="utf-8")
     section = text.partition("\n## Restoring\n")[2].partition("\n## ")[0]
     assert re.findall(r"^\*\*(\d)\. ", section, re.MULTILINE) == list("123456")
-    return re.findall(r"([^\n]*)\n\n```sh\n(.*?)^```", section, re.MULTILINE | re.DOTALL)
+    blocks = re.findall(r"((?:[^\n]+\n)*)\n```sh\n(.*?)^```", section, re.MULTILINE | re.DOTALL)
+    return [(" ".join(introduction.split()), commands) for introduction, commands in blocks]
 
 
 class Terminal:

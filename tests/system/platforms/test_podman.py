@@ -15,7 +15,7 @@ from tests.system.platforms.restoring import CONFIRMED, OCCASIONS, Deployment, T
 
 pytestmark = pytest.mark.timeout(1800)
 
-MANUAL = runbooks(["containers", "migrating", "upgrading"])
+MANUAL = runbooks(["containers", "migrating"]) | runbooks(["upgrading"], heading_levels=3)
 #: The user and the command line of 0.3.0's image.
 FORMER_IMAGE = (
     "--user dualmode --entrypoint dualmode dualmode member --data-dir=/data/member "
@@ -190,7 +190,7 @@ def test_a_member_whose_data_dir_was_ignored_keeps_its_keys_after_the_upgrade(ho
         host.run(f"podman rm --force etcd; {run} dualmode")
         assert host.wait_for("etcdctl get hello") == "hello\nworld"
         assert "(ETCD_DATA_DIR) is not used" in host.run("podman logs etcd 2>&1")
-    script = MANUAL["The image of 0.3.0 and earlier"]
+    script = MANUAL["Moving the data out of an anonymous volume"]
     assert "not on a volume" in host.attempt(script.replace("/etcd-data", "/typo")).stdout
     host.run(script)
     host.run(f"podman rm --volumes etcd; {run} dualmode")
@@ -292,7 +292,7 @@ def test_data_that_was_moved_serves_both_targets_and_a_rollback_with_flags(host)
     options = "-e ETCD_DATA_DIR=/etcd-data -v own:/etcd-data"
     replace_container(host, f"{options} dualmode:0.3.0")
     host.wait_for("etcdctl put hello world")
-    host.run(MANUAL["The image of 0.3.0 and earlier"])
+    host.run(MANUAL["Moving the data out of an anonymous volume"])
     for words in (*TARGETS, f"dualmode:0.3.0 member --data-dir /etcd-data {URL_FLAGS}"):
         replace_container(host, f"{options} {words}")
         assert host.wait_for("etcdctl get hello") == "hello\nworld"
@@ -315,8 +315,8 @@ def test_writes_of_0_4_0_move_to_bitnamis_volume_and_survive_a_rollback(host):
     fill_as_bitnami(host, "old")
     replace_container(host, "-v old:/bitnami/etcd dualmode:0.4.0")
     host.wait_for("etcdctl put hello again")
-    host.run(MANUAL["After running 0.4.0 with Bitnami's volume"])
-    host.run(MANUAL["The image of 0.3.0 and earlier"].replace("/etcd-data", "/bitnami/etcd/data"))
+    host.run(MANUAL["Moving the data to Bitnami's volume"])
+    host.run(MANUAL["Moving the data out of an anonymous volume"].replace("/etcd-data", "/bitnami/etcd/data"))
     for image in ("dualmode:nonroot", "dualmode:0.4.0"):
         replace_container(host, f"-v old:/bitnami/etcd -e ETCD_DATA_DIR=/bitnami/etcd/data {image}")
         assert host.wait_for("etcdctl get hello") == "hello\nagain"

@@ -13,7 +13,7 @@ from tests.system.platforms.restoring import CONFIRMED, Deployment, Terminal, st
 
 pytestmark = pytest.mark.timeout(1800)
 
-MANUAL = runbooks(["systemd", "upgrading"])
+MANUAL = runbooks(["systemd"]) | runbooks(["upgrading"], heading_levels=3)
 CONFIGURATION = "/etc/dualmode/member.yml"
 BACKUPS = "/var/lib/dualmode-backup"
 CONTINUOUS = 'BACKUP_FLAGS="--continuous --upload-every=2s"'
@@ -184,7 +184,7 @@ def test_the_upgrade_from_the_former_units_keeps_the_data_and_the_backups(boot):
     """)
     backup = machine.wait_for("cd /var/lib/private/dualmode-backup && test -e backup.prom && ls *.db")
     machine.write("/etc/dualmode/client.env", "BACKUP_KEEP=\n")
-    machine.run(MANUAL["The units of 0.3.0 and earlier"])
+    machine.run(MANUAL["Changing the units to a static user"])
     assert machine.run("etcdctl get hello; etcdctl put hello again") == "hello\nworld\nOK"
     take_backup(machine)
     assert machine.run(f"stat -c %U:%a {BACKUPS}/{backup}") == "dualmode:600"
