@@ -80,6 +80,8 @@ class Database:
             self._reader.executescript(_SETTINGS)
             if self._reader.execute("SELECT sql FROM sqlite_master").fetchall() != [(s.encode(),) for s in _SCHEMA]:
                 raise self._damaged("its schema has changed")
+            if not read_only:
+                sync_directory(directory)  # SQLite ignores a failure to sync the name of its new log.
             self._measure()
             self._resources = resources.pop_all()
 
