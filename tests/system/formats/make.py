@@ -4,7 +4,8 @@
     python -m tests.system.formats.make ../format1/.venv/bin/dualmode tests/system/formats/format1
 
 Later releases do not have the bugs that produce the `damaged-*` directories, so use `--only` for them. Format 2 has
-`closed`, `killed` and `of-three`; format 3 also has `upgraded`. `7db2a359` has format 3 as that release wrote it.
+`closed`, `killed` and `of-three`; format 3 also has `upgraded`. A commit's directory has format 3 as it wrote that.
+Format 4 is SQLite's, and is written by an installation without rocksdict.
 
 Each data directory is stored as a sparse archive, next to a JSON file of what that release reported to be in it. A new
 format gets a new directory here; existing archives never change.

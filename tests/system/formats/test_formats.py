@@ -32,6 +32,8 @@ SINGLE_MEMBER = [
     *("format2/closed", "format2/killed"),
     *("format3/closed", "format3/killed", "format3/upgraded"),
     *("7db2a359/closed", "7db2a359/killed"),
+    *("756dc506/closed", "756dc506/killed"),
+    *("format4/closed", "format4/killed"),
 ]
 
 pytestmark = pytest.mark.interop
