@@ -32,7 +32,7 @@ PYTEST = -m pytest -q -n $(JOBS) --dist worksteal
 # pytest recompiles the whole package of each plugin that it finds by itself, in every worker of a first run.
 NAMED_PLUGINS = --disable-plugin-autoload -p xdist.plugin -p pytest_timeout -p pytest_trio.plugin -p hypothesispytest -p dualmode.testing.plugin
 
-.PHONY: member cluster proxy wheel image release ci-wheel compile-if-possible test test-slow test-incidents test-full test-all test-compiled test-image test-platforms test-platforms-long test-python test-newest-python test-new-user test-released test-lowest docs lint lint-workflows guard sim sim-planted comparison-programs compare judge fuzz mutation bench bench-workloads bench-proxies bench-networks bench-large bench-sustained bench-all protos clean help
+.PHONY: member cluster proxy wheel image release ci-wheel compile-if-possible test test-slow test-incidents test-full test-all test-compiled test-image test-platforms test-platforms-long test-python test-newest-python test-sqlite test-new-user test-released test-lowest docs lint lint-workflows guard sim sim-planted comparison-programs compare judge fuzz mutation bench bench-workloads bench-proxies bench-networks bench-large bench-sustained bench-all protos clean help
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 21
@@ -159,6 +159,13 @@ test-python: $(READY_DEV) ## run the end-to-end and client tests on another Pyth
 
 test-newest-python: $(READY_DEV) ## install the wheel on the Python in build/python-3.15, and run a member, a proxy and the README's tests
 	$(BIN)/python -m pytest -q -ra $(NAMED_PLUGINS) tests/system/installation/test_newest_python.py -k "wheel and not cluster"
+
+SQLITE_TESTS := $(addprefix tests/,storage campaigns/damage campaigns/linearizability member/replica member/snapshots \
+  system/memory/test_old_memtables.py system/operations/test_crash.py)
+test-sqlite: JOBS = $(CORES)
+test-sqlite: $(READY_DEV) ## run the slow tests of crashes, full disks and damage on SQLite (VENV=build/venv-3.15 PYTHON=python3.15)
+	@! $(BIN)/python -c 'import rocksdict' 2>/dev/null || { echo "pass VENV=build/venv-3.15 PYTHON=python3.15" >&2; exit 1; }
+	$(BIN)/python $(PYTEST) -m slow $(SQLITE_TESTS) $(ARGS)
 
 test-new-user: $(READY_DEV) ## run `make member` and, offline, `make test` as an ordinary user of Debian's Python (needs root)
 	$(BIN)/python -m tests.system.installation.new_user

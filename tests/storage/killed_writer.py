@@ -23,8 +23,9 @@ def main(directory: Path, rng: Random) -> None:
     memtable_flushing.STORE_CHECK_BYTES = MEMTABLE_BYTES // 4  # type: ignore[misc]
     engine.MEMTABLE_BYTES = MEMTABLE_BYTES
     store = Store(Backend.open(directory))
-    threading.Thread(target=flush_forever, args=(store.backend,), daemon=True).start()
     print("started", flush=True)
+    written = [store.revision]
+    threading.Thread(target=flush_forever, args=(store.backend, written), daemon=True).start()
     while True:
         store.begin_batch()
         if rng.random() < 0.1:
@@ -33,12 +34,16 @@ def main(directory: Path, rng: Random) -> None:
         if rng.random() < 0.01 and store.revision - 500 > store.compacted:
             store.compact(store.revision - 500)
         store.end_batch(store.applied_index + 1, 1)
+        written[0] = store.revision
         store.compaction_step(100)
 
 
-def flush_forever(backend: Backend) -> None:
+def flush_forever(backend: Backend, written: list[int]) -> None:
+    """Print each revision that a flush has made durable."""
     while True:
+        revision = written[0]
         backend.flush()
+        print(revision, flush=True)
 
 
 if __name__ == "__main__":

@@ -16,6 +16,7 @@ from dualmode.errors import StorageError
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc import keyvalue, rows
 from dualmode.storage.mvcc.store import Store
+from tests.campaigns.linearizability.volume import Volume
 from tests.storage.engines.writing import ENGINES, delete_range, disk_bytes, put_rows
 from tests.storage.own_mounts import run_with_own_mounts
 
@@ -101,6 +102,17 @@ def assert_consistent(store: Store) -> None:
 
 @pytest.mark.slow
 def test_records_and_their_indexes_are_consistent_after_any_kill(engine, tmp_path: Path) -> None:
+    kill_repeatedly(engine, tmp_path, lambda: None)
+
+
+@pytest.mark.full
+@pytest.mark.skipif(not os.access("/dev/loop-control", os.W_OK), reason="needs root and loop devices")
+def test_flushed_rows_survive_any_power_cut(engine, tmp_path):
+    with closing(Volume(tmp_path / "disk")) as volume:
+        kill_repeatedly(engine, tmp_path / "disk", volume.cut_power)
+
+
+def kill_repeatedly(engine, tmp_path, after_kill):
     Backend.open(tmp_path / "store", new_engine=engine).close()
     rng = Random(1)
     revision = 0
@@ -111,6 +123,8 @@ def test_records_and_their_indexes_are_consistent_after_any_kill(engine, tmp_pat
             assert writer.stdout.readline() == b"started\n"
             time.sleep(rng.uniform(0.05, 0.5))  # kill at a random point
             writer.kill()
+            revision = max([revision, *map(int, writer.stdout.read().split())])
+        after_kill()
         store = Store(Backend.open(tmp_path / "store"))
         assert_consistent(store)
         assert store.revision >= revision

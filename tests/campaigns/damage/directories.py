@@ -13,6 +13,7 @@ from random import Random
 from typing import Any, Final
 
 from dualmode.storage.bbolt.files import open_mapped
+from dualmode.storage.engines.choice import AUTO, ROCKSDB, resolve
 from tests.harness.cluster import Cluster
 from tests.harness.processes import ServerProcess, free_port, is_http_ok
 from tests.harness.servers import DUALMODE
@@ -114,6 +115,8 @@ ORIGINS: Final[dict[str, Callable[[Path], None]]] = {
     "upgraded": _upgraded,
     "caught-up": _caught_up,
 }
+if resolve(AUTO) != ROCKSDB:  # The matrix covers the engine of the Python that runs it.
+    del ORIGINS["upgraded"]
 
 
 def _write(connection: MemberConnection, prefix: str, count: int) -> None:

@@ -28,4 +28,4 @@ def test_the_damage_check_detects_missing_keys(tmp_path: Path) -> None:
     """The trial expects the keys of a later state than its directory holds. The damage itself is harmless."""
     killed, stopped = build("fresh", tmp_path)
     with pytest.raises(ViolationError, match="wrong or incomplete data"):
-        run(Trial(0, replace(stopped, path=killed.path), "store/LOCK", "missing"), tmp_path)
+        run(Trial(0, replace(stopped, path=killed.path), "snap/db/README", "missing"), tmp_path)

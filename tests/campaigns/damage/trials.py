@@ -22,7 +22,15 @@ from tests.system.formats.facts import MemberConnection
 
 DAMAGES: Final = ("missing", "truncated", "bit flip", "zeroed sector")
 #: The kinds of file that hold data or say where it is. Seeds beyond the full matrix draw from these.
-_DATA_KINDS: Final = ("last segment", "older segment", "store/N.sst", "store/N.blob", "store/MANIFEST-N")
+_DATA_KINDS: Final = (
+    "last segment",
+    "older segment",
+    "store/N.sst",
+    "store/N.blob",
+    "store/MANIFEST-N",
+    "store/rows.sqlite",
+    "store/rows.sqlite-wal",
+)
 _SECTOR_BYTES: Final = 512
 
 COMPLETE: Final = "complete"
@@ -92,7 +100,7 @@ def _damage(path: Path, damage: str, random: Random) -> None:
 
 
 def _data_files(data_dir: Path) -> dict[Path, int]:
-    paths = (path for path in data_dir.rglob("*") if path.suffix in (".sst", ".blob", ".wal"))
+    paths = (path for path in data_dir.rglob("*") if path.suffix in (".sst", ".blob", ".sqlite", ".sqlite-wal", ".wal"))
     return {path: zlib.crc32(path.read_bytes()) for path in paths}
 
 

@@ -1,4 +1,4 @@
-"""SIGKILL under load loses no acknowledged write. Unlike the simulation, these tests recover a real RocksDB.
+"""SIGKILL under load loses no acknowledged write. Unlike the simulation, these tests recover a real store.
 
 The page cache survives a kill, so `tests/storage` and the simulation cover torn and unsynced writes.
 """

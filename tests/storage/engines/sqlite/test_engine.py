@@ -1,0 +1,88 @@
+"""The SQLite engine does its long work in other threads, and bounds its memory."""
+
+import threading
+import tracemalloc
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+
+import pytest
+
+from dualmode.storage.backend import Backend
+from dualmode.storage.engines.sqlite.database import Database
+from dualmode.storage.engines.sqlite.memtable import Memtable
+from tests.storage.engines.writing import delete_range, put_rows
+
+ROWS = {b"K%04d" % number: bytes(1000) for number in range(1000)}
+
+
+@pytest.fixture
+def backend(tmp_path):
+    with closing(Backend.open(tmp_path / "store", new_engine="sqlite")) as opened:
+        put_rows(opened, ROWS)
+        opened.flush()
+        yield opened
+
+
+@pytest.mark.parametrize("step", ["retire", "delete", "shrink"])
+def test_reads_and_writes_continue_during_each_step_of_a_defragmentation(backend, monkeypatch, step):
+    has_begun, may_continue, original = threading.Event(), threading.Event(), getattr(Database, step)
+
+    def pause(*arguments):
+        result = original(*arguments)
+        has_begun.set()
+        assert may_continue.wait(60)
+        return result
+
+    monkeypatch.setattr(Database, step, pause)
+    delete_range(backend, b"K", b"K0900")
+    with ThreadPoolExecutor(1) as pool:
+        compaction = pool.submit(backend.compact, b"K", b"L")
+        assert has_begun.wait(60)
+        put_rows(backend, {b"K": b"new"})
+        assert backend.count(b"K", b"L") == 101
+        may_continue.set()
+        compaction.result()
+    assert backend.count(b"K", b"L") == 101
+
+
+def test_a_deleted_range_is_never_read(backend, monkeypatch):
+    read, original = [], Database.read_blocks
+    monkeypatch.setattr(Database, "read_blocks", lambda *args, **options: read.append(1) or original(*args, **options))
+    delete_range(backend, b"K", b"L")
+    assert (backend.rows(b"K", b"L"), read) == ([], [])
+
+
+def test_the_memory_that_a_view_keeps_is_reported_until_it_is_closed(backend):
+    put_rows(backend, ROWS)
+    view, version = backend.view(), backend.memtable_version()
+    assert backend.flushed_memtable_bytes() == 0
+    backend.flush()
+    assert backend.memtable_version() != version
+    assert 1_000_000 < backend.flushed_memtable_bytes() < 1_200_000
+    view.close()
+    assert backend.flushed_memtable_bytes() == 0
+
+
+def test_huge_keys_with_a_common_prefix_are_not_kept_in_memory(backend):
+    put_rows(backend, {b"H" * 50_000 + b"%03d" % number: b"" for number in range(100)})
+    backend.close()
+    tracemalloc.start()
+    with closing(Backend.open(backend.directory)):
+        used_bytes = tracemalloc.get_traced_memory()[0]
+    tracemalloc.stop()
+    assert used_bytes < 1_000_000
+
+
+def test_half_of_an_interrupted_batch_is_never_flushed(backend, monkeypatch):
+    def interrupt(*_):
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(Memtable, "delete_range", interrupt)
+    batch = backend.new_batch()
+    batch.put(b"A", b"first half")
+    batch.delete_range(b"K", b"L")
+    with pytest.raises(KeyboardInterrupt):
+        backend.write(batch)
+    backend.close()
+    with closing(Backend.open(backend.directory)) as reopened:
+        assert dict(reopened.scan(b"", b"L")) == ROWS
