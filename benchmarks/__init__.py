@@ -6,6 +6,7 @@ from typing import Final
 BENCHMARKS: Final = {
     "reference": ("reference.cpu", "CPU per operation of three members with mutual TLS and authentication"),
     "real-networks": ("networks.latency", "Latency with slow disks and delayed links"),
+    "engines": ("engines", "Costs of SQLite compared with RocksDB"),
     "large-store": ("large_store", "Costs of a Kubernetes-shaped store of gigabytes"),
     "sustained-writes": ("sustained_writes", "Whether compaction keeps up with writes at full speed"),
     "kubernetes": ("reference.kubernetes", "CPU as the store of a real kube-apiserver"),

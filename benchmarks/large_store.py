@@ -140,8 +140,8 @@ def _steady_writes(member: ClusterMember, keys: list[bytes]) -> Iterator[list[fl
 class _Run:
     """The measurements of one program."""
 
-    def __init__(self, program: str, cluster: Cluster, megabytes: int) -> None:
-        self._program, self._cluster = program, cluster
+    def __init__(self, program: str, cluster: Cluster, megabytes: int, flags: Sequence[str]) -> None:
+        self._program, self._cluster, self._flags = program, cluster, flags
         self._member = cluster.prepare("first", member_command(program))
         self._keys, self._rng = make_keys(megabytes * MB // MEAN_VALUE_BYTES), Random(2)
         self._figures: dict[str, float] = {}
@@ -228,7 +228,7 @@ class _Run:
             client.snapshot(snapshot)
         before = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
         restore = [*snapshot_tool(self._program), "snapshot", "restore", snapshot, "--data-dir", restored]
-        subprocess.run(restore, check=True, capture_output=True)
+        subprocess.run([*restore, *self._flags], check=True, capture_output=True)
         self._record("Snapshot restore, CPU s", sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - before)
         shutil.rmtree(restored)
         snapshot.unlink()
@@ -262,6 +262,17 @@ class _Run:
         self._record("Restart in a cluster, peer's CPU s", _cpu_seconds(peer) - before)
 
 
+def measure(program: str, megabytes: int, has_maintenance: bool, flags: Sequence[str] = ()) -> dict[str, float]:
+    """Return the figures of one program by row name. Its members and its `snapshot restore` get `flags`."""
+    click.echo(" ".join([label(program), *flags]), err=True)
+    processes.STOP_TIMEOUT_SECONDS = _STOP_SECONDS
+    with (
+        tempfile.TemporaryDirectory(prefix="bench-") as root,
+        Cluster(Path(root), (f"--quota-backend-bytes={32 << 30}", *flags), has_relays=False) as cluster,
+    ):
+        return _Run(program, cluster, megabytes, flags).measure(has_maintenance)
+
+
 @click.command()
 @programs_options
 @published
@@ -277,15 +288,7 @@ def main(programs: list[str], megabytes: int, has_maintenance: bool) -> Measured
     for program in programs:
         if has_maintenance and not shutil.which(tool := snapshot_tool(program)[0]):
             raise click.UsageError(f"{tool} is missing; it is needed to measure a snapshot restore")
-    processes.STOP_TIMEOUT_SECONDS = _STOP_SECONDS
-    columns = {}
-    for program in programs:
-        click.echo(label(program), err=True)
-        with (
-            tempfile.TemporaryDirectory(prefix="bench-") as root,
-            Cluster(Path(root), (f"--quota-backend-bytes={32 << 30}",), has_relays=False) as cluster,
-        ):
-            columns[label(program)] = _Run(program, cluster, megabytes).measure(has_maintenance)
+    columns = {label(program): measure(program, megabytes, has_maintenance) for program in programs}
     return transposed(columns), f"{megabytes:,} MB of values; one run"
 
 
