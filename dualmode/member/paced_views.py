@@ -1,6 +1,6 @@
 """A bound on the memory that stays in use because a list or a snapshot is read at the pace of its client.
 
-A view keeps the memtables from the time at which it was opened, even after RocksDB has flushed them. Readers that begin
+A view keeps the memtables from the time at which it was opened, even after they have been flushed. Readers that begin
 together share those, but thirty that begin a memtable apart would keep 500 MB. Only a new view can add to that memory,
 so that is when others are closed: first the one that has waited longest for its client to read.
 

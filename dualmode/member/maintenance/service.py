@@ -154,7 +154,7 @@ class MaintenanceService:
     # --- Defragmentation ---------------------------------------------------------------------------------------
 
     def defragment(self, call: UnaryCall, message: bytes) -> None:
-        """Compact RocksDB's files without blocking reads or writes.
+        """Compact the store's files without blocking reads or writes.
 
         The size that counts towards the quota does not change, because it has no fragmentation. As in etcd, the
         response has no header.

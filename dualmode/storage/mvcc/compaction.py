@@ -151,9 +151,10 @@ class Compaction:
         return self.ranges_in_memory >= self._bounds.ranges_in_memory
 
     def wants_rewrite(self, free_bytes: Callable[[], int]) -> bool:
-        """Return whether the blob files hold much garbage, and `free_bytes()` suffice to rewrite the records.
+        """Return whether the files hold much garbage, and `free_bytes()` suffice to rewrite the records.
 
         RocksDB schedules its work by the size of table files, so it can overlook any amount of garbage in blob files.
+        SQLite reuses free pages, but does not return them to the file system.
         """
         allowed_bytes = self._state.record_bytes * 3 // 2 + self._bounds.garbage_bytes
         return self._backend.manually_compacted_bytes() > allowed_bytes and free_bytes() > allowed_bytes
