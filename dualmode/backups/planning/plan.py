@@ -2,7 +2,8 @@
 
 Within a history, a backup is a point and a run of segments is a range of revisions. A route starts at a backup and
 follows runs. Usually it has one run, of that backup's own chain. A run that lacks its own start, because a file is
-damaged or missing, is joined to another route that ends within it.
+damaged or missing, is joined to another route that ends within it. The newest backup is also joined to a run that goes
+past it, as after a backup by hand, because users and roles come from a route's backup.
 
 A plan trusts every file and join that it has not been told about. `Past` reads the ones that it is about to use, and
 plans again without those that fail. Pruning reads nothing, and so keeps whatever a restore might need.
@@ -60,6 +61,8 @@ class Plan:
                 routes.append(Route(run.chain.base, (run,)))
             elif self._may_continue(run, history):
                 loose.append(run)
+        if sound := [entry for entry in intact if entry.record.health is SourceHealth.SOUND]:
+            routes += self._continuations(Route(max(sound, key=self.histories.rank)), routes)
         for run in sorted(loose, key=lambda run: run.last):
             sources = [route for route in routes if run.after <= route.last <= run.last]
             if sources := [route for route in sources if Join(route, run) not in self._rejected]:
@@ -68,6 +71,12 @@ class Plan:
                 chosen = dict.fromkeys((sources[0], min(sources, key=lambda route: route.last)))
                 routes += [Route(source.entry, (*source.runs, run)) for source in chosen]
         return sorted(routes, key=self._preference, reverse=True)
+
+    def _continuations(self, backup: Route, routes: list[Route]) -> list[Route]:
+        """Return the routes from a backup along those runs of earlier backups that go further than its own chain."""
+        reached = max(route.last for route in routes if route.entry == backup.entry)
+        runs = (run for route in routes for run in route.runs if run.after <= backup.last and reached < run.last)
+        return [Route(backup.entry, (run,)) for run in runs if Join(backup, run) not in self._rejected]
 
     def _preference(self, route: Route) -> tuple[tuple[bool, int, bool, float], int]:
         return self.histories.rank(route.entry), -len(route.runs)

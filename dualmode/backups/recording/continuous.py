@@ -124,7 +124,7 @@ class ContinuousBackup:
                     return
 
     def _has_outdated_users(self) -> bool:
-        # A restore has the users of the running chain's backup, even if there is a later one whose own chain broke.
+        # A later backup whose own chain broke does not count, because a restore may be unable to join it to this one.
         if not self._recorders:
             return False
         return self._upstream.auth_state() not in (None, self._auth_states[self._recorders[-1]])

@@ -167,9 +167,19 @@ def test_a_backup_that_names_only_its_epoch_is_continued(site):
     assert "history 2" not in site.run("list")
 
 
-def test_a_restore_says_that_it_lacks_the_users_of_a_later_backup(site):
+@pytest.mark.parametrize("earlier", ["", "ab"])
+def test_the_newest_state_begins_at_the_newest_backup_which_has_the_newest_users(site, earlier):
     chain = site.begin_chain()
+    site.write(earlier)
     manual = site.take()
+    site.write("cd", chain)
+    assert f"from {manual.name} and its changes" in site.run("prepare", "--dry-run")
+    assert site.restored() == earlier + "cd"
+
+
+def test_a_restore_says_that_it_lacks_the_users_of_a_later_backup_without_a_quorum(site):
+    chain = site.begin_chain()
+    manual = site.take(SourceHealth.ISOLATED)
     site.write("a", chain)
     assert f"not of the later {manual.name}" in site.run("prepare", "--dry-run")
 
