@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from datetime import timedelta
@@ -17,6 +16,7 @@ from obstore.store import AzureStore, GCSStore, S3Store
 from dualmode.backups.errors import LocationError
 from dualmode.backups.locations.bucket_errors import BULK_DELETION, NOT_AN_OBJECT_STORE, check_variables, explain
 from dualmode.backups.locations.interface import CHANGES_FOLDER, Progress
+from dualmode.backups.locations.scratch import private_scratch
 from dualmode.errors import StartError
 
 if TYPE_CHECKING:
@@ -123,8 +123,8 @@ class Bucket:
 
     @contextmanager
     def local_file(self, name: str, scratch: Path | None, progress: Progress) -> Iterator[Path]:
-        with tempfile.TemporaryDirectory(prefix="dualmode-", dir=scratch) as directory:
-            path = Path(directory) / name
+        with private_scratch(scratch) as directory:
+            path = directory / name
             with open(path, "wb") as file:
                 for chunk in self._chunks(name):
                     file.write(chunk)

@@ -3,22 +3,17 @@
 from __future__ import annotations
 
 import os
-import shutil
-import tempfile
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from pathlib import Path
-from typing import Final
 
 from dualmode.backups.errors import LocationError
 from dualmode.backups.format.names import parse_name
-from dualmode.backups.locations.interface import ABANDONED_SECONDS, Progress
+from dualmode.backups.locations.interface import Progress
+from dualmode.backups.locations.scratch import remove_old_scratch, scratch_in
 from dualmode.backups.locations.space import require_space
 from dualmode.runtime import platform
 from dualmode.runtime.directories import sync_directory
-
-#: The start of the name of a temporary directory in which a backup is being taken.
-SCRATCH_PREFIX: Final = ".taking-"
 
 
 class Directory:
@@ -67,7 +62,7 @@ class Directory:
                 target.parent.mkdir(mode=0o700, exist_ok=True)
                 give_to_owner(target.parent, self._path)
                 sync_directory(self._path)
-            with tempfile.TemporaryDirectory(prefix=SCRATCH_PREFIX, dir=self._path) as scratch:
+            with scratch_in(self._path) as scratch:
                 with open(staged := Path(scratch, target.name), "wb") as file:
                     os.fchmod(file.fileno(), 0o600)
                     give_to_owner(file.fileno(), self._path)
@@ -107,10 +102,7 @@ class Directory:
             self.delete(name)
 
     def remove_scratch(self, now: float) -> None:
-        for path in self._path.glob(f"{SCRATCH_PREFIX}*"):
-            with suppress(OSError):
-                if now - path.stat().st_mtime > ABANDONED_SECONDS:
-                    shutil.rmtree(path)
+        remove_old_scratch(self._path, now)
 
 
 def give_to_owner(file: Path | int, directory: Path) -> None:

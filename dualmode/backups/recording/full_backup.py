@@ -10,7 +10,6 @@ import math
 import os
 import shlex
 import subprocess
-import tempfile
 import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
@@ -24,8 +23,8 @@ from dualmode.backups.format.encryption import encrypt
 from dualmode.backups.format.lineage import read_lineage
 from dualmode.backups.format.names import Coverage, Marker, Record, SourceHealth, backup_name
 from dualmode.backups.format.verification import verify_snapshot
-from dualmode.backups.locations.directory import SCRATCH_PREFIX
 from dualmode.backups.locations.interface import Location, Progress, no_progress
+from dualmode.backups.locations.scratch import scratch_in
 from dualmode.backups.locations.space import require_space
 from dualmode.backups.planning.deletions import Deletions, deletions, is_replaced
 from dualmode.backups.planning.expiry import coverages
@@ -127,12 +126,8 @@ def _store(
         histories = read_histories(location)
         taken_at = histories.timestamp(taken_at)
     with ExitStack() as scratches:
-
-        def scratch(parent: Path | None) -> Path:
-            return Path(scratches.enter_context(tempfile.TemporaryDirectory(prefix=SCRATCH_PREFIX, dir=parent)))
-
         # If backups are encrypted, plaintext must never be written to their directory, even temporarily.
-        snapshot = scratch(None if plan.recipients else directory) / "snapshot"
+        snapshot = scratches.enter_context(scratch_in(None if plan.recipients else directory)) / "snapshot"
         origin = save(snapshot)
         revision = verify_snapshot(snapshot, progress)
         name = backup_name(taken_at, revision, bool(plan.recipients))
@@ -142,7 +137,7 @@ def _store(
         if announce and placement:
             announce(placement.record, snapshot)
         if plan.recipients:
-            encrypted = scratch(directory) / "encrypted"
+            encrypted = scratches.enter_context(scratch_in(directory)) / "encrypted"
             encrypt(snapshot, encrypted, plan.recipients)
             snapshot.unlink()
             snapshot = encrypted

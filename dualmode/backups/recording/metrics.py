@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import tempfile
 from pathlib import Path
 from typing import Final
 
-from dualmode.backups.locations.directory import SCRATCH_PREFIX
+from dualmode.backups.locations.scratch import scratch_in
 from dualmode.backups.recording.full_backup import BackupResult
 from dualmode.runtime.directories import write_durably
 
@@ -69,6 +68,6 @@ def write_changes_metric(directory: Path, until: float) -> None:
 
 
 def _replace(path: Path, text: str) -> None:
-    with tempfile.TemporaryDirectory(prefix=SCRATCH_PREFIX, dir=path.parent) as scratch:  # Other jobs may write too.
+    with scratch_in(path.parent) as scratch:  # Other jobs may write too.
         write_durably(staged := Path(scratch, path.name), text, _MODE)
         staged.replace(path)

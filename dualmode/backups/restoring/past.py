@@ -12,6 +12,7 @@ from dualmode.backups.errors import DamagedBackupError, LocationError, Unrestora
 from dualmode.backups.format.folded_snapshots import Folded, KeyCounts, Row, write_folded
 from dualmode.backups.format.listing import Backup
 from dualmode.backups.locations.interface import Location, Progress, no_progress
+from dualmode.backups.locations.scratch import private_scratch
 from dualmode.backups.planning.histories import Histories
 from dualmode.backups.planning.plan import Plan
 from dualmode.backups.planning.plan_reports import warnings_for
@@ -198,7 +199,7 @@ class Past:
     @contextmanager
     def file(self, state: PastState) -> Iterator[Path]:
         """Yield a temporary snapshot of `state`, at its own revision and without earlier ones."""
-        with tempfile.TemporaryDirectory(prefix="dualmode-", dir=self.reader.scratch()) as directory:
+        with private_scratch(self.reader.scratch()) as directory:
             self.write(state, state.revision, path := Path(directory, "snapshot"))
             self.close()
             yield path

@@ -6,7 +6,6 @@ later recovery.
 
 from __future__ import annotations
 
-import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -18,7 +17,8 @@ from dualmode.backups.format.folded_snapshots import KeyCounts
 from dualmode.backups.format.lineage import Lineage, read_lineage
 from dualmode.backups.format.names import backup_name
 from dualmode.backups.format.verification import verify_snapshot
-from dualmode.backups.locations.directory import SCRATCH_PREFIX, Directory
+from dualmode.backups.locations.directory import Directory
+from dualmode.backups.locations.scratch import private_scratch, scratch_in
 from dualmode.backups.planning.histories import Histories
 from dualmode.backups.planning.placement import place_above_all
 from dualmode.backups.planning.revisions import known_revisions, new_revision
@@ -67,10 +67,7 @@ def prepare(
 def _written(
     past: Past, state: PastState, revision: int, recipients: Sequence[Any], directory: Path | None
 ) -> Iterator[tuple[Path, KeyCounts, Lineage]]:
-    with (
-        tempfile.TemporaryDirectory(prefix=SCRATCH_PREFIX, dir=directory) as beside,
-        tempfile.TemporaryDirectory(prefix="dualmode-") as private,
-    ):
+    with scratch_in(directory) as beside, private_scratch() as private:
         # If backups are encrypted, plaintext must never be written to their directory, even temporarily.
         file = Path(private if recipients else beside, "snapshot")
         keys = past.write(state, revision, file)

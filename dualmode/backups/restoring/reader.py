@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import tempfile
 from collections import deque
 from collections.abc import Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -30,6 +29,7 @@ from dualmode.backups.format.verification import (
     verify_backup,
 )
 from dualmode.backups.locations.interface import Location, Progress, no_progress
+from dualmode.backups.locations.scratch import private_scratch
 from dualmode.runtime.directories import make_private_directory
 from dualmode.storage.bbolt.files import MappedFile, open_mapped
 
@@ -153,8 +153,8 @@ def plaintext(
         return
     if identity is None:
         raise MissingKeyError(f"{location.address_of(name)} is encrypted, and no secret key file was given")
-    with tempfile.TemporaryDirectory(prefix="dualmode-", dir=scratch) as directory:
-        decrypted = Path(directory) / name.removesuffix(ENCRYPTED_SUFFIX)
+    with private_scratch(scratch) as directory:
+        decrypted = directory / name.removesuffix(ENCRYPTED_SUFFIX)
         with location.local_file(name, scratch, progress) as path:
             decrypt(path, decrypted, identity, location.address_of(name))
         yield decrypted

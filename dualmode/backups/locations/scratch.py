@@ -1,0 +1,70 @@
+"""Temporary directories, and the removal of those that a killed process has left."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import shutil
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Final
+
+from dualmode.backups.locations.interface import ABANDONED_SECONDS
+
+#: The start of the name of a temporary directory beside the backups. Releases up to 0.6.0 use it in TMPDIR too.
+SCRATCH_PREFIX: Final = ".taking-"
+#: The start of the name of a temporary directory that its process keeps locked.
+PRIVATE_PREFIX: Final = "dualmode-scratch-"
+
+
+@contextmanager
+def private_scratch(parent: Path | None = None) -> Iterator[Path]:
+    """Yield an empty directory for unencrypted data below `parent`, by default TMPDIR. Raises OSError.
+
+    The directories that killed processes have left there are removed first.
+    """
+    parent = parent or Path(tempfile.gettempdir())
+    remove_old_scratch(parent, time.time())
+    _remove_unlocked(parent)
+    # Once the lock is released, another process may remove the directory too.
+    with (
+        tempfile.TemporaryDirectory(prefix=PRIVATE_PREFIX, dir=parent, ignore_cleanup_errors=True) as root,
+        open(Path(root, "lock"), "wb") as lock,
+    ):
+        with suppress(OSError):  # On a file system without locks, other processes cannot take it either.
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        (files := Path(root, "files")).mkdir()
+        yield files
+
+
+@contextmanager
+def scratch_in(directory: Path | None) -> Iterator[Path]:
+    """Yield an empty directory whose files can be renamed into `directory`, or for None a private one in TMPDIR."""
+    with tempfile.TemporaryDirectory(prefix=SCRATCH_PREFIX, dir=directory) if directory else private_scratch() as path:
+        yield Path(path)
+
+
+def _remove_unlocked(parent: Path) -> None:
+    # `files` is created under the lock, so a free lock then shows that its process has finished. That is wrong only if
+    # machines share TMPDIR without sharing its locks, and the other machine's command then fails.
+    for root in parent.glob(f"{PRIVATE_PREFIX}*"):
+        with suppress(OSError):
+            if root.lstat().st_uid == os.geteuid() and (root / "files").exists():
+                with open(root / "lock", "r+b") as lock:
+                    fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                    shutil.rmtree(root / "files")
+                shutil.rmtree(root)
+
+
+def remove_old_scratch(directory: Path, now: float) -> None:
+    """Remove the `SCRATCH_PREFIX` directories from long before the Unix time `now`, as far as that is possible.
+
+    Their age is the evidence, because machines may share a backup directory without sharing its locks.
+    """
+    for path in directory.glob(f"{SCRATCH_PREFIX}*"):
+        with suppress(OSError):
+            if now - path.stat().st_mtime > ABANDONED_SECONDS:
+                shutil.rmtree(path)
