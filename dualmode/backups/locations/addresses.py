@@ -23,11 +23,11 @@ _REMOTE: Final = re.compile(r"[A-Za-z][A-Za-z0-9+]*:|[\w.@-]+:/")
 _BUCKET: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
 
 
-def open_location(text: str) -> Location:
+def open_location(text: str, reserve_bytes: int | None = None) -> Location:
     """Return the directory, or the `s3://`, `gs://` or `az://` location, that `text` names. Raises StartError."""
     url = _URL.fullmatch(text)
     if url is None:
-        return Directory(_local_path(text))
+        return Directory(_local_path(text), reserve_bytes)
     scheme, bucket, prefix = url[1].lower(), url[2], url[3]
     if scheme not in _SCHEMES:
         raise StartError(f"backups cannot be stored at {scheme}:// URLs; use a directory, s3://, gs:// or az://")

@@ -17,9 +17,10 @@ from dualmode.runtime.directories import sync_directory
 
 
 class Directory:
-    """A `Location` in the file system."""
+    """A `Location` in the file system. `write` leaves `reserve_bytes` free, as `require_space` describes."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, reserve_bytes: int | None = None) -> None:
+        self._reserve_bytes = reserve_bytes
         self._path = path
         self.path: Path | None = path
 
@@ -57,7 +58,7 @@ class Directory:
     def write(self, name: str, data: bytes) -> None:
         target = self._path / name
         with _translated(f"write {target}"):
-            require_space(self._path, len(data))
+            require_space(self._path, len(data), self._reserve_bytes)
             if not target.parent.is_dir():
                 target.parent.mkdir(mode=0o700, exist_ok=True)
                 give_to_owner(target.parent, self._path)

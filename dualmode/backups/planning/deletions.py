@@ -52,7 +52,7 @@ def prunable(histories: Histories, name: str, rule: KeepRule, now: float) -> lis
     """
     own = histories.history_of(name)
     new = next(entry for entry in own.entries if entry.backup.name == name)
-    if rule == KeepRule() or new.record.health is not SourceHealth.SOUND or histories.dated_ahead(own, now):
+    if rule.keeps_all or new.record.health is not SourceHealth.SOUND or histories.dated_ahead(own, now):
         return []
     affected = list(histories.by_name.values()) if histories.current == [own] else [own]
     usable = (entry for history in affected for entry in history.entries if entry.record.health not in DOUBTS)

@@ -1,4 +1,4 @@
-"""The retention policy: keep the newest backup overall, and the newest of each of the last N hours, days and weeks."""
+"""The retention policy: keep a few recent backups, and the newest of each of the last N hours, days and weeks."""
 
 from __future__ import annotations
 
@@ -19,6 +19,12 @@ class KeepRule:
     hours: int = 0
     days: int = 0
     weeks: int = 0
+    #: The most further backups to keep from the shortest of those periods, such as one from just before an upgrade.
+    recent: int = 10
+
+    @property
+    def keeps_all(self) -> bool:
+        return not (self.hours or self.days or self.weeks)
 
     def kept(self, times: Iterable[float]) -> set[float]:
         """Return the Unix times among `times` to keep.
@@ -26,19 +32,18 @@ class KeepRule:
         Periods without a backup do not count, so after an outage nothing is deleted until newer backups replace it.
         """
         newest_first = sorted(set(times), reverse=True)
-        if not (self.hours or self.days or self.weeks):
+        if self.keeps_all:
             return set(newest_first)
         kept = set(newest_first[:1])
-        for span_seconds, count in (
-            (_HOUR_SECONDS, self.hours),
-            (_DAY_SECONDS, self.days),
-            (7 * _DAY_SECONDS, self.weeks),
-        ):
+        periods = ((_HOUR_SECONDS, self.hours), (_DAY_SECONDS, self.days), (7 * _DAY_SECONDS, self.weeks))
+        for span_seconds, count in periods:
             spans: dict[int, float] = {}
             for time in newest_first:
                 spans.setdefault(int(time // span_seconds), time)
             kept.update(list(spans.values())[:count])
-        return kept
+        shortest_seconds = min(span_seconds * count for span_seconds, count in periods if count)
+        recent = [time for time in newest_first if time not in kept and newest_first[0] - time < shortest_seconds]
+        return kept.union(recent[: self.recent])
 
 
 def parse_rule(text: str) -> KeepRule:

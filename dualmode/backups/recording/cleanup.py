@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -96,7 +97,7 @@ def make_space(
 
     Otherwise it raises DiskFullError and deletes nothing, so that a job which cannot take backups does not age out the
     remaining ones. The evidence is that of any pruning, with the newest backup that can be verified again in the place
-    of a new one.
+    of a new one. The recent backups of `keep` are deleted only if the others do not suffice.
     """
     if location.path is None or location.path.stat().st_dev != shortage.device:
         raise shortage
@@ -106,8 +107,10 @@ def make_space(
     entries = sorted(histories.current[0].entries, key=histories.rank, reverse=True)
     sound = [backup for backup, record in entries if record.health is SourceHealth.SOUND]
     proof = next(filter(verifier.can_verify, sound), None)
-    expired = deletions(histories, proof.name, keep, keep_changes_seconds, now) if proof else Deletions([], [])
-    if proof is None or _size_bytes(location, expired) < shortage.missing_bytes:
+    rules = (keep, replace(keep, recent=0))
+    options = (deletions(histories, proof.name, rule, keep_changes_seconds, now) for rule in rules if proof)
+    expired = next((one for one in options if _size_bytes(location, one) >= shortage.missing_bytes), None)
+    if proof is None or expired is None:
         if sound and proof != sound[0]:
             raise _not_pruned(shortage, f"this job cannot verify the encrypted {sound[0].name}, so free space first")
         raise shortage

@@ -52,6 +52,8 @@ class BackupPlan:
     recipients: Sequence[Any] = ()
     #: How long the chains of continuous backups, and with them their backups, are kept.
     keep_changes_seconds: float = math.inf
+    #: The space to leave free on each disk, or None for the default.
+    reserve_bytes: int | None = None
     #: Shared by all backups of one job, because pruning on a full disk relies on an earlier one.
     verifier: KeylessVerifier = field(default_factory=KeylessVerifier, compare=False)
 
@@ -121,7 +123,7 @@ def _store(
         directory = location.path
         location.remove_scratch(taken_at)
         if directory is not None:
-            require_space(directory, 0)  # This spares the member a snapshot that cannot fit.
+            require_space(directory, 0, plan.reserve_bytes)  # This spares the member a snapshot that cannot fit.
         # Listed before the snapshot, or a concurrent job's later backup would make the revision seem to go back.
         histories = read_histories(location)
         taken_at = histories.timestamp(taken_at)
@@ -133,7 +135,7 @@ def _store(
         name = backup_name(taken_at, revision, bool(plan.recipients))
         placement = _placement(histories, name, origin, snapshot, progress) if histories else None
         if plan.recipients:
-            require_space(directory or snapshot.parent, snapshot.stat().st_size)
+            require_space(directory or snapshot.parent, snapshot.stat().st_size, plan.reserve_bytes)
         if announce and placement:
             announce(placement.record, snapshot)
         if plan.recipients:

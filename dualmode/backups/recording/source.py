@@ -34,7 +34,7 @@ class Source:
     """The endpoints of a cluster.
 
     `cluster(link, *endpoints)` connects to the given ones, by default all. `download(path, endpoint, check_space)`
-    saves a snapshot as `save_snapshot` does.
+    saves a snapshot as `save_snapshot` does, and leaves `reserve_bytes` free as `require_space` describes.
     """
 
     def __init__(
@@ -42,7 +42,9 @@ class Source:
         endpoints: Sequence[str],
         cluster: Callable[..., Cluster],
         download: Callable[[Path, str, Callable[[int], None]], Saved],
+        reserve_bytes: int | None = None,
     ) -> None:
+        self._reserve_bytes = reserve_bytes
         self._endpoints = endpoints
         self._cluster = cluster
         self._download = download
@@ -91,7 +93,9 @@ class Source:
     def _save_from(self, endpoint: str, origin: Origin, path: Path) -> Origin:
         started = time.monotonic()
         try:
-            saved = self._download(path, endpoint, partial(require_space, path.parent))
+            saved = self._download(
+                path, endpoint, partial(require_space, path.parent, reserve_bytes=self._reserve_bytes)
+            )
         finally:
             took_seconds = time.monotonic() - started
             self.rested_at = time.monotonic() + took_seconds

@@ -10,12 +10,11 @@ from typing import Final
 
 from dualmode.api.key_range import TO_THE_END
 from dualmode.backups.errors import AmbiguousBackupsError, MissingKeyError, MissingSourceError
-from dualmode.backups.locations.addresses import open_location, open_source
-from dualmode.backups.locations.interface import Location
+from dualmode.backups.locations.addresses import open_source
 from dualmode.backups.planning.points import AtTime, Point, parse_point
 from dualmode.backups.planning.routes import PastState
 from dualmode.backups.restoring.past import Past
-from dualmode.ctl.command_line.flags import Flag, UsageError, path, text
+from dualmode.ctl.command_line.flags import Flag, UsageError, number, path, text
 from dualmode.ctl.errors import CommandError, Exit
 from dualmode.ctl.terminal.progress import ProgressPrinter, print_status
 
@@ -108,6 +107,7 @@ def only_argument(words: Sequence[str]) -> str:
     return words[0]
 
 
-def location_in(words: Sequence[str]) -> Location:
-    """Return the location that a command's only argument names. Raises UsageError or StartError."""
-    return open_location(only_argument(words))
+def reserve_flag(default: str) -> Flag:
+    """Return the flag --reserve-bytes, whose value is None unless it is given. `default` describes that case."""
+    flag = number("reserve-bytes", f"Leave this much of each disk free for a member (default {default}).", lowest=0)
+    return Flag(flag.name, flag.read, None, flag.help)

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from dualmode.backups.format import encryption
+from dualmode.backups.locations.addresses import open_location
 from dualmode.backups.planning.retention import KeepRule, parse_rule
 from dualmode.backups.recording.continuous import ContinuousBackup
 from dualmode.backups.recording.full_backup import BackupPlan, BackupResult, command_line, take
@@ -19,7 +20,7 @@ from dualmode.backups.recording.source import Source
 from dualmode.backups.recording.status import JobStatus
 from dualmode.config.durations import SECOND, format_duration
 from dualmode.ctl.backup.snapshot_save import save
-from dualmode.ctl.backup.source import location_in
+from dualmode.ctl.backup.source import only_argument, reserve_flag
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import Flag, boolean, duration, period, text
 from dualmode.ctl.errors import CommandError, Exit, bad_arguments
@@ -50,9 +51,10 @@ def _take(
     continuous: bool,
     upload_every: float,
     keep_changes: float,
+    reserve_bytes: int | None,
     listen_metrics_urls: Sequence[Url],
 ) -> None:
-    location = location_in(words) if words else None
+    location = open_location(only_argument(words), reserve_bytes) if words else None
     directory = location.path if location else None
     if location is None and not to_command:
         raise bad_arguments("no destination for the backup: specify a DIRECTORY or URL, --to-command, or both")
@@ -65,14 +67,13 @@ def _take(
     if listen_metrics_urls and not (every or continuous):
         raise bad_arguments("--listen-metrics-urls needs --every or --continuous")
     every = every or (_CONTINUOUS_EVERY_SECONDS if continuous else 0.0)
-    keep_changes = keep_changes or (math.inf if keep == KeepRule() else _KEEP_CHANGES_SECONDS)
+    keep_changes = keep_changes or (math.inf if keep.keeps_all else _KEEP_CHANGES_SECONDS)
     session = Session(call.options)
     if directory is not None:
         directory.mkdir(parents=True, exist_ok=True, mode=0o700)
-    plan = BackupPlan(
-        location, to_command, keep, encryption.read_recipients(encrypt_for) if encrypt_for else (), keep_changes
-    )
-    source = Source(session.endpoints, session.cluster, partial(save, session.options))
+    recipients = encryption.read_recipients(encrypt_for) if encrypt_for else ()
+    plan = BackupPlan(location, to_command, keep, recipients, keep_changes, reserve_bytes)
+    source = Source(session.endpoints, session.cluster, partial(save, session.options), reserve_bytes)
     take_one = partial(take, plan, source.save, ProgressPrinter())
     if not every:
         if problem := _report(_attempt(take_one, directory), directory):
@@ -180,7 +181,7 @@ TAKE: Final = Command(
             "keep",
             parse_rule,
             parse_rule(""),
-            "Keep one backup for each of the last N hours, days and weeks, such as 24h,7d,4w.",
+            "Keep one backup for each of the last N hours, days and weeks, such as 24h,7d,4w, and a few recent ones.",
         ),
         text(
             "encrypt-for",
@@ -191,6 +192,7 @@ TAKE: Final = Command(
         boolean("continuous", "Keep running, and also store every change between the backups. Implies --every 1h."),
         duration("upload-every", "With --continuous, store the changes at this interval (default 10s)."),
         period("keep-changes", "Keep changes and their backups this long (default 24h with --keep, else for ever)."),
+        reserve_flag("1 GiB, or a fifth of a small disk"),
         Flag(
             "listen-metrics-urls",
             _metrics_urls,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import tempfile
 
 import pytest
 
@@ -16,6 +17,7 @@ from dualmode.backups.locations.directory import Directory
 from dualmode.backups.planning.retention import KeepRule
 from dualmode.backups.recording.full_backup import BackupPlan
 from dualmode.runtime import platform
+from tests.backups.commands import run_backup
 from tests.backups.scripted import flip_bit
 
 RECIPIENTS = [pyrage.x25519.Identity.generate().to_public()]
@@ -66,3 +68,34 @@ def test_the_backup_of_a_corrupt_member_expires_no_changes(site):
     site.now += 200
     site.take(SourceHealth.CORRUPT, keep_changes_seconds=100)
     assert "Chose revision 3" in site.run("prepare", "--dry-run", "--to", 3)
+
+
+def test_a_restarted_job_keeps_a_bounded_number_of_recent_backups(site):
+    taken = [site.take_with(job(site, ())) for _ in range(13)]
+    assert [file.exists() for file in taken] == [False] * 2 + [True] * 11
+    site.now += 3600
+    assert [site.take_with(job(site, ()))] == list(site.directory.glob("*.db"))
+
+
+@pytest.mark.parametrize("is_needed", [False, True])
+def test_a_full_disk_loses_recent_backups_only_if_nothing_else_helps(site, monkeypatch, is_needed):
+    old = site.take()
+    site.now += 7200
+    if is_needed:
+        old.unlink()
+    recent, _ = site.take(), site.take()
+    fill_disk(site, monkeypatch, recent if is_needed else old)
+    site.take_with(job(site, ()))
+    assert recent.exists() != is_needed
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_temporary", [False, True])
+def test_the_reserve_names_its_directory_and_can_be_lowered(site, member, monkeypatch, capsys, tmp_path, is_temporary):
+    fill_disk(site, monkeypatch, tmp_path)
+    take = ["take", "--to-command=wc -c" if is_temporary else site.directory, "--endpoints", member.url]
+    assert run_backup(*take) == 1
+    error = capsys.readouterr().err
+    assert f"write to {tempfile.gettempdir() if is_temporary else site.directory}:" in error
+    assert ("TMPDIR" in error, "--keep" in error) == (is_temporary, not is_temporary)
+    assert run_backup(*take, "--reserve-bytes=1000") == 0
