@@ -121,6 +121,11 @@ def encrypt_bytes(data: bytes, recipients: Sequence[Any]) -> bytes:
     return bytes(_pyrage().encrypt(data, list(recipients)))
 
 
+def is_age_file(head: bytes) -> bool:
+    """Return whether a file that starts with `head` is encrypted."""
+    return head.startswith(_MAGIC)
+
+
 def plaintext_size(head: bytes, size_bytes: int) -> int | None:
     """Return the decrypted size of a file of `size_bytes` that starts with `head`, or None if it is not an age file."""
     end = _HEADER_END.search(head)

@@ -98,6 +98,7 @@ class KeyCounts(NamedTuple):
     """The number of keys in a snapshot that has been written."""
 
     total: int
+    with_lease: int
     #: Those whose lease got `UNKNOWN_TTL_SECONDS`.
     with_unknown_ttl: int
 
@@ -136,7 +137,7 @@ def write_folded(folded: Folded, target: Path, progress: Progress) -> KeyCounts:
         file.seek(0, os.SEEK_END)
         file.write(digest)
     known = {0, *folded.ttls, *(decode_lease(value).lease_id for _, value in base.items(b"lease"))}
-    return KeyCounts(keys, sum(count for lease_id, count in used.items() if lease_id not in known))
+    return KeyCounts(keys, keys - used[0], sum(count for lease_id, count in used.items() if lease_id not in known))
 
 
 def _lease_rows(folded: Folded, used: set[int]) -> list[Row]:

@@ -32,6 +32,7 @@ class Backup(NamedTuple):
     taken_at: float  # Unix time.
     revision: int
     size_bytes: int
+    is_encrypted: bool
 
     def __str__(self) -> str:
         return self.location.address_of(self.name)
@@ -39,10 +40,6 @@ class Backup(NamedTuple):
     @property
     def stem(self) -> str:
         return stem_of(self.name)
-
-    @property
-    def is_encrypted(self) -> bool:
-        return self.name.endswith(ENCRYPTED_SUFFIX)
 
     @property
     def has_impossible_size(self) -> bool:
@@ -104,7 +101,8 @@ def read_listing(location: Location, sizes: Mapping[str, int]) -> Listing:
     for name, size_bytes in sorted(sizes.items()):
         if parsed := parse_name(name):
             group = renamed if parsed.extra_suffix else unconfirmed if name in hidden else backups
-            group.append(Backup(location, name, parsed.taken_at, parsed.revision, size_bytes))
+            is_encrypted = name.endswith(ENCRYPTED_SUFFIX)
+            group.append(Backup(location, name, parsed.taken_at, parsed.revision, size_bytes, is_encrypted))
         elif _may_be_snapshot(name):
             other_snapshots.append(name)
     return Listing(

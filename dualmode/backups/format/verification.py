@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections import deque
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -11,6 +12,7 @@ from typing import Final
 from dualmode.backups.errors import DamagedBackupError, LocationError
 from dualmode.backups.format.encryption import plaintext_size
 from dualmode.backups.format.listing import Backup
+from dualmode.backups.format.names import parse_name
 from dualmode.backups.locations.interface import Progress, no_progress
 from dualmode.errors import StorageError
 from dualmode.storage.bbolt.check import check
@@ -40,19 +42,25 @@ def check_not_truncated(backup: Backup) -> None:
             raise _damaged(backup, str(error)) from None
 
 
-def verify_snapshot(snapshot: Path, progress: Progress = no_progress) -> int:
+def verify_snapshot(snapshot: Path, progress: Progress = no_progress, checks_hash: bool = True) -> int:
     """Verify the hash and the structure of a snapshot, and return its latest revision. Raises StorageError."""
     with open_mapped(snapshot) as mapped:
-        mapped.check_hash()
+        if checks_hash:
+            mapped.check_hash()
         check(mapped.bbolt, lambda count: progress("checking the file", count))
         return summarise(mapped.bbolt, lambda count: progress("checking the revisions", count)).revision
 
 
-def verify_backup(backup: Backup, snapshot: Path, progress: Progress = no_progress) -> None:
+def verify_backup(backup: Backup, snapshot: Path, progress: Progress = no_progress, checks_hash: bool = True) -> None:
     """Verify `snapshot`, the plaintext of `backup`. Raises DamagedBackupError, or LocationError if it is unreadable."""
     with reported_as_damage(str(backup), snapshot):
-        revision = verify_snapshot(snapshot, progress)
-    if revision != backup.revision:
+        if checks_hash and backup.has_impossible_size and not parse_name(backup.name):
+            raise StorageError(
+                "snapshot missing hash; if it was copied from an etcd data directory, `dualmode backup prepare "
+                f"{shlex.quote(str(backup))} --skip-hash-check --output FILE` makes a backup of it"
+            )
+        revision = verify_snapshot(snapshot, progress, checks_hash)
+    if checks_hash and revision != backup.revision:
         raise _damaged(backup, f"the file name does not match its contents, which end at revision {revision}")
 
 

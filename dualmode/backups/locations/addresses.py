@@ -53,25 +53,25 @@ def _local_path(text: str) -> Path:
 
 
 def open_source(text: str) -> tuple[Location, str]:
-    """Return the location that `text` names and "", or the location and the name of its file. Raises StartError.
+    """Return the location that `text` names and "", or the location and the name of its file.
 
-    A path that does not exist counts as a file. So does a URL that ends like the name of a backup, because a bucket
-    would list it as a location without backups.
+    What is stored there decides. If nothing is known to be, a path counts as a file, and so does a URL that ends like
+    the name of a backup: a missing file must not pass for a location without backups.
+    Raises StartError and LocationError.
     """
-    url = _URL.fullmatch(text)
-    if url is None:
-        path = _local_path(text)
-        return (Directory(path), "") if os.path.isdir(path) else (Directory(path.parent), path.name)
-    if not url[3] or not text.lower().endswith((".db", ENCRYPTED_SUFFIX)):
-        return open_location(text), ""
+    location, url = open_location(text), _URL.fullmatch(text)
+    if path := location.path:
+        return (location, "") if os.path.isdir(path) else (Directory(path.parent), path.name)
     parent, _, name = text.rpartition("/")
-    return open_location(parent), name
-
-
-def is_object(text: str) -> bool:
-    """Return whether a bucket is known to have a file at the URL `text`, whatever its name."""
-    url = _URL.fullmatch(text)
-    parent, _, name = text.rpartition("/")
+    if not (url and url[3] and name):
+        return location, ""
+    is_file = name.lower().endswith((".db", ENCRYPTED_SUFFIX))
+    try:
+        if location.sizes():
+            return location, ""
+    except LocationError:
+        if not is_file:  # Reading a file needs no permission to list.
+            raise
     with suppress(LocationError):  # The credentials may be limited to the prefix.
-        return bool(url and url[3] and name and open_location(parent).size_of(name))
-    return False
+        is_file = is_file or bool(open_location(parent).size_of(name))
+    return (open_location(parent), name) if is_file else (location, "")

@@ -118,7 +118,7 @@ class Bucket:
             self._store.put(name, data, use_multipart=False)
 
     def read_start(self, name: str, size_bytes: int) -> bytes:
-        with self._translated(f"read {self.address_of(name)}"):
+        with self._translated(f"download {self.address_of(name)}"):
             return bytes(next(self._store.get(name).stream(size_bytes), b""))[:size_bytes]
 
     @contextmanager

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from pathlib import Path
@@ -67,3 +68,8 @@ class Location(Protocol):
 
     def remove_scratch(self, now: float) -> None:
         """Delete the temporary files of backups that were interrupted long before the Unix time `now`, if possible."""
+
+
+def shell_word(location: Location) -> str:
+    """Return the path or URL of `location`, quoted for a command that a message recommends."""
+    return shlex.quote(str(location))

@@ -32,6 +32,7 @@ from dualmode.backups.format.names import (
     parse_stem,
 )
 from dualmode.backups.format.segments import Segment
+from dualmode.backups.locations.interface import shell_word
 from dualmode.backups.planning.chains import Chain, group_chains
 
 #: Clocks may differ by this much. A backup dated further ahead shows that one of them is or was wrong.
@@ -197,7 +198,12 @@ class Histories:
         for backup, record in self.entries:
             if backup.name == name:
                 return self.by_name[record.history]
-        raise NoBackupsError(f"{self.listing.location} has no backup {name}; `dualmode backup list` shows the names")
+        raise NoBackupsError(self.describe_missing(name))
+
+    def describe_missing(self, name: str) -> str:
+        """Say that the location has no backup `name`, and how to find the right name."""
+        location = self.listing.location
+        return f"{location} has no backup {name}; `dualmode backup list {shell_word(location)}` shows the names"
 
     def timestamp(self, now: float) -> float:
         """Return the time for a new backup: `now`, or just after that of a backup from a slightly faster clock."""

@@ -2,12 +2,20 @@
 
 from __future__ import annotations
 
-from dualmode.backups.format.listing import Backup, RecordedBackup
+from dualmode.backups.format.listing import Backup, Listing, RecordedBackup
 from dualmode.backups.format.names import SourceHealth
-from dualmode.backups.locations.interface import CHANGES_FOLDER
+from dualmode.backups.locations.interface import CHANGES_FOLDER, shell_word
 from dualmode.backups.planning.chains import Chain
 from dualmode.backups.planning.expiry import stranded_chains
 from dualmode.backups.planning.histories import DOUBTS, MAX_CLOCK_SKEW_SECONDS, Histories, History
+
+
+def describe_empty(listing: Listing) -> str:
+    """Say that a location has no backups, and name a file in it that may have been meant."""
+    text = f"{listing.location} has no backups"
+    if others := listing.other_snapshots:
+        text += f", but {listing.location.address_of(others[-1])} may be a snapshot. To use it, name that file instead"
+    return text
 
 
 def describe_doubt(name: str, health: SourceHealth) -> str:
@@ -37,8 +45,8 @@ def describe_chain(chain: Chain) -> str:
 def command_for(chain: Chain, revision: int) -> str:
     """Return the command that chooses `revision` of `chain`, or its last one before a gap, whatever others have."""
     assert chain.base is not None, "the chain is in a history"
-    backup = chain.base.backup
-    return f"`dualmode backup prepare {backup.location} --to {min(revision, chain.reach)} --candidate {backup.name}`"
+    backup, revision = chain.base.backup, min(revision, chain.reach)
+    return f"`dualmode backup prepare {shell_word(backup.location)} --to {revision} --candidate {backup.name}`"
 
 
 def stranded_warnings(histories: Histories) -> list[str]:
@@ -75,7 +83,7 @@ def stranded_notes(histories: Histories) -> list[str]:
 def problems_of(histories: Histories, now: float, name: str = "") -> list[str]:
     """Return what needs an operator. `name` is the backup that was just taken, by default the latest by time."""
     location, problems = histories.listing.location, []
-    accept = f"`dualmode backup accept {location} NAME`"
+    accept = f"`dualmode backup accept {shell_word(location)} NAME`"
     if len(histories.current) > 1:
         tips = " and ".join(f"{one.tip.backup.name} ({describe_end(one)})" for one in histories.current)
         problems.append(

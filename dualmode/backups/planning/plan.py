@@ -18,14 +18,13 @@ from dualmode.backups.errors import AmbiguousBackupsError, DamagedBackupError, N
 from dualmode.backups.format.listing import Backup, RecordedBackup
 from dualmode.backups.format.names import Record, SourceHealth
 from dualmode.backups.format.segments import parse_renamed
-from dualmode.backups.locations.interface import CHANGES_FOLDER
+from dualmode.backups.locations.interface import CHANGES_FOLDER, shell_word
 from dualmode.backups.planning.chains import Chain, Run
 from dualmode.backups.planning.histories import Histories, History
 from dualmode.backups.planning.points import format_time
 from dualmode.backups.planning.routes import Join, PastState, Route
 from dualmode.backups.planning.selection import select_newest
 
-_CHOOSE: Final = "choose an earlier point with `dualmode backup prepare --to`"
 #: Backups that start together are dated a second apart, so a date can be this far from the times of a chain.
 MAX_DATE_SHIFT_SECONDS: Final = 10.0
 
@@ -208,21 +207,24 @@ class Plan:
         if state.runs:
             return DamagedBackupError(
                 f"{cause}. The nearest state that can be restored is {state}; "
-                f"`dualmode backup prepare --to {state.revision}` accepts that loss",
+                f"{self._command_for(state.revision)} accepts that loss",
                 state.entry.backup.name,
             )
         return DamagedBackupError(
             f"{cause}. The newest intact backup is {state.entry.backup}, at revision {state.revision}; "
-            f"`dualmode backup prepare --to {state.entry.backup.name}` accepts that loss",
+            f"{self._command_for(state.entry.backup.name)} accepts that loss",
             state.entry.backup.name,
         )
+
+    def _command_for(self, point: int | str) -> str:
+        return f"`dualmode backup prepare {shell_word(self._location)} --to {point}`"
 
     def _check_for_lost_backups(self, revision: int) -> None:
         for chain in self.histories.chains:
             if chain.base is None and chain.last > revision and chain.segments[-1].number:
                 raise DamagedBackupError(
                     f"{self._location} has changes up to revision {chain.last}, but not the backup {chain.stem} that "
-                    f"they follow. Put it back, or {_CHOOSE}"
+                    f"they follow. Put it back, or choose an earlier point with {self._command_for('POINT')}"
                 )
 
     def _check_for_renamed_changes(self, history: History, revision: int) -> None:
@@ -233,7 +235,7 @@ class Plan:
                 raise DamagedBackupError(
                     f"{self._location.address_of(f'{CHANGES_FOLDER}/{name}')} has later changes than revision "
                     f"{revision}, but it is compressed or incomplete. Decompress it, wait for the copy to finish, or "
-                    f"{_CHOOSE}"
+                    f"choose an earlier point with {self._command_for('POINT')}"
                 )
 
     def _check_for_later_writes(self, history: History, time: float) -> None:
@@ -245,7 +247,8 @@ class Plan:
                     raise AmbiguousBackupsError(
                         f"{self._location} has writes up to revision {chain.last} of {format_time(chain.written_at)}, "
                         f"which are later than {history.tip.backup.name} but not known to continue it. `dualmode "
-                        f"backup accept` chooses between that backup and {other.tip.backup.name}, which they follow"
+                        f"backup accept {shell_word(self._location)} NAME` chooses between that backup and "
+                        f"{other.tip.backup.name}, which they follow"
                     )
 
     def left_behind(self, state: PastState) -> list[History]:

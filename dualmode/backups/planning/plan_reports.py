@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dualmode.backups.locations.interface import shell_word
 from dualmode.backups.planning.histories import DOUBTS, Histories, History
 from dualmode.backups.planning.history_reports import stranded_warnings
 from dualmode.backups.planning.plan import Plan
@@ -44,6 +45,27 @@ def warnings_for(plan: Plan, state: PastState, is_newest: bool) -> list[str]:
         warnings += [f"if the cluster was wiped or set back, the newest state lacks data. {one}" for one in stranded]
         warnings += [f"a recovery left behind the changes up to {_end_of(one)}" for one in plan.left_behind(state)]
     return warnings
+
+
+def undated_writes(plan: Plan, state: PastState, time: float) -> list[str]:
+    """Return a warning if `state`, the last one recorded by the Unix time `time`, may lack earlier writes."""
+    history = plan.histories.by_name[state.entry.record.history]
+    if state.time == time or any(chain.since <= time <= chain.until for chain in plan.chains_of(history)):
+        return []
+    source = shell_word(plan.histories.listing.location)
+    search = f"find the last good revision with `dualmode ctl changes --backup {source}`, and give it to --to"
+    later = [record.revision for backup, record in history.usable_entries if backup.taken_at > time]
+    if not later:
+        return [
+            f"{format_time(time)} is after the last backup of that cluster, so the writes in between are lost too. If "
+            f"the cluster still runs, take a backup now, {search}"
+        ]
+    if later[0] > state.revision:
+        return [
+            f"the revisions {state.revision + 1} to {later[0]} have no recorded time, so all are lost, even those from "
+            f"before {format_time(time)}. To keep those, {search}"
+        ]
+    return []
 
 
 def describe_loss(plan: Plan, state: PastState) -> list[str]:
@@ -89,4 +111,5 @@ def describe_replaced(histories: Histories, state: PastState) -> list[str]:
 def _end_of(history: History) -> str:
     revision, name = history.last_revision, history.tip.backup.name
     point = f"{revision} --candidate {name}" if history.later_segments else name
-    return f"revision {revision}; `dualmode backup prepare --to {point}` chooses it"
+    location = shell_word(history.tip.backup.location)
+    return f"revision {revision}; `dualmode backup prepare {location} --to {point}` chooses it"

@@ -9,7 +9,7 @@ from dualmode.backups.errors import AmbiguousBackupsError, DamagedBackupError, N
 from dualmode.backups.format.listing import Backup, time_order
 from dualmode.backups.format.names import SourceHealth
 from dualmode.backups.planning.histories import Histories, History
-from dualmode.backups.planning.history_reports import describe, describe_end, stranded_hints
+from dualmode.backups.planning.history_reports import describe, describe_empty, describe_end, stranded_hints
 
 #: A chain that ends this long before a backup may still be running: without writes, a job uploads once per minute.
 _IDLE_CHAIN_SECONDS: Final = 90.0
@@ -47,7 +47,7 @@ def select_newest(histories: Histories, candidate: str = "", bridged: Collection
             f"{listing.location} has no complete backup, but {markers[0]} shows that one was taken. Wait for it "
             "to arrive, or delete all files there, including hidden ones, to start without it"
         )
-    raise NoBackupsError(f"{listing.location} has no backups")
+    raise NoBackupsError(describe_empty(listing))
 
 
 def searched_histories(histories: Histories, candidate: str) -> list[History]:

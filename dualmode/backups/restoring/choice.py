@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 from dualmode.backups.errors import AmbiguousBackupsError, DamagedBackupError, NoBackupsError, UnrestorablePointError
 from dualmode.backups.planning.points import AtBackup, AtRevision, Point
 from dualmode.backups.planning.routes import PastState
+from dualmode.backups.planning.selection import searched_histories
 from dualmode.backups.restoring.past import Past
 
 #: Among backups of one cluster, a lower revision may be dated this much later before it suggests a loss of data.
@@ -38,20 +39,31 @@ class Choice(NamedTuple):
         return record.cluster_id, history.epoch_id if history else ""
 
 
-def choose(pasts: Sequence[Past], point: Point | None, candidate: str, read_all: bool) -> tuple[Choice, list[str]]:
+def choose(
+    target: Past | None, sources: Sequence[Past], point: Point | None, candidate: str
+) -> tuple[Choice, list[str]]:
     """Return the best state for `point`, and a line about each location if several were searched.
 
-    The arguments and errors are those of `Past.find`. `candidate` also selects the locations that have that backup.
+    `target` is the location that will receive the state, and may be empty. Each of `sources` must yield a state, unless
+    it is a location of the same cluster that only lacks that point. A file takes precedence over all locations, and
+    `candidate` selects the locations that have that backup. The errors are those of `Past.find`.
     """
+    for source in sources:
+        try:
+            searched_histories(source.histories, "")
+        except (NoBackupsError, DamagedBackupError) as error:
+            raise _yields_nothing(source, error) from None
+    pasts = [target, *sources] if target else list(sources)
+    pasts = [past for past in pasts if past.file_name] or pasts
     pasts = [past for past in pasts if any(one.name == candidate for one in past.histories.listing.backups)] or pasts
     if len(pasts) == 1:
-        return Choice(pasts[0], pasts[0].find(point, candidate, read_all)), []
+        return Choice(pasts[0], pasts[0].find(point, candidate)), []
     found: list[Choice] = []
     failures: dict[Past, Exception] = {}
     for past in pasts:
         try:
             with past:
-                found.append(Choice(past, past.find(point, candidate, read_all)))
+                found.append(Choice(past, past.find(point, candidate)))
         except (NoBackupsError, UnrestorablePointError, DamagedBackupError) as error:
             failures[past] = error
     if not found:
@@ -62,7 +74,14 @@ def choose(pasts: Sequence[Past], point: Point | None, candidate: str, read_all:
     for past, failure in failures.items():
         if _knows_later(past, best, point):
             raise failure
+        is_same_cluster = any(record.cluster_id == best.cluster[0] != 0 for _, record in past.histories.entries)
+        if past is not target and not (is_same_cluster and isinstance(failure, UnrestorablePointError)):
+            raise _yields_nothing(past, failure)
     return best, [*(f"{choice}." for choice in found), *(f"Skipped: {failure}." for failure in failures.values())]
+
+
+def _yields_nothing(source: Past, cause: Exception) -> UnrestorablePointError:
+    return UnrestorablePointError(f"{cause}. To continue without {source}, remove it from --from")
 
 
 def _is_rival(choice: Choice, best: Choice, point: Point | None) -> bool:

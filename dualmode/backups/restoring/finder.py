@@ -53,7 +53,7 @@ class Finder:
         for entry in (entry for history in histories for entry in history.entries):
             if entry.backup.stem == stem:
                 return PastState.of(entry)
-        raise UnrestorablePointError(f"{self._location} has no backup {stem}; `dualmode backup list` shows the names")
+        raise UnrestorablePointError(self._histories.describe_missing(stem))
 
     def _in_named_chain(self, history: History, candidate: str, revision: int) -> PastState | None:
         """Return the state in a chain of the earlier backup `candidate`, whatever writes the later ones have."""
@@ -72,7 +72,7 @@ class Finder:
                 return self._only(found, f"revision {revision}")
         nearest.sort(key=lambda state: state.revision)
         earlier = [state for state in nearest if state.revision < revision]
-        raise self._unrestorable(f"revision {revision}", [*earlier[-1:], *nearest[len(earlier) :][:1]])
+        raise self._unrestorable(f"revision {revision}", earlier[-1:], nearest[len(earlier) :][:1])
 
     def _revision_in(self, history: History, revision: int, nearest: list[PastState]) -> PastState | None:
         """Return the state at `revision` in one history. If it never stored that, add its other states to `nearest`."""
@@ -114,7 +114,7 @@ class Finder:
         if len(found) > 1 or any(not moment.is_in_gap for moment in found):
             return self._only(states, format_time(time))
         following = sorted(later, key=lambda entry: entry.backup.taken_at)[:1]
-        raise self._unrestorable(format_time(time), [*states, *map(PastState.of, following)])
+        raise self._unrestorable(format_time(time), states, list(map(PastState.of, following)))
 
     def _state_of(self, moment: Moment, history: History) -> PastState:
         """Return the state from the files that recorded `moment`, or else from others that agree with them."""
@@ -157,8 +157,9 @@ class Finder:
             )
         return found[0]
 
-    def _unrestorable(self, point: str, nearest: list[PastState]) -> UnrestorablePointError:
+    def _unrestorable(self, point: str, earlier: list[PastState], later: list[PastState]) -> UnrestorablePointError:
+        advice = "" if later else ". If the cluster still runs, take a backup now, and choose a revision"
         return UnrestorablePointError(
             f"no backup in {self._location} has the state of {point}. The nearest that can be restored: "
-            f"{self._listed(nearest) or 'none'}"
+            f"{self._listed([*earlier, *later]) or 'none'}{advice}"
         )

@@ -15,8 +15,8 @@ from dualmode.backups.locations.interface import Location, Progress, no_progress
 from dualmode.backups.locations.scratch import private_scratch
 from dualmode.backups.planning.histories import Histories
 from dualmode.backups.planning.plan import Plan
-from dualmode.backups.planning.plan_reports import warnings_for
-from dualmode.backups.planning.points import Point
+from dualmode.backups.planning.plan_reports import undated_writes, warnings_for
+from dualmode.backups.planning.points import AtTime, Point
 from dualmode.backups.planning.routes import Join, PastState
 from dualmode.backups.planning.selection import optional_encrypted
 from dualmode.backups.restoring.comparer import Comparer
@@ -169,7 +169,8 @@ class Past:
 
     def warnings(self, state: PastState, point: Point | None) -> list[str]:
         """Return what an operator must know about `state`, which was found for `point`."""
-        return warnings_for(self.plan, state, is_newest=point is None)
+        undated = undated_writes(self.plan, state, point.time) if isinstance(point, AtTime) else []
+        return [*warnings_for(self.plan, state, is_newest=point is None), *undated]
 
     def snapshot(self, backup: Backup) -> BboltFile:
         """Return the verified contents of `backup`. Opening another one closes it."""
@@ -189,12 +190,12 @@ class Past:
         """Return the rows of the keys that exist in `state`, oldest first."""
         return self._replay_of(state).rows(self.snapshot(state.entry.backup))
 
-    def write(self, state: PastState, revision: int, target: Path) -> KeyCounts:
+    def write(self, state: PastState, revision: int, target: Path, progress: Progress | None = None) -> KeyCounts:
         """Write `state` as a snapshot at `revision`, its own or a higher one, and count its keys."""
         base, is_whole = self.snapshot(state.entry.backup), state.revision == state.entry.record.revision
         ttls = self._replay_of(state).ttls
         folded = Folded(base, self.rows(state), ttls, is_whole, revision, revision > state.revision)
-        return write_folded(folded, target, self.progress)
+        return write_folded(folded, target, progress or self.progress)
 
     @contextmanager
     def file(self, state: PastState) -> Iterator[Path]:

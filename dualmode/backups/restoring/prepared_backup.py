@@ -6,19 +6,26 @@ later recovery.
 
 from __future__ import annotations
 
+import errno
+import os
+import secrets
+import tempfile
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from dualmode.backups.catalogue import publish, write_marker
+from dualmode.backups.errors import LocationError
 from dualmode.backups.format.encryption import encrypt
 from dualmode.backups.format.folded_snapshots import KeyCounts
 from dualmode.backups.format.lineage import Lineage, read_lineage
 from dualmode.backups.format.names import backup_name
 from dualmode.backups.format.verification import verify_snapshot
 from dualmode.backups.locations.directory import Directory
-from dualmode.backups.locations.scratch import private_scratch, scratch_in
+from dualmode.backups.locations.interface import Location, no_progress
+from dualmode.backups.locations.scratch import SCRATCH_PREFIX, private_scratch, scratch_in
+from dualmode.backups.locations.space import describe_full, require_space
 from dualmode.backups.planning.histories import Histories
 from dualmode.backups.planning.placement import place_above_all
 from dualmode.backups.planning.revisions import known_revisions, new_revision
@@ -41,39 +48,86 @@ def prepare(
     now: float,
     output: Path | None = None,
     locations: Sequence[Histories] = (),
+    *,
+    reserve_bytes: int | None = 0,
+    is_dry_run: bool = False,
 ) -> Prepared:
     """Store `state` at a new revision, as the file `output` or as the newest backup of a location.
 
     That is the first of `locations`, by default the state's own. The revision passes those in all of them.
+    A dry run does the same work, and discards the file instead of storing it. `reserve_bytes` is for `require_space`.
     Nothing is deleted. Raises StorageError, OSError and the errors of `Past`.
     """
     histories = locations[0] if locations else past.histories
     location = histories.listing.location
     revision = new_revision((known for one in {past.histories, *locations} for known in known_revisions(one)), now)
+    name = output.name if output else backup_name(histories.timestamp(now), revision, bool(recipients))
     directory = output.parent if output else location.path
-    with _written(past, state, revision, recipients, directory) as (file, keys, lineage):
+    if is_dry_run and not output:
+        if directory is None:
+            _try_upload(location)
+        else:  # The real command creates a missing directory.
+            directory = next(path for path in (directory, *directory.parents) if os.path.lexists(path))
+    with _written(past, state, revision, recipients, directory, reserve_bytes) as (file, keys, lineage):
+        if is_dry_run:
+            return Prepared(name, revision, keys)
         if output:
-            Directory(output.parent).store(file, output.name, past.progress)
-            return Prepared(output.name, revision, keys)
-        name = backup_name(histories.timestamp(now), revision, bool(recipients))
-        # The markers count only once the backup is there, so an interruption changes nothing.
-        for marker in (*histories.missing_records(), *place_above_all(histories, name, lineage)):
-            write_marker(location, marker)
-        publish(location, file, name, past.progress)
+            Directory(output.parent).store(file, name, past.progress)
+        else:
+            # The markers count only once the backup is there, so an interruption changes nothing.
+            for marker in (*histories.missing_records(), *place_above_all(histories, name, lineage)):
+                write_marker(location, marker)
+            publish(location, file, name, past.progress)
     return Prepared(name, revision, keys)
+
+
+def _try_upload(bucket: Location) -> None:
+    """Upload one byte with the requests that a backup takes, since those need more permissions than a marker does."""
+    name = SCRATCH_PREFIX + secrets.token_hex(4)
+    with private_scratch() as scratch:
+        (scratch / name).write_bytes(b"\n")
+        bucket.store(scratch / name, name, no_progress)
+    with suppress(LocationError):  # The real command needs no permission to delete, and every command ignores the file.
+        bucket.delete(name)
 
 
 @contextmanager
 def _written(
-    past: Past, state: PastState, revision: int, recipients: Sequence[Any], directory: Path | None
+    past: Past,
+    state: PastState,
+    revision: int,
+    recipients: Sequence[Any],
+    directory: Path | None,
+    reserve_bytes: int | None,
 ) -> Iterator[tuple[Path, KeyCounts, Lineage]]:
-    with scratch_in(directory) as beside, private_scratch() as private:
+    with ExitStack() as stack:
+        with _writing_to(directory or Path(tempfile.gettempdir())):
+            beside = stack.enter_context(scratch_in(directory))
         # If backups are encrypted, plaintext must never be written to their directory, even temporarily.
-        file = Path(private if recipients else beside, "snapshot")
-        keys = past.write(state, revision, file)
+        plain = stack.enter_context(private_scratch()) if recipients else beside
+
+        def progress(stage: str, count: int) -> None:
+            require_space(plain, 0, reserve_bytes)  # The file's size is not known in advance.
+            past.progress(stage, count)
+
+        with _writing_to(plain):
+            keys = past.write(state, revision, file := plain / "snapshot", progress)
         verify_snapshot(file, past.progress)
         lineage = read_lineage(file, (), past.progress)
+        require_space(beside, file.stat().st_size if recipients else 0, reserve_bytes)
         if recipients:
-            encrypt(file, encrypted := Path(beside, "encrypted"), recipients)
+            encrypt(file, encrypted := beside / "encrypted", recipients)
             file = encrypted
         yield file, keys, lineage
+
+
+@contextmanager
+def _writing_to(directory: Path) -> Iterator[None]:
+    try:
+        yield
+    except PermissionError:
+        raise  # The command adds its own advice to this error.
+    except OSError as error:
+        name, remedy = describe_full(directory)
+        advice = f"; {remedy}" if error.errno in (errno.ENOSPC, errno.EDQUOT) else ""
+        raise LocationError(f"cannot write to {name}: {error.strerror}{advice}") from error

@@ -17,10 +17,10 @@ from dualmode.backups.errors import (
     MissingSourceError,
     WrongKeyError,
 )
-from dualmode.backups.format.encryption import decrypt
+from dualmode.backups.format.encryption import decrypt, is_age_file
 from dualmode.backups.format.folded_snapshots import compacted_revision, is_folded
 from dualmode.backups.format.listing import Backup, Listing, read_listing
-from dualmode.backups.format.names import ENCRYPTED_SUFFIX, Record, SourceHealth, parse_name
+from dualmode.backups.format.names import Record, SourceHealth, parse_name
 from dualmode.backups.format.segments import Contents, Segment, decode, verify
 from dualmode.backups.format.verification import (
     check_not_truncated,
@@ -28,13 +28,14 @@ from dualmode.backups.format.verification import (
     reported_as_damage,
     verify_backup,
 )
-from dualmode.backups.locations.interface import Location, Progress, no_progress
+from dualmode.backups.locations.interface import Location, Progress
 from dualmode.backups.locations.scratch import private_scratch
 from dualmode.runtime.directories import make_private_directory
 from dualmode.storage.bbolt.files import MappedFile, open_mapped
 
 #: The number of segments that are downloaded ahead of the one being read. Each can take about 8 MiB of memory.
 READ_AHEAD: Final = 8
+_HEAD_BYTES: Final = 64
 #: The errors that concern one file, so that others may replace it.
 UNUSABLE: Final = (DamagedBackupError, WrongKeyError)
 
@@ -70,11 +71,11 @@ class Reader:
             make_private_directory(self._scratch)
         return self._scratch
 
-    def unverified(self, name: str) -> MappedFile:
+    def unverified(self, name: str, is_encrypted: bool) -> MappedFile:
         """Return the plaintext of the snapshot `name`, which stays open until another one is requested."""
         if self._opened is None or self._opened[0] != name:
             self.close()
-            source = plaintext(self._location, name, self._identity, self.scratch(), self._progress)
+            source = plaintext(self._location, name, is_encrypted, self._identity, self.scratch(), self._progress)
             path = self._files.enter_context(source)
             with reported_as_damage(self._location.address_of(name), path):
                 self._opened = name, self._files.enter_context(open_mapped(path))
@@ -83,9 +84,9 @@ class Reader:
     def snapshot(self, backup: Backup) -> MappedFile:
         """Return the verified plaintext of `backup`, which stays open until another one is requested."""
         with self._noting(backup.name):
-            mapped = self.unverified(backup.name)
-            if self._verifies and not self._is_verified:
-                verify_backup(backup, mapped.path, self._progress)
+            mapped = self.unverified(backup.name, backup.is_encrypted)
+            if not self._is_verified:
+                verify_backup(backup, mapped.path, self._progress, checks_hash=self._verifies)
                 self._is_verified = True
         return mapped
 
@@ -140,21 +141,21 @@ class Reader:
 
 @contextmanager
 def plaintext(
-    location: Location, name: str, identity: Path | None, scratch: Path | None = None, progress: Progress = no_progress
+    location: Location, name: str, is_encrypted: bool, identity: Path | None, scratch: Path | None, progress: Progress
 ) -> Iterator[Path]:
     """Yield the path of the file `name`, downloaded and decrypted if necessary, but not verified.
 
     `identity` is a file of age secret keys. Temporary files are kept in the directory `scratch`, by default TMPDIR,
     until the block ends. Raises LocationError, WrongKeyError, DamagedBackupError, and StartError for an invalid key.
     """
-    if not name.endswith(ENCRYPTED_SUFFIX):
+    if not is_encrypted:
         with location.local_file(name, scratch, progress) as path:
             yield path
         return
     if identity is None:
         raise MissingKeyError(f"{location.address_of(name)} is encrypted, and no secret key file was given")
     with private_scratch(scratch) as directory:
-        decrypted = directory / name.removesuffix(ENCRYPTED_SUFFIX)
+        decrypted = directory / "snapshot"
         with location.local_file(name, scratch, progress) as path:
             decrypt(path, decrypted, identity, location.address_of(name))
         yield decrypted
@@ -172,8 +173,9 @@ def listing_of_file(location: Location, name: str, reader: Reader) -> Listing:
         if location.size_of(name) is None:
             raise MissingSourceError(f"{address} has no backups: no such file or directory")
         taken_at = taken_at or int((location.path / name).stat().st_mtime)
+    is_encrypted = is_age_file(location.read_start(name, _HEAD_BYTES))
     try:
-        mapped = reader.unverified(name)
+        mapped = reader.unverified(name, is_encrypted)
         with reported_as_damage(address, mapped.path):
             revision, compacted = newest_revision_in(mapped.path), compacted_revision(mapped.bbolt)
             health = SourceHealth.SOUND if is_folded(mapped.path) else SourceHealth.UNKNOWN
@@ -181,9 +183,9 @@ def listing_of_file(location: Location, name: str, reader: Reader) -> Listing:
         reader.close()
         raise
     size_bytes = len(mapped.data)
-    if name.endswith(ENCRYPTED_SUFFIX):
+    if is_encrypted:
         with suppress(LocationError):
             size_bytes = location.size_of(name) or size_bytes
-    backup = Backup(location, name, taken_at, revision, size_bytes)
+    backup = Backup(location, name, taken_at, revision, size_bytes, is_encrypted)
     record = Record(backup.stem, backup.stem, health, 0, max(revision, compacted))
     return replace(read_listing(location, {}), backups=[backup], records=[record])

@@ -15,7 +15,7 @@ from dualmode.backups.planning.points import format_time
 from dualmode.backups.planning.routes import PastState
 from dualmode.backups.restoring.past import Past
 from dualmode.client.core.cluster import Cluster
-from dualmode.ctl.backup.source import IDENTITY, only_argument, open_past
+from dualmode.ctl.backup.source import IDENTITY, SKIP_HASH_CHECK, only_argument, open_past
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.errors import CommandError
 from dualmode.ctl.invocation.session import BLOCKING_LINK, Session, command
@@ -39,17 +39,21 @@ class _Keys:
 
 
 @command
-async def _confirm(session: Session, words: tuple[str, ...], identity: Path | None) -> None:
+async def _confirm(session: Session, words: tuple[str, ...], identity: Path | None, skip_hash_check: bool) -> None:
     expected = _Keys()
-    with clean_up_on_signal(), open_past(only_argument(words), identity) as past:
+    with clean_up_on_signal(), open_past(only_argument(words), identity, verifies=not skip_hash_check) as past:
         entry = _chosen(past)
         for _, value in past.rows(PastState.of(entry)):
             expected.add(mvccpb.KeyValue.FromString(value))
     for endpoint in session.endpoints:
         with with_remedies(f"read the keys of {endpoint}", "read", "run this again"):
             await _check_endpoint(session, endpoint, entry, expected, is_file=bool(past.file_name))
-    when = f", prepared at {format_time(entry.backup.taken_at)}" if entry.record.is_prepared else ""
-    print(f"The cluster has the state of {entry.backup.name}: {counted(expected.count, 'key')}{when}.")
+    when = f" and was prepared at {format_time(entry.backup.taken_at)}" if entry.record.is_prepared else ""
+    print(f"The cluster was restored from {entry.backup.name}, which has {counted(expected.count, 'key')}{when}.")
+    request = etcdserverpb.RangeRequest(key=b"\0", range_end=TO_THE_END, count_only=True)
+    cluster = session.cluster(BLOCKING_LINK)
+    now = await cluster.call("/etcdserverpb.KV/Range", request, etcdserverpb.RangeResponse, repeatable=True)
+    print(f"The cluster now has {counted(now.count, 'key')}, at revision {now.header.revision}.")
 
 
 def _chosen(past: Past) -> RecordedBackup:
@@ -116,5 +120,5 @@ CONFIRM: Final = Command(
     help="Fail unless every endpoint was restored from the backup that was last prepared in LOCATION, or from FILE. "
     "With LOCATION, writes since the restore do not matter. With FILE, the keys must be unchanged, because an earlier "
     "restore may have used it too.",
-    flags=[IDENTITY],
+    flags=[IDENTITY, SKIP_HASH_CHECK],
 )

@@ -4,40 +4,44 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Sequence
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from dualmode.backups.catalogue import read_histories
-from dualmode.backups.errors import MissingKeyError
 from dualmode.backups.format import encryption
 from dualmode.backups.format.folded_snapshots import UNKNOWN_TTL_SECONDS
+from dualmode.backups.format.listing import read_listing
 from dualmode.backups.format.names import ENCRYPTED_SUFFIX
-from dualmode.backups.locations.addresses import open_source
+from dualmode.backups.locations.addresses import open_location
 from dualmode.backups.locations.directory import Directory, give_to_owner
+from dualmode.backups.locations.interface import Location
+from dualmode.backups.planning.histories import Histories
 from dualmode.backups.planning.plan_reports import describe_loss, describe_replaced
 from dualmode.backups.planning.points import Point
+from dualmode.backups.planning.routes import PastState
 from dualmode.backups.planning.selection import optional_encrypted
-from dualmode.backups.restoring.choice import Choice, choose
+from dualmode.backups.restoring.choice import choose
 from dualmode.backups.restoring.past import Past
-from dualmode.backups.restoring.prepared_backup import prepare
+from dualmode.backups.restoring.prepared_backup import Prepared, prepare
 from dualmode.ctl.backup.source import (
     CANDIDATE,
     IDENTITY,
+    SKIP_HASH_CHECK,
     TO,
     only_argument,
     open_past,
     print_warnings,
+    reserve_flag,
     suggesting_candidate,
 )
 from dualmode.ctl.command_line.commands import Command
-from dualmode.ctl.command_line.flags import boolean, path, text
+from dualmode.ctl.command_line.flags import Flag, boolean, path, text
 from dualmode.ctl.errors import Exit, bad_arguments
 from dualmode.ctl.invocation.call import Call
 from dualmode.ctl.output.report import counted
 from dualmode.ctl.terminal.termination import clean_up_on_signal
-from dualmode.storage.mvcc.keyvalue import lease_of
 
 _LOCK_WARNING: Final = (
     "Warning: a lock or leadership that was released after this point returns, and stays while its client renews the "
@@ -52,12 +56,14 @@ def _prepare(
     to: Point | None,
     candidate: str,
     identity: Path | None,
+    skip_hash_check: bool,
     encrypt_for: str,
     output: Path | None,
+    reserve_bytes: int | None,
     dry_run: bool,
     **flags: str,
 ) -> None:
-    target, sources = only_argument(words), [source for source in flags["from"].split(",") if source]
+    target, sources = only_argument(words), _split_sources(flags["from"])
     if output and os.path.lexists(output):
         raise bad_arguments(f"{output} exists; choose another name for --output")
     if output and output.name.endswith(ENCRYPTED_SUFFIX) != bool(encrypt_for):
@@ -65,62 +71,89 @@ def _prepare(
             f"the name of --output must end with {ENCRYPTED_SUFFIX} if and only if --encrypt-for is set"
         )
     recipients = encryption.read_recipients(encrypt_for) if encrypt_for else []
-    location, _ = open_source(target)
+    # The dry run is meant for a running cluster. The real command may be the way out of a disaster, so by default it
+    # can use all the space.
+    reserve_bytes = reserve_bytes if dry_run else reserve_bytes or 0
+    opened = partial(
+        open_past,
+        identity=identity,
+        verifies=not skip_hash_check,
+        if_missing=Exit.BAD_ARGUMENTS,
+        without_key=Exit.ERROR,
+    )
     # After a total loss, the directory can be gone too.
-    is_new = bool(sources) and location.path is not None and not os.path.lexists(target)
+    is_new = bool(sources) and open_location(target).path is not None and not os.path.lexists(target)
     with ExitStack() as stack:
-        pasts = [
-            stack.enter_context(open_past(text, identity, if_missing=Exit.BAD_ARGUMENTS, without_key=Exit.ERROR))
-            for text in (sources if is_new else [target, *sources])
-        ]
-        past, state = _choose(pasts, to, candidate, needs_key=bool(identity) or not dry_run)
-        if dry_run:
-            print("Nothing was written.")
-            return
-        locations = [one.histories for one in pasts]
-        if not output and (is_new or pasts[0].file_name):
-            locations.insert(0, read_histories(_create(Path(target)) if is_new else location))
-        location = locations[0].listing.location
-        optional = optional_encrypted(locations[0])
-        regular = [entry for entry in locations[0].entries if entry.backup.name not in optional]
-        is_encrypted = any(entry.backup.is_encrypted for entry in (state.entry, *regular[-1:]))
-        if is_encrypted and not (recipients or output):
-            if identity is None:
-                raise bad_arguments(f"{location} has encrypted backups: specify --encrypt-for or --identity")
-            recipients = encryption.recipients_of(identity)
-            print(f"It is encrypted only for the keys in {identity}; --encrypt-for chooses others.")
-        prepared = prepare(past, state, recipients, time.time(), output, locations)
+        own = None if is_new else stack.enter_context(opened(target))
+        others = [stack.enter_context(opened(source)) for source in sources]
+        locations = [one.histories for one in (own, *others) if one]
+        with suggesting_candidate():
+            (past, state), lines = choose(own, others, to, candidate)
+        print_warnings(past.warnings(state, to))
+        replaced = [line for one in locations for line in describe_replaced(one, state)]
+        print(*lines, f"Chose {state}.", *describe_loss(past.plan, state), *replaced, sep="\n", flush=True)
+        if not output:
+            locations.insert(0, _destination(own, Path(target), dry_run))
+            recipients = recipients or _implied_recipients(locations[0], state, identity)
+        prepared = prepare(
+            past, state, recipients, time.time(), output, locations, reserve_bytes=reserve_bytes, is_dry_run=dry_run
+        )
+    _report(prepared, output, locations[0].listing.location, dry_run)
+
+
+def _source(text: str) -> str:
+    if not text.strip(","):
+        raise ValueError("expected a file, a directory or a URL")
+    return text
+
+
+def _split_sources(text: str) -> list[str]:
+    """Split a list at its commas, except for those in the name of an existing file."""
+    parts, sources = text.split(","), []
+    while parts:
+        count = next((count for count in range(len(parts), 1, -1) if os.path.exists(",".join(parts[:count]))), 1)
+        sources.append(",".join(parts[:count]))
+        del parts[:count]
+    return list(filter(None, sources))
+
+
+def _destination(own: Past | None, target: Path, is_dry_run: bool) -> Histories:
+    """Return the histories of the location that receives the result. Without `own`, that is the new `target`."""
+    if own is None:
+        return Histories(read_listing(Directory(target) if is_dry_run else _create(target), {}))
+    return read_histories(own.location) if own.file_name else own.histories
+
+
+def _implied_recipients(destination: Histories, state: PastState, identity: Path | None) -> list[Any]:
+    """Return the public keys of `identity` if the state or its destination is encrypted, and otherwise none."""
+    optional = optional_encrypted(destination)
+    regular = [entry for entry in destination.entries if entry.backup.name not in optional]
+    if not any(entry.backup.is_encrypted for entry in (state.entry, *regular[-1:])):
+        return []
+    if identity is None:
+        raise bad_arguments(
+            f"{destination.listing.location} has encrypted backups: specify --encrypt-for or --identity"
+        )
+    print(f"It is encrypted only for the keys in {identity}; --encrypt-for chooses others.")
+    return encryption.recipients_of(identity)
+
+
+def _report(prepared: Prepared, output: Path | None, location: Location, is_dry_run: bool) -> None:
     keys = prepared.keys
-    print(f"Prepared {output or prepared.name}: {counted(keys.total, 'key')} at revision {prepared.revision}.")
+    if keys.with_lease:
+        print(_LOCK_WARNING)
     if keys.with_unknown_ttl:
         print(
             f"Warning: {counted(keys.with_unknown_ttl, 'key')} will have a TTL of {UNKNOWN_TTL_SECONDS} s, because "
             "the original TTL of the lease is unknown."
         )
+    if is_dry_run:
+        print(f"The state has {counted(keys.total, 'key')}, and can be stored in {output or location}.")
+        print("Nothing was written.")
+        return
+    print(f"Prepared {output or prepared.name}: {counted(keys.total, 'key')} at revision {prepared.revision}.")
     if not output:
         print(f"It is now the newest backup in {location}. Nothing was deleted, so you can choose again.")
-
-
-def _choose(pasts: Sequence[Past], point: Point | None, candidate: str, needs_key: bool) -> Choice:
-    """Find the state, and print what a restore of it means. A named file takes precedence over all locations."""
-    searched = [past for past in pasts if past.file_name] or pasts
-    with suggesting_candidate():
-        try:
-            choice, lines = choose(searched, point, candidate, read_all=True)
-            has_leases = any(lease_of(value) for _, value in choice.past.rows(choice.state))
-        except MissingKeyError:
-            if needs_key:
-                raise
-            (choice, lines), has_leases = choose(searched, point, candidate, read_all=False), True
-            print_warnings(["the files are encrypted, and were not verified without --identity"])
-    past, state = choice
-    print_warnings(past.warnings(state, point))
-    lines += [f"Chose {state}.", *describe_loss(past.plan, state)]
-    lines += [line for one in pasts for line in describe_replaced(one.histories, state)]
-    if has_leases:
-        lines.append(_LOCK_WARNING)
-    print("\n".join(lines), flush=True)
-    return choice
 
 
 def _create(directory: Path) -> Directory:
@@ -139,18 +172,22 @@ PREPARE: Final = Command(
     "every watcher resynchronize. For FILE, the result is stored in its directory. Deletes nothing.",
     flags=[
         TO,
-        text(
+        Flag(
             "from",
+            _source,
+            "",
             "Take the state from this snapshot file, or also search this location of another machine. Repeatable.",
             is_list=True,
             role="input",
         ),
         CANDIDATE,
         IDENTITY,
+        SKIP_HASH_CHECK,
         text(
             "encrypt-for", "Encrypt for this age public key, or for every key in this file. Repeatable.", is_list=True
         ),
         path("output", "Write the result to this new file, and leave LOCATION unchanged.", "output"),
-        boolean("dry-run", "Only verify and show the state that would be chosen."),
+        reserve_flag("0, but with --dry-run the same as for `backup take`"),
+        boolean("dry-run", "Do all the work and every check, but discard the result."),
     ],
 )

@@ -14,11 +14,12 @@ from dualmode.backups.locations.addresses import open_source
 from dualmode.backups.planning.points import AtTime, Point, parse_point
 from dualmode.backups.planning.routes import PastState
 from dualmode.backups.restoring.past import Past
-from dualmode.ctl.command_line.flags import Flag, UsageError, number, path, text
+from dualmode.ctl.command_line.flags import Flag, UsageError, boolean, number, path, text
 from dualmode.ctl.errors import CommandError, Exit
 from dualmode.ctl.terminal.progress import ProgressPrinter, print_status
 
 IDENTITY: Final = path("identity", "File with the age secret key of an encrypted backup.")
+SKIP_HASH_CHECK: Final = boolean("skip-hash-check", "Accept a file that was copied from an etcd data directory.")
 CANDIDATE: Final = text("candidate", "Name of a backup whose history is meant, if the location has several.")
 
 

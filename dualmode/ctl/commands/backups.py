@@ -10,7 +10,7 @@ from dualmode.backups.catalogue import accept
 from dualmode.backups.format.folded_snapshots import is_folded
 from dualmode.backups.format.listing import Backup
 from dualmode.backups.locations.addresses import open_location
-from dualmode.backups.planning.history_reports import notes_of, stranded_notes
+from dualmode.backups.planning.history_reports import describe_empty, notes_of, stranded_notes
 from dualmode.backups.planning.plan_reports import describe_intervals
 from dualmode.backups.planning.points import format_age
 from dualmode.backups.restoring.freshness import check
@@ -43,7 +43,7 @@ def _list(call: Call, words: tuple[str, ...], read_all: bool, identity: Path | N
         plan = past.listed_plan()
     notes = notes_of(plan.histories)
     if not notes:
-        print(f"{past} has no backups.", *describe_intervals(plan), sep="\n")
+        print(f"{describe_empty(plan.histories.listing)}.", *describe_intervals(plan), sep="\n")
         return
     for backup, note in notes.items():
         if backup.name in plan.unusable:

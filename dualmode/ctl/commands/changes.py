@@ -15,7 +15,7 @@ from dualmode.backups.planning.plan import Plan
 from dualmode.backups.planning.points import format_time
 from dualmode.backups.planning.selection import searched_histories
 from dualmode.backups.restoring.change_search import ChangeSearch, FoundChange
-from dualmode.ctl.backup.source import CANDIDATE, IDENTITY, in_range, open_past, print_warnings
+from dualmode.ctl.backup.source import CANDIDATE, IDENTITY, SKIP_HASH_CHECK, in_range, open_past, print_warnings
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import boolean, number, text
 from dualmode.ctl.commands.key_ranges import RANGE_FLAGS, interval
@@ -75,6 +75,7 @@ async def changes(
     backup: str,
     candidate: str,
     identity: Path | None,
+    skip_hash_check: bool,
 ) -> None:
     """List the latest revisions that changed a range, oldest first."""
     if len(words) > 2:
@@ -86,8 +87,12 @@ async def changes(
         return found.keys >= min_keys and bool(found.deleted or not only_deleted)
 
     if backup:
-        _search_backups(session, backup, identity, candidate, in_range(*selected), is_match, max(0, rev - 1), limit)
+        _search_backups(
+            session, backup, identity, skip_hash_check, candidate, in_range(*selected), is_match, max(0, rev - 1), limit
+        )
         return
+    if skip_hash_check:
+        raise bad_arguments("--skip-hash-check needs --backup")
     if candidate or identity:
         raise bad_arguments("--candidate and --identity need --backup")
     history = RangeHistory(session.cluster(BLOCKING_LINK), *selected)
@@ -122,6 +127,7 @@ def _search_backups(
     session: Session,
     location: str,
     identity: Path | None,
+    skip_hash_check: bool,
     candidate: str,
     is_wanted: Callable[[bytes], bool],
     is_match: Callable[[Revision], bool],
@@ -133,7 +139,9 @@ def _search_backups(
     matches = 0
     with (
         clean_up_on_signal(),
-        open_past(location, identity, if_missing=Exit.BAD_ARGUMENTS, without_key=Exit.ERROR) as past,
+        open_past(
+            location, identity, verifies=not skip_hash_check, if_missing=Exit.BAD_ARGUMENTS, without_key=Exit.ERROR
+        ) as past,
     ):
         has_several = len(past.histories.by_name) > 1
         for history in searched_histories(past.histories, candidate):
@@ -199,5 +207,6 @@ CHANGES: Final = Command(
         ),
         CANDIDATE,
         IDENTITY,
+        SKIP_HASH_CHECK,
     ],
 )

@@ -10,7 +10,7 @@ from dualmode.api import mvccpb
 from dualmode.backups.errors import AmbiguousBackupsError
 from dualmode.backups.format.folded_snapshots import is_deletion
 from dualmode.backups.planning.selection import select_newest
-from dualmode.ctl.backup.source import IDENTITY, in_range, open_past
+from dualmode.ctl.backup.source import IDENTITY, SKIP_HASH_CHECK, in_range, open_past
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import boolean, number, text
 from dualmode.ctl.commands.key_ranges import as_bytes, interval
@@ -35,12 +35,15 @@ async def disk_usage(
     live_only: bool,
     backup: str,
     identity: Path | None,
+    skip_hash_check: bool,
 ) -> None:
     """Print the space used under a prefix."""
     if len(words) > 1:
         raise bad_arguments("du takes at most one argument: a key prefix")
     if backup and live_only:
         raise bad_arguments("--live-only applies to a running cluster, not to --backup")
+    if skip_hash_check and not backup:
+        raise bad_arguments("--skip-hash-check needs --backup")
     if identity and not backup:
         raise bad_arguments("--identity needs --backup")
     check_form(session.options.form)
@@ -48,7 +51,7 @@ async def disk_usage(
     key, range_end = interval([prefix], prefix=True, from_key=False)
     usage = Usage(as_bytes(prefix))
     if backup:
-        _read_backup(backup, identity, in_range(key, range_end), usage)
+        _read_backup(backup, identity, skip_hash_check, in_range(key, range_end), usage)
     else:
         with with_remedies("measure the keys", "read", "the history was compacted meanwhile, so run this again"):
             await _read(RangeHistory(session.cluster(BLOCKING_LINK), key, range_end), usage, live_only)
@@ -57,9 +60,11 @@ async def disk_usage(
     session.write(render_report(session.options.form, simple, lists))
 
 
-def _read_backup(source: str, identity: Path | None, is_wanted: Callable[[bytes], bool], usage: Usage) -> None:
+def _read_backup(
+    source: str, identity: Path | None, skip_hash_check: bool, is_wanted: Callable[[bytes], bool], usage: Usage
+) -> None:
     """Count every version in the newest backup. Later changes do not show what the cluster has compacted."""
-    with clean_up_on_signal(), open_past(source, identity) as past:
+    with clean_up_on_signal(), open_past(source, identity, verifies=not skip_hash_check) as past:
         try:
             backup = select_newest(past.histories)
         except AmbiguousBackupsError as error:
@@ -128,5 +133,6 @@ DU: Final = Command(
             role="input",
         ),
         IDENTITY,
+        SKIP_HASH_CHECK,
     ],
 )

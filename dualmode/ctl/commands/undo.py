@@ -12,6 +12,7 @@ from dualmode.backups.planning.points import AtBackup, AtRevision, Point
 from dualmode.ctl.backup.source import (
     CANDIDATE,
     IDENTITY,
+    SKIP_HASH_CHECK,
     TO,
     find_state,
     in_range,
@@ -58,6 +59,7 @@ async def undo(
     backup: str,
     candidate: str,
     identity: Path | None,
+    skip_hash_check: bool,
     until_rev: int,
     only_deleted: bool,
     without_expired_leases: bool,
@@ -67,6 +69,8 @@ async def undo(
     if len(words) not in (1, 2):
         raise bad_arguments("undo takes a key, and optionally a range end")
     target = _parse_target(rev, to, backup, candidate, identity)
+    if skip_hash_check and not backup:
+        raise bad_arguments("--skip-hash-check needs --backup")
     if until_rev and until_rev <= target.revision:
         raise bad_arguments("--until-rev must be later than --rev, which is the revision to return to")
     check_form(session.options.form)
@@ -77,7 +81,7 @@ async def undo(
     with with_remedies("read the current keys", "read", "choose a later --until-rev, or leave it out"):
         until_rev = until_rev or await history.current_revision()
         if target.backup:
-            earlier, same_target = _stored_state(target, key, range_end)
+            earlier, same_target = _stored_state(target, key, range_end, skip_hash_check)
         else:
             earlier, same_target = await _state_at(history, target.revision, progress), ""
         writes = await plan(history, until_rev, earlier, only_deleted)
@@ -123,7 +127,7 @@ async def _state_at(history: RangeHistory, revision: int, progress: ProgressPrin
     return state
 
 
-def _stored_state(target: _Target, key: bytes, range_end: bytes) -> tuple[State, str]:
+def _stored_state(target: _Target, key: bytes, range_end: bytes, skip_hash_check: bool) -> tuple[State, str]:
     """Return the range in the backups, and the flags that name the same state later.
 
     By the next run, a relative time has moved, and the newest backup may contain the unwanted change.
@@ -131,7 +135,10 @@ def _stored_state(target: _Target, key: bytes, range_end: bytes) -> tuple[State,
     is_wanted = in_range(key, range_end)
     # Released exit codes depend on whether the state must be searched for, or is the last one of a backup.
     if_missing = Exit.BAD_ARGUMENTS if target.point else Exit.ERROR
-    with clean_up_on_signal(), open_past(target.backup, target.identity, if_missing=if_missing) as past:
+    with (
+        clean_up_on_signal(),
+        open_past(target.backup, target.identity, verifies=not skip_hash_check, if_missing=if_missing) as past,
+    ):
         with suggesting_identity(Exit.ERROR if target.point or past.chains else Exit.BAD_ARGUMENTS):
             found = find_state(past, target.point, target.candidate)
         print_status(f"reading {found}")
@@ -203,6 +210,7 @@ UNDO: Final = Command(
         TO,
         CANDIDATE,
         IDENTITY,
+        SKIP_HASH_CHECK,
         number("until-rev", "Last revision to undo; keys changed later are left alone (default: the current).", 0, 0),
         boolean("only-deleted", "Only bring back deleted keys; change and delete nothing."),
         boolean("without-expired-leases", "Restore keys whose lease has expired as permanent keys."),

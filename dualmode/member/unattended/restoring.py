@@ -14,7 +14,7 @@ from typing import Final
 import trio
 
 from dualmode.backups.errors import AmbiguousBackupsError, NoBackupsError
-from dualmode.backups.locations.addresses import is_object, open_source
+from dualmode.backups.locations.addresses import open_location, open_source
 from dualmode.backups.planning.points import format_time
 from dualmode.backups.planning.revisions import CLOCK_ERROR_SECONDS, known_revisions, new_revision
 from dualmode.backups.planning.routes import PastState
@@ -40,7 +40,7 @@ class Restorer:
     def __init__(self, settings: MemberSettings, unattended: UnattendedSettings) -> None:
         self._settings = settings
         self._source = unattended.restore_from
-        open_source(self._source)  # It is opened again for each attempt, because it may appear later.
+        open_location(self._source)  # This checks only its form, because it may appear later.
         self._candidate = unattended.restore_candidate
         self._identity = unattended.restore_identity
         self._staging = settings.data_dir / RESTORING
@@ -125,13 +125,8 @@ class Restorer:
             try:
                 state = past.find(None, self._candidate)
             except NoBackupsError as error:
-                if others := past.histories.listing.other_snapshots:
-                    raise StartError(
-                        f"{error}, but {others[-1]} may be a snapshot. To restore it, name that file in "
-                        "--restore-from. For a first installation, move it away"
-                    ) from None
-                if is_object(self._source):
-                    raise StartError(f"{self._source} is a file; to restore it, end its name with .db") from None
+                if past.histories.listing.other_snapshots:
+                    raise StartError(f"{error}, in --restore-from. For a first installation, move it away") from None
                 raise
             on_failure.pop_all()
         return past, state

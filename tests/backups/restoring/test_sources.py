@@ -6,6 +6,7 @@ import os
 import re
 import threading
 
+import pyrage
 import pytest
 
 import dualmode
@@ -57,13 +58,12 @@ def test_a_file_in_a_bucket_is_a_location_too(site, s3):
 
 
 def test_the_best_state_among_the_machines_is_prepared_for_the_first(site, tmp_path):
-    first, second, empty = site.directory, tmp_path / "m2", tmp_path / "m3"
-    empty.mkdir()
+    first, second = site.directory, tmp_path / "m2"
     site.write("a", site.begin_chain())
     site.directory = second
     chain = site.begin_chain()
     site.write("bcd", chain)
-    site.directory, others = first, ("--from", second, "--from", empty)
+    site.directory, others = first, ("--from", second)
     assert "Chose revision 4 " in site.run("prepare", *others, "--dry-run", "--to", format_time(site.now - 1))
     flip_bit(chain.files[1])
     assert "is damaged" in site.run("prepare", *others, status=1)
@@ -92,7 +92,7 @@ def test_a_repeated_prepare_names_its_loss_and_the_way_back(site):
         printed = site.run("prepare")
         assert "prepared earlier" in printed
         assert "not backed up" not in printed
-    site.run("prepare", *re.search("`dualmode backup prepare (.*)`", printed)[1].split())
+    site.run("prepare", *re.search(f"`dualmode backup prepare {site.directory} (.*)`", printed)[1].split())
     assert site.restored() == "abc"
 
 
@@ -160,19 +160,19 @@ def test_only_a_cluster_that_was_restored_from_the_prepared_backup_is_confirmed(
     with dualmode.Member(**UNATTENDED, restore_from=str(backups)) as rewound, rewound.client() as etcd:
         etcd.put("later", "1")
         assert refusal(backups, rewound) is None
+        assert re.search("which has 0 keys.*\n.* now has 1 key,", capsys.readouterr().out)
         assert f"{member.url} was not restored" in refusal(backups, rewound, member)
         etcd.compact(etcd.get("later").mod_revision)
         assert refusal(backups, rewound) is None
 
 
-@pytest.mark.parametrize("revision", [2, 3])
-def test_the_dry_run_names_a_later_backup_whose_users_it_leaves_out(site, revision):
+def test_the_dry_run_names_a_later_backup_whose_users_it_leaves_out(site):
     site.write("a")
     chain = site.begin_chain()
     assert "Users and roles" not in site.run("prepare", "--dry-run", "--to", 2)
     manual = site.take()
     site.write("bc", chain)
-    printed = site.run("prepare", "--dry-run", "--to", revision)
+    printed = site.run("prepare", "--dry-run", "--to", 2)
     assert f"from {chain.backup.name}" in printed
     assert f"Users and roles are those of that backup, not of the later {manual.name}" in printed
 
@@ -203,3 +203,66 @@ def test_an_earlier_restore_of_the_same_file_is_not_confirmed(member, tmp_path, 
         sources = (first, second, file, *first.glob("*.db"))
         assert [run_backup("confirm", source, "--endpoints", earlier.url) for source in sources] == [0, 1, 1, 1]
     assert capsys.readouterr().err.count("does not have the state") == 3
+
+
+@pytest.mark.parametrize("case", ["empty", "has a snapshot", "damaged", "another cluster", "unset variable"])
+def test_a_named_source_that_yields_nothing_is_an_error(site, tmp_path, case):
+    site.write("abc")
+    target = site.take().parent
+    site.directory = named = tmp_path / "named"
+    named.mkdir()
+    if case == "has a snapshot":
+        (named / "snapshot.db").write_bytes(site.cluster.snapshot())
+    elif case == "damaged":
+        flip_bit(site.take())
+    elif case == "another cluster":
+        site.cluster = Cluster(2, 8, 2)
+        site.take()
+    printed = site.run(
+        "prepare", "--from", "" if case == "unset variable" else named, "--to=4", source=target, status=1
+    )
+    assert "--from" in printed
+    assert ("snapshot.db" in printed) == (case == "has a snapshot")
+
+
+def test_another_machine_may_lack_the_chosen_revision(site, tmp_path):
+    site.write("a")
+    behind, site.directory = site.take().parent, tmp_path / "m1"
+    site.write("bc")
+    site.take()
+    site.run("prepare", "--from", behind, "--to", 3)
+    assert site.restored() == "ab"
+
+
+def test_an_encrypted_file_may_have_any_name(site, tmp_path):
+    secret, key = pyrage.x25519.Identity.generate(), tmp_path / "key"
+    key.write_text(str(secret))
+    site.write("ab")
+    file = site.take(recipients=[secret.to_public()]).rename(tmp_path / "Friday, 1 May")
+    assert "--identity" in site.run("prepare", "--from", file, status=1)
+    site.run("check", "--identity", key, source=file)
+    assert ".db.age: 2 keys" in site.run("prepare", "--from", file, "--identity", key)
+
+
+def test_a_file_from_a_data_directory_is_read_on_request(site, tmp_path):
+    site.write("ab")
+    file = tmp_path / "db"
+    file.write_bytes(site.cluster.snapshot()[:-32])
+    for command in (["ctl", "du", "--backup"], ["ctl", "changes", "--backup"]):
+        assert [main([*command, str(file), *flags], {}) for flags in ([], ["--skip-hash-check"])] == [1, 0]
+    assert "--skip-hash-check" in site.run("prepare", "--from", file, status=1)
+    site.run("prepare", "--from", file, "--skip-hash-check")
+    assert site.restored() == "ab"
+
+
+@pytest.mark.slow
+def test_a_bucket_decides_what_is_a_file_whatever_its_name(site, s3):
+    site.write("ab")
+    site.take().rename(s3.files / "on-demand-1")
+    file, location = f"{s3.url}/on-demand-1", f"{s3.url}/etcd.db"
+    with dualmode.Member(**UNATTENDED, restore_from=file) as member, member.client() as etcd:
+        assert etcd.get("b")
+        site.run("take", "--endpoints", member.url, source=location)
+    files = set(s3.files.rglob("*"))
+    assert "from on-demand-1" in site.run("prepare", "--from", file, "--dry-run", source=location)
+    assert set(s3.files.rglob("*")) == files

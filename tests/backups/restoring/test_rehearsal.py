@@ -1,0 +1,84 @@
+"""`backup prepare --dry-run` fails whenever the real command would, and says what the choice loses."""
+
+from __future__ import annotations
+
+import errno
+import os
+import tempfile
+
+import pytest
+
+pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'")
+
+import pyrage
+
+from dualmode.backups.planning.points import format_time
+from dualmode.runtime import platform
+
+
+@pytest.mark.parametrize("flags", [(), ("--output", "out.db")])
+@pytest.mark.parametrize("target", ["backups", "new/backups"])
+def test_it_counts_the_keys_and_leaves_nothing(site, tmp_path, monkeypatch, target, flags):
+    monkeypatch.chdir(tmp_path)
+    site.write("aba")
+    file, files = site.take(), set(tmp_path.rglob("*"))
+    assert "2 keys" in site.run("prepare", "--from", file, "--dry-run", *flags, source=target)
+    assert set(tmp_path.rglob("*")) == files
+
+
+@pytest.mark.parametrize("fault", ["read-only", "no key", "no key for the result", "no directory", "a file in the way"])
+def test_it_fails_as_the_real_command_does(site, tmp_path, monkeypatch, fault):
+    def refuse(*_, **__):
+        raise OSError(errno.EROFS, "Read-only file system")
+
+    site.write("ab")
+    file = site.take()
+    if "key" in fault:
+        site.take(recipients=[pyrage.x25519.Identity.generate().to_public()])
+    if fault == "read-only":
+        monkeypatch.setattr(tempfile, "mkdtemp", refuse)
+    flags, status, expected = {
+        "read-only": ((), 6, f"{site.directory}: Read-only"),
+        "no key": ((), 1, "--identity"),
+        "no key for the result": (("--from", file), 128, "--encrypt-for"),
+        "no directory": (("--output", tmp_path / "missing" / "out.db"), 6, "No such file"),
+        "a file in the way": (("--from", file), 6, "Not a directory"),
+    }[fault]
+    target = file / "new" if fault == "a file in the way" else None
+    for mode in (["--dry-run"], []):
+        assert expected in site.run("prepare", *flags, *mode, status=status, source=target)
+
+
+def test_it_leaves_a_running_member_its_space(site, monkeypatch):
+    site.write("a")
+    site.take()
+    monkeypatch.setattr(platform, "disk_status", lambda _: os.statvfs_result((1, 1, 10**9, 0, 10**7, 0, 0, 0, 0, 255)))
+    assert "--reserve-bytes" in site.run("prepare", "--dry-run", status=1)
+    site.run("prepare", "--dry-run", "--reserve-bytes=0")
+    site.run("prepare", "--reserve-bytes=20000000", status=1)
+    site.run("prepare")
+
+
+def test_a_time_that_no_chain_covers_leads_to_the_revision(site):
+    site.write("a")
+    site.take()
+    site.write("bc")
+    site.now += 60
+    choice = ("--dry-run", "--to", format_time(site.now))
+    site.write("x")
+    assert "take a backup" in site.run("prepare", *choice)
+    assert "take a backup" in site.run("prepare", "--dry-run", "--to", 4, status=1)
+    site.take()
+    assert "revisions 3 to 5" in site.run("prepare", *choice)
+    site.run("prepare", "--to", 4)
+    assert site.restored() == "abc"
+
+
+@pytest.mark.parametrize("is_continuous", [False, True])
+def test_a_time_whose_state_is_known_has_no_warning(site, is_continuous):
+    site.write("a")
+    chain = site.begin_chain()
+    site.write("bc" * is_continuous, chain)
+    time = site.now + (-1 if is_continuous else 1)
+    site.take()
+    assert "warning" not in site.run("prepare", "--dry-run", "--to", format_time(time))
