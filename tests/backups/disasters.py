@@ -156,7 +156,7 @@ class Store:
     def get(self, name):
         if name not in self.objects:
             raise FileNotFoundError("<Code>NoSuchKey</Code>")
-        return SimpleNamespace(stream=lambda size: iter([self.objects[name]]))
+        return SimpleNamespace(meta={"e_tag": "1"}, stream=lambda size: iter([self.objects[name]]))
 
     def list(self, folder, offset, chunk_size):
         yield [one for one in self.list_with_delimiter(folder)["objects"] if one["path"] > (offset or "")]

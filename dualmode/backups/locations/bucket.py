@@ -35,7 +35,6 @@ _RETRIES: Final[RetryConfig] = {
     "retry_timeout": timedelta(seconds=60),
     "backoff": {"init_backoff": timedelta(seconds=0.2), "max_backoff": timedelta(seconds=5), "base": 3},
 }
-_DOWNLOAD_CHUNK_BYTES: Final = 1 << 20
 #: obstore's default is 30 s for a whole request, which no large download meets. These are given as settings of the
 #: store, because `client_options` would replace the client settings in the environment.
 _TIMEOUTS: Final[Any] = {"timeout": "24h", "read_timeout": "60s"}
@@ -132,9 +131,27 @@ class Bucket:
             yield path
 
     def _chunks(self, name: str) -> Iterator[bytes]:
+        """Yield the contents of an object, resuming for as long as each attempt receives more of it.
+
+        obstore resumes only within `_RETRIES`, which count from the start of the download.
+        """
         with self._translated(f"download {self.address_of(name)}"):
-            # obstore resumes an interrupted response, and fails if it cannot.
-            yield from self._store.get(name).stream(_DOWNLOAD_CHUNK_BYTES)
+            response = self._store.get(name)
+            tag, received_bytes = response.meta["e_tag"], 0
+            while True:
+                start = received_bytes
+                try:
+                    for chunk in response.stream(1):  # obstore would drop an incomplete larger chunk with the error.
+                        received_bytes += len(chunk)
+                        yield chunk
+                except (BaseError, OSError):
+                    if received_bytes == start or tag is None:
+                        raise
+                else:
+                    return
+                response = self._store.get(name, options={"range": {"offset": received_bytes}})
+                if response.meta["e_tag"] != tag:
+                    raise ValueError("the object was replaced during the download")
 
     def store(self, source: Path, name: str, progress: Progress) -> None:
         size_bytes = source.stat().st_size

@@ -1,10 +1,12 @@
 """Reduce obstore's errors, which span many lines, to one line with the cause and the remedy.
 
 obstore raises the same exception for most failures, so they are recognised by the providers' error codes in its text.
+The provider's own code and message are always passed on. A code that is not known here gets no remedy.
 """
 
 from __future__ import annotations
 
+import html
 import re
 from collections.abc import Mapping
 from typing import Final, NamedTuple
@@ -35,7 +37,15 @@ _EXPLANATIONS: Final = (
         "the credentials were rejected; check {credentials}",
     ),
     ("RequestTimeTooSkewed", "this machine's clock differs from the server's; correct it"),
-    ("403 Forbidden", "permission denied; allow {credentials} to list, read, write and delete objects there"),
+    ("InvalidObjectState|BlobArchived", "the object is archived; retrieve it with the provider's tools, and try again"),
+    (
+        "kms:(Decrypt|GenerateDataKey)",
+        "the bucket's KMS key may not be used; allow kms:Decrypt on that key, and for uploads also kms:GenerateDataKey",
+    ),
+    (
+        r"\b(AccessDenied|AuthorizationPermissionMismatch)\b",
+        "permission denied; check that the policies of the credentials and of the bucket allow this operation",
+    ),
     ("NoSuchUpload", "the server discarded the upload, possibly in a restart; take the backup again"),
     (
         BULK_DELETION + ".*status code: (400|404|405|501)",
@@ -46,7 +56,7 @@ _EXPLANATIONS: Final = (
         "federated and impersonated credentials are not supported; set {credentials} to a service account's key file, "
         "or unset it to use the identity of a Google Cloud machine or pod",
     ),
-    ("404 Not Found", "it does not exist; `dualmode backup list` shows the backups"),
+    ("404 Not Found", "it does not exist; `dualmode backup list LOCATION` shows the backups"),
     (
         "redirect without LOCATION|PermanentRedirect|AuthorizationHeaderMalformed",
         "the bucket is in another region; check {endpoint}",
@@ -63,7 +73,8 @@ _EXPLANATIONS: Final = (
     ("TimedOut|kind: Timeout", "the server did not respond in time; check the network, and {endpoint}"),
     ("HttpError", "the connection to the server failed; check that it is running, and {endpoint}"),
 )
-_MAX_CHARACTERS: Final = 400
+_INVALID_NAME: Final = re.compile("Encountered object with invalid path: (.*)", re.DOTALL)
+_MAX_CHARACTERS: Final = 600
 #: The variables whose values become part of a request. obstore panics if they are malformed.
 _REQUEST_VARIABLES: Final = {
     "s3": re.compile(r"AWS_(ACCESS_KEY_ID|SECRET_ACCESS_KEY|SESSION_TOKEN|(DEFAULT_)?REGION|ENDPOINT(_URL(_S3)?)?)"),
@@ -86,7 +97,18 @@ def check_variables(scheme: str, environ: Mapping[str, str]) -> str:
 
 def explain(scheme: str, message: str) -> str:
     """Return one line that explains the obstore error `message` for a URL with `scheme`."""
+    text = message.partition("Debug source:")[0]
+    if found := _INVALID_NAME.search(text):
+        return f"an object has a name that cannot be listed ({_one_line(found[1])}); rename or delete that object"
+    fields = (re.search(f"<{tag}>(.*?)</{tag}>", text, re.DOTALL) for tag in ("Code", "Message", "Details"))
+    reason = _one_line(": ".join(html.unescape(field[1]) for field in fields if field))
     for pattern, explanation in _EXPLANATIONS:
         if re.search(pattern, message):
-            return explanation.format(**_SETTINGS[scheme]._asdict())
-    return " ".join(message.partition("Debug source:")[0].split())[:_MAX_CHARACTERS]
+            cause, _, remedy = explanation.format(**_SETTINGS[scheme]._asdict()).partition("; ")
+            return f"{cause} ({reason}); {remedy}" if reason else f"{cause}; {remedy}"
+    return f"the server responded with {reason}" if reason else _one_line(text)
+
+
+def _one_line(text: str) -> str:
+    line = " ".join(text.split())[:_MAX_CHARACTERS]
+    return "".join(character if character.isprintable() else repr(character)[1:-1] for character in line)

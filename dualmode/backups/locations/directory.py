@@ -36,9 +36,10 @@ class Directory:
             for path in self._path.iterdir():
                 try:
                     sizes[path.name] = path.stat().st_size if parse_name(path.name) else 0
-                except FileNotFoundError:  # Another job may just have pruned it.
+                except FileNotFoundError as error:  # Another job may just have pruned it.
                     if path.is_symlink():
-                        raise
+                        problem = f"{path.name} is a link to a missing file; put that file back, or delete the link"
+                        raise LocationError(f"cannot list the backups in {self}: {problem}") from error
             return sizes
 
     def names_in(self, folder: str) -> list[str]:

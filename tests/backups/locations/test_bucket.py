@@ -82,9 +82,9 @@ def test_errors_distinguish_no_backups_damage_and_an_unreachable_server(s3, memb
 @pytest.mark.parametrize(
     ("url", "variables", "expected"),
     [
-        ("s3://backups", {"AWS_SECRET_ACCESS_KEY": "wrong"}, "credentials were rejected; check AWS_ACCESS_KEY_ID"),
-        ("s3://backups", {"AWS_ACCESS_KEY_ID": "wrong"}, "credentials were rejected; check AWS_ACCESS_KEY_ID"),
-        ("s3://missing/cluster", {}, "the bucket does not exist; create it"),
+        ("s3://backups", {"AWS_SECRET_ACCESS_KEY": "wrong"}, "); check AWS_ACCESS_KEY_ID"),
+        ("s3://backups", {"AWS_ACCESS_KEY_ID": "wrong"}, "); check AWS_ACCESS_KEY_ID"),
+        ("s3://missing/cluster", {}, "the bucket does not exist (NoSuchBucket"),
         ("s3://backups", {"AWS_ALLOW_HTTP": "false"}, "set AWS_ALLOW_HTTP=true"),
     ],
 )

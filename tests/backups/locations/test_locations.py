@@ -53,3 +53,9 @@ def test_listing_a_missing_directory_fails_instead_of_finding_no_backups(tmp_pat
     with pytest.raises(LocationError, match="No such file or directory"):
         list_backups(open_location(str(tmp_path / "unmounted")))
     assert main(["backup", "list", str(tmp_path / "unmounted")], {}) == 6  # the exit code for I/O errors
+
+
+def test_a_link_to_a_missing_backup_is_named(tmp_path):
+    (tmp_path / "20270105T093000Z-r8.db").symlink_to("unmounted")
+    with pytest.raises(LocationError, match=r"r8\.db is a link to a missing file"):
+        open_location(str(tmp_path)).sizes()
