@@ -12,7 +12,7 @@ from dualmode.backups.errors import DiskFullError, LocationError
 from dualmode.backups.format.folded_snapshots import Row
 from dualmode.backups.format.names import Record, SourceHealth
 from dualmode.backups.format.segments import Contents, Segment, encode
-from dualmode.backups.locations.interface import Progress
+from dualmode.backups.locations.interface import Progress, shell_word
 from dualmode.backups.planning.relations import Origin
 from dualmode.backups.recording.follower import Follower, last_rows
 from dualmode.backups.recording.full_backup import BackupPlan, BackupResult, take
@@ -30,7 +30,9 @@ _SNAPSHOT_SECONDS: Final = 10.0
 _AUTH_SNAPSHOT_SECONDS: Final = 60.0
 #: How long a snapshot or a shutdown waits for a chain's last uploads. It exceeds the spool's longest retry delay.
 _DRAIN_SECONDS: Final = 15.0
+#: How long a shutdown waits for the chains to catch up, and then for each to hand over what it has.
 _SHUTDOWN_SECONDS: Final = 5.0
+_SEAL_SECONDS: Final = 2.0
 
 
 class ContinuousBackup:
@@ -182,12 +184,22 @@ class ContinuousBackup:
         self._upload_warnings.warn(f"cannot store the changes, and will retry: {error}")
 
     def close(self) -> None:
-        """Store what has been recorded, as far as a few seconds allow."""
-        for recorder in self._recorders:
+        """Store every write up to now, as far as a few seconds allow, and log how far the changes reach."""
+        recorders, deadline = self._recorders, time.monotonic() + _SHUTDOWN_SECONDS
+        for recorder in recorders:
+            recorder.finish()
+        for recorder in recorders:
+            recorder.thread.join(max(0.0, deadline - time.monotonic()))
             recorder.stop.set()
-        for recorder in self._recorders:
-            recorder.thread.join(_SHUTDOWN_SECONDS)
+        for recorder in recorders:
+            recorder.thread.join(_SEAL_SECONDS)
+        complete = [one.last_segment.last for one in recorders if one.is_complete and not one.thread.is_alive()]
+        advice = f"`dualmode backup list {shell_word(self._location)}` shows the last stored revision"
         if not self._spool.drain(_DRAIN_SECONDS):
-            self._log("the last changes could not be stored; `dualmode backup list` shows the last stored revision")
+            self._log(f"the last changes could not be stored; {advice}")
+        elif complete:
+            self._log(f"every write is stored, up to revision {max(complete)}")
+        elif self._started_at:
+            self._log(f"the last writes may be missing, because the job could not catch up with the cluster; {advice}")
         self._spool.close()
         self._upstream.close()

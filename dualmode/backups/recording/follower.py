@@ -283,8 +283,11 @@ class Follower:
         self._unconfirmed.add(events)
         return bool(events)
 
-    def confirm(self) -> None:
-        """Confirm the events that have been received, and make a mark. After a compaction, that may have to wait."""
+    def confirm(self) -> int | None:
+        """Confirm the events that have been received, make a mark, and return the cluster's revision.
+
+        After a compaction, that may have to wait, and the result is None.
+        """
         reading: Reading | None
         try:
             reading = self._compare(self._recent, self._recent.last_keys(), self._confirmed)
@@ -294,7 +297,7 @@ class Follower:
             reading = self._compare_after_compaction(self._key_count)
         if reading is None:
             self._postponements += 1
-            return
+            return None
         self._postponements = 0
         self._check_epoch(reading)
         self._cluster_revision = reading.revision
@@ -302,6 +305,7 @@ class Follower:
         ttls = self._leases.ttls(self._unconfirmed.lease_ids, now)
         self._marks.add(Mark(now, reading.revision))
         self._accept(ttls)
+        return reading.revision
 
     def _compare_after_compaction(self, key_count: int) -> Reading | None:
         """Compare the last received revision, as the module describes. Return None if that is compacted too."""

@@ -56,6 +56,9 @@ class Recorder:
         self._stall_seconds = _STALL_SECONDS[0]
         #: Why the last watch failed, until the next one works.
         self.error: CallError | None = None
+        self._is_finishing = False
+        #: The first revision that the cluster has reported since `finish`.
+        self._final_revision: int | None = None
         self.stop = threading.Event()
         self.thread = threading.Thread(target=self._run, name="chain", daemon=True)
 
@@ -67,6 +70,15 @@ class Recorder:
     @property
     def last_segment(self) -> Segment:
         return self._follower.last_segment
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether the chain has every write that was acknowledged before `finish`."""
+        return self._final_revision is not None and self._follower.revision >= self._final_revision
+
+    def finish(self) -> None:
+        """Make the thread end once the chain is complete, or a call to the cluster fails."""
+        self._is_finishing = True
 
     def _run(self) -> None:
         warnings = Warnings(self._output.log)
@@ -80,6 +92,8 @@ class Recorder:
                 except CallError as error:
                     self._upstream.stop_watching(error)
                     self.error = error
+                    if self._is_finishing:
+                        return
                     warnings.warn(f"cannot follow the cluster's changes, and will retry: {error}")
                 except BrokenChainError as error:
                     self._output.log(f"a chain has ended, and the next begins with a snapshot: {error}")
@@ -106,13 +120,21 @@ class Recorder:
             elif time.monotonic() - active_at > self._stall_seconds:
                 self._stall_seconds = min(2 * self._stall_seconds, _STALL_SECONDS[1])
                 raise CallError(Code.UNAVAILABLE, "the member has stopped sending events")
-            follower.confirm()
-            self.error = None
+            self._confirm()
             if self._spool.is_empty and not follower.has_writes:
                 self._output.on_idle(follower.until)
             self._cover_predecessors()
             if self._is_segment_due():
                 self._seal()
+
+    def _confirm(self) -> None:
+        is_finishing = self._is_finishing  # A read that began before `finish` can miss the last writes.
+        revision = self._follower.confirm()
+        self.error = None
+        if is_finishing and self._final_revision is None:
+            self._final_revision = revision
+        if self.is_complete:
+            self.stop.set()
 
     def _is_segment_due(self) -> bool:
         """Return whether to end the current segment now.

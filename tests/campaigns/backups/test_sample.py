@@ -159,3 +159,19 @@ def test_an_idle_cluster_is_no_lag():
         assert (scenario.job.status, world.counts["lags logged"]) == ("backups are up to date", 0)
 
     play(BUCKET_SEED, script)
+
+
+@pytest.mark.parametrize("is_reachable", [True, False])
+def test_a_stopped_job_catches_up_or_says_that_it_could_not(is_reachable):
+    def script(scenario, world):
+        scenario.sleep(5)
+        life, world.server.stalls_until = world.server.life, world.now + 3
+        scenario.commit()
+        acknowledged, world.server.is_reachable, scenario.job.is_terminated = life.revision, is_reachable, True
+        with scenario.fault("job"):
+            scenario.sleep(9)
+        assert not scenario.job.is_alive
+        assert (world.stored_revisions[life] >= acknowledged) == is_reachable
+        assert ("every write is stored" if is_reachable else "may be missing") in world.trace[-1]
+
+    play(BUCKET_SEED, script)

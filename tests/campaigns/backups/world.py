@@ -8,6 +8,7 @@ import secrets
 import tempfile
 import time
 from collections import Counter
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache, partial
 
@@ -50,6 +51,8 @@ class Process:
 
     started_at: float
     is_alive: bool = True
+    #: Whether it has received SIGTERM, which takes effect when its main thread next sleeps.
+    is_terminated: bool = False
     #: When it last logged its lag, and what it shows in `systemctl status`.
     logged_lag_at: float = 0.0
     status: str = ""
@@ -99,7 +102,7 @@ class World:
         scheduler = self.scheduler
         patch.setattr(time, "time", lambda: UNIX_SECONDS + scheduler.now)
         patch.setattr(time, "monotonic", lambda: scheduler.now)
-        patch.setattr(time, "sleep", scheduler.sleep)
+        patch.setattr(time, "sleep", self._sleep)
         patch.setattr(secrets, "token_hex", lambda size: self.random.randbytes(size).hex())
         patch.setattr(tempfile, "tempdir", str(directory))
         for module in (status_server, recorder, spool):
@@ -121,6 +124,11 @@ class World:
         for module, name in ((listing, "parse_marker"), (listing, "parse_name"), (chains, "parse_segment")):
             patch.setattr(module, name, cache(getattr(module, name)))
 
+    def _sleep(self, seconds):
+        self.scheduler.sleep(seconds)
+        if self.scheduler.process and self.scheduler.process.is_terminated:
+            raise SystemExit
+
     def start(self, *flags):
         """Start `backup take` with these additional flags, and return its process."""
         words = ["backup", "take", str(self.location), "--keep=1h", f"--keep-changes={self.keep_seconds}s", *flags]
@@ -128,8 +136,9 @@ class World:
         process = Process(self.now)
 
         def run():
-            main(words, {})
-            assert "--continuous" not in flags, "the job has exited"
+            with suppress(SystemExit):
+                main(words, {})
+            assert process.is_terminated or "--continuous" not in flags, "the job has exited"
             process.is_alive = False
 
         self.scheduler.spawn(run, process)
