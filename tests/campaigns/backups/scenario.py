@@ -14,7 +14,6 @@ import pytest
 from dualmode.api.snapshot_epochs import SnapshotEpochs
 from dualmode.backups.catalogue import accept, read_histories
 from dualmode.backups.planning.points import AtRevision
-from dualmode.backups.restoring.prepared_backup import prepare
 from dualmode.errors import DualmodeError
 from tests.campaigns.backups.checks import MARGIN_SECONDS, Checks, read_rows
 from tests.campaigns.backups.cluster import Life
@@ -187,13 +186,25 @@ class Scenario:
 
         self._recover(restored)
 
+    def _prepare(self, revision):
+        """Prepare a restorable revision, perhaps after an attempt with an obstacle, and return the new backup."""
+        world = self.world
+        if self.random.random() < 0.5:
+            if world.location.path:
+                world.capacity_bytes = world.used_bytes() + DISK_BYTES // 5 + self.random.choice([300, 30_000])
+            else:
+                world.is_read_only = True
+        is_prepared = self.checks.prepare(revision, has_key=self.random.random() < 0.5)
+        world.capacity_bytes, world.is_read_only = None, False
+        assert is_prepared or self.checks.prepare(revision, has_key=True), "prepare fails without a cause"
+        return max(read_histories(world.location).listing.backups, key=lambda backup: backup.revision)
+
     def rewind(self):
         def rewound(lost, epoch_id):
             with self.checks.open() as past:
                 state = past.find(AtRevision(self.random.randint(lost.first_revision, lost.revision)))
                 expected = self.checks.restore(past, state).rows
-                self.world.capacity_bytes = None
-                prepared = prepare(past, state, self.world.recipients, time.time())
+            prepared = self._prepare(state.revision)
             self.world.backed_up.append(None)
             with self.checks.open() as past:
                 try:

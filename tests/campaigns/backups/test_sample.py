@@ -13,6 +13,7 @@ from dualmode.backups.locations.bucket import Bucket
 from dualmode.backups.recording import upstream
 from dualmode.backups.recording.follower import Follower, _Unconfirmed
 from dualmode.backups.recording.status import JobStatus
+from dualmode.backups.restoring import prepared_backup
 from tests.campaigns.backups.scenario import run, simulated
 from tests.campaigns.backups.world import DISK_BYTES
 
@@ -39,8 +40,9 @@ def resume_after_unconfirmed_events(follower):
         (Follower, "connect", resume_after_unconfirmed_events, "differs"),
         (JobStatus, "log_lag", lambda _: None, "not logged"),
         (space, "_RESERVE_BYTES", 0, "no space"),
+        (prepared_backup, "_try_upload", lambda _: None, "disagrees with its dry run"),
     ],
-    ids=["unconfirmed events are dropped", "a silent lag", "no reserve"],
+    ids=["unconfirmed events are dropped", "a silent lag", "no reserve", "a dry run that only reads"],
 )
 def test_the_campaign_finds_a_planted_bug(monkeypatch, owner, name, bug, finding):
     monkeypatch.setattr(owner, name, bug)

@@ -76,6 +76,8 @@ class World:
         self.steps, self.stepped = Counter(), Condition(self.scheduler)
         #: "", "refusing", "losing responses" or "hanging".
         self.location_fault = ""
+        #: Whether the operator's credentials for the bucket may only read.
+        self.is_read_only = False
         #: How much of the disk other files leave to the backups and the member, or None for plenty.
         self.capacity_bytes = None
         #: What has reached the location: the segments with writes, and the last revision of each life.
@@ -192,6 +194,8 @@ class World:
 
         def call(location, *arguments):
             if self.scheduler.process is None:
+                if self.is_read_only and operation.__name__ in _CHANGING_OPERATIONS:
+                    raise LocationError("access denied")
                 return operation(location, *arguments)
             self._step("file", 0.02)
             while self.location_fault == "hanging":
