@@ -3,6 +3,7 @@
 import pytest
 
 import dualmode
+from dualmode.backups.planning import retention
 from tests.backups.s3_server import s3
 
 __all__ = ["s3"]
@@ -23,3 +24,9 @@ def site(tmp_path, monkeypatch, capsys):
     from tests.backups.scripted import Site  # It needs the optional packages for backups.
 
     return Site(tmp_path / "backups", monkeypatch, capsys)
+
+
+@pytest.fixture
+def immediate_pruning(monkeypatch):
+    """Keep no backup merely because it is recent, so that only the rule under test can protect one."""
+    monkeypatch.setattr(retention, "_MAX_RECENT_BACKUPS", 0)

@@ -185,7 +185,7 @@ class World:
         self.main, self.replica = open_location("s3://main"), open_location("s3://replica")
         key, self.identity = pyrage.x25519.Identity.generate(), directory / "key"
         self.identity.write_text(str(key))
-        keep = self.random.choice([KeepRule(1), KeepRule(3), KeepRule(2, 2, 1)])
+        keep = self.random.choice([KeepRule(1, keeps_recent=False), KeepRule(3, keeps_recent=False), KeepRule(2, 2, 1)])
         self.plan = BackupPlan(self.main, "", keep, [key.to_public()] * (self.random.random() < 0.3))
         #: See `_reuses`.
         self.compacted_ids, self.reused_ids = set(), set()

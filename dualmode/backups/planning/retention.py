@@ -9,6 +9,7 @@ from typing import Final
 
 _HOUR_SECONDS: Final = 3600
 _DAY_SECONDS: Final = 24 * _HOUR_SECONDS
+_MAX_RECENT_BACKUPS: Final = 10
 _PART: Final = re.compile(r"([0-9]+)([hdw])")
 
 
@@ -19,8 +20,8 @@ class KeepRule:
     hours: int = 0
     days: int = 0
     weeks: int = 0
-    #: The most further backups to keep from the shortest of those periods, such as one from just before an upgrade.
-    recent: int = 10
+    #: Whether to keep further backups from the shortest of those periods, such as one from just before an upgrade.
+    keeps_recent: bool = True
 
     @property
     def keeps_all(self) -> bool:
@@ -43,7 +44,7 @@ class KeepRule:
             kept.update(list(spans.values())[:count])
         shortest_seconds = min(span_seconds * count for span_seconds, count in periods if count)
         recent = [time for time in newest_first if time not in kept and newest_first[0] - time < shortest_seconds]
-        return kept.union(recent[: self.recent])
+        return kept.union(recent[:_MAX_RECENT_BACKUPS]) if self.keeps_recent else kept
 
 
 def parse_rule(text: str) -> KeepRule:

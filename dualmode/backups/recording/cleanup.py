@@ -107,7 +107,7 @@ def make_space(
     entries = sorted(histories.current[0].entries, key=histories.rank, reverse=True)
     sound = [backup for backup, record in entries if record.health is SourceHealth.SOUND]
     proof = next(filter(verifier.can_verify, sound), None)
-    rules = (keep, replace(keep, recent=0))
+    rules = (keep, replace(keep, keeps_recent=False))
     options = (deletions(histories, proof.name, rule, keep_changes_seconds, now) for rule in rules if proof)
     expired = next((one for one in options if _size_bytes(location, one) >= shortage.missing_bytes), None)
     if proof is None or expired is None:

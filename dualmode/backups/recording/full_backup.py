@@ -86,13 +86,14 @@ def take(
     before pruning, which ends early once `is_hurried` returns True.
     """
     location, started = plan.location, time.monotonic()
-    try:
-        stored = _store(plan, save, progress, announce)
-    except DiskFullError as shortage:
-        if location is None:
-            raise
-        make_space(location, shortage, plan.verifier, plan.keep, plan.keep_changes_seconds, time.time())
-        stored = _store(plan, save, progress, announce)
+    stored = None
+    while stored is None:  # `make_space` deletes files or raises, so this ends.
+        try:
+            stored = _store(plan, save, progress, announce)
+        except DiskFullError as shortage:
+            if location is None:
+                raise
+            make_space(location, shortage, plan.verifier, plan.keep, plan.keep_changes_seconds, time.time())
     on_stored()
     pruning_error, problems = "", list[str]()
     if location and stored.placement:

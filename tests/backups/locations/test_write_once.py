@@ -18,6 +18,8 @@ from dualmode.backups.recording.full_backup import BackupPlan, take
 from tests.backups.chain_writer import back_up, saving
 from tests.backups.disasters import Cluster
 
+pytestmark = pytest.mark.usefixtures("immediate_pruning")
+
 STEM = "20270105T093000Z-r1"
 MARKER = Coverage(STEM, "1", 2)
 SEGMENTS = [encode(Segment(STEM, "2", number, 1, 1), Contents([], [], {}), ()) for number in range(2)]

@@ -28,7 +28,7 @@ from tests.campaigns.runbooks.page import ROOT, moved, operators_environment, ow
 from tests.harness.grpc_client import Client
 from tests.harness.processes import free_port
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("immediate_pruning")]
 
 
 def names_in(directory):

@@ -13,6 +13,8 @@ from dualmode.backups.planning.points import AtRevision, AtTime
 from dualmode.main import main
 from tests.backups.scripted import flip_bit
 
+pytestmark = pytest.mark.usefixtures("immediate_pruning")
+
 FORCED = SnapshotEpochs(("f" * 16,))
 DAMAGE = {
     "truncated": lambda file: os.truncate(file, 10_000),

@@ -14,7 +14,7 @@ HOUR, DAY = 3600, 86400
 def test_the_newest_backup_of_each_hour_day_and_week_is_kept():
     """Each rule keeps the newest backup of its last N periods. One backup may satisfy several rules."""
     times = [3 * DAY + hour * HOUR / 2 for hour in range(48 * 5)]  # two an hour for five days
-    kept = KeepRule(hours=3, days=2, weeks=1, recent=0).kept(times)
+    kept = KeepRule(hours=3, days=2, weeks=1, keeps_recent=False).kept(times)
     newest = max(times)
     assert kept == {newest, newest - HOUR, newest - 2 * HOUR, newest - DAY}
 

@@ -22,6 +22,8 @@ from tests.backups.chain_writer import back_up, saving
 from tests.backups.commands import run_backup
 from tests.backups.disasters import Cluster
 
+pytestmark = pytest.mark.usefixtures("immediate_pruning")
+
 
 @pytest.fixture
 def cluster():

@@ -74,7 +74,7 @@ def test_each_kind_of_point_is_restored_at_a_higher_revision_and_nothing_is_dele
     assert files < set(backups.iterdir())
     output = capsys.readouterr()
     assert "A restore loses the 7 revisions up to" in output.out
-    assert "warning" not in output.err
+    assert re.findall("warning: ([^,]*)", output.err) == ["the revisions 8 to 10 have no recorded time"]
 
 
 def test_a_key_whose_lease_the_backup_has_forgotten_still_expires(backups, tmp_path):

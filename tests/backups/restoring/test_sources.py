@@ -240,6 +240,7 @@ def test_an_encrypted_file_may_have_any_name(site, tmp_path):
     site.write("ab")
     file = site.take(recipients=[secret.to_public()]).rename(tmp_path / "Friday, 1 May")
     assert "--identity" in site.run("prepare", "--from", file, status=1)
+    os.utime(file, (site.now, site.now))
     site.run("check", "--identity", key, source=file)
     assert ".db.age: 2 keys" in site.run("prepare", "--from", file, "--identity", key)
 

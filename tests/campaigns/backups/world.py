@@ -21,7 +21,7 @@ from dualmode.backups.format.segments import encode, parse_segment
 from dualmode.backups.locations import bucket
 from dualmode.backups.locations.addresses import open_location
 from dualmode.backups.locations.directory import Directory
-from dualmode.backups.planning import chains
+from dualmode.backups.planning import chains, retention
 from dualmode.backups.recording import continuous, recorder, spool, status, status_server
 from dualmode.backups.restoring import reader
 from dualmode.client.core.link import finish
@@ -90,6 +90,7 @@ class World:
         self.backed_up = []
         self._store = Store(replica=Store(), on_put=lambda name: None)
         self._replace_system(patch, directory)
+        patch.setattr(retention, "_MAX_RECENT_BACKUPS", seed // 2 % 2)  # so few that a short run prunes
         (directory / "backups").mkdir()
         self.location = open_location(str(directory / "backups") if seed % 2 else "s3://main")
         key, self.identity = pyrage.x25519.Identity.generate(), directory / "key"
