@@ -82,8 +82,9 @@ def test_the_pages_for_failed_members(reader):
 
 def restore_all(reader, choice=""):
     before = {
-        "1. Choose the point": f"dualmode backup take backups; choice=({choice})",
-        "2. Stop the members and the backup job": "lose m1",
+        "1. Choose the point": f"{runbooks(['backup'])['Taking backups']}backup_job=$!; choice=({choice})",
+        "3. Prepare the backup": "[ ! -e /proc/$backup_job ]; dualmode ctl put served meanwhile",
+        "4. Stop the members and move their data aside": "lose m1",
     }
     reader.follow("recover/everything-lost", before)
 

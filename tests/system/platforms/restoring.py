@@ -8,16 +8,17 @@ from tests.campaigns.runbooks.page import ROOT
 from tests.system.platforms.checks import etcdctl
 
 OCCASIONS = ("total-loss", "earlier-time", "snapshot-file")
-CONFIRMED = "The cluster has the state of"
+CONFIRMED = "The cluster was restored from"
 
 
-def steps(page):
-    """Return the blocks of a page's section "Restoring", as (the paragraph before it, unwrapped, its commands)."""
+def steps(page, is_running):
+    """Return the blocks of a page's section "Restoring", each as (the text that introduces it, its commands)."""
     text = (ROOT / "docs" / f"{page}.md").read_text(encoding="utf-8")
     section = text.partition("\n## Restoring\n")[2].partition("\n## ")[0]
     assert re.findall(r"^\*\*(\d)\. ", section, re.MULTILINE) == list("123456")
-    blocks = re.findall(r"((?:[^\n]+\n)*)\n```sh\n(.*?)^```", section, re.MULTILINE | re.DOTALL)
-    return [(" ".join(introduction.split()), commands) for introduction, commands in blocks]
+    blocks = re.findall(r"(.*?)^```sh\n(.*?)^```", section, re.MULTILINE | re.DOTALL)
+    blocks = [(" ".join(introduction.split()), commands) for introduction, commands in blocks]
+    return [block for block in blocks if is_running or "If the cluster still runs" not in block[0]]
 
 
 class Terminal:

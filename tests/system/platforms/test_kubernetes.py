@@ -229,10 +229,10 @@ def test_the_members_wait_after_quorum_loss_until_the_survivor_is_forced(release
     check_service(release.host, release.addresses())
 
 
-def restore(release, choice, has_bucket=True):
-    """Paste the manual's blocks, except those for the other kind of location."""
+def restore(release, choice, has_bucket=True, is_hourly=False):
+    """Paste the manual's blocks, except those for the other kind of location. Only an hourly job takes a backup."""
     terminal = Terminal(release.host, f"export {S3_ACCESS}; {choice}")
-    for introduction, commands in steps("kubernetes"):
+    for introduction, commands in steps("kubernetes", is_running=is_hourly):
         if not introduction.endswith("Without a bucket:" if has_bucket else "With a bucket:"):
             terminal.paste(commands.replace("s3://BUCKET/etcd", BUCKET))
     assert CONFIRMED in terminal.transcript
@@ -276,6 +276,15 @@ def test_a_cluster_without_data_restores_the_backup_of_its_job(release):
     release.wait()
     check_service(host, release.addresses())
     assert "Status: true" in release.ctl("auth status")
+
+
+@long_scenario
+@pytest.mark.usefixtures("backed_up")
+def test_the_restore_procedure_keeps_the_writes_since_the_last_hourly_backup(release):
+    revision = json.loads(release.ctl("put recent good -w json"))["header"]["revision"]
+    release.ctl("put recent mistake")
+    restore(release, f"choice=(--to {revision})", is_hourly=True)
+    assert release.ctl("get recent") == "recent\ngood"
 
 
 @pytest.fixture(scope="module")

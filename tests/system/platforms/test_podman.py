@@ -107,7 +107,7 @@ def test_the_restore_procedure(host):
             if occasion == "total-loss":
                 host.run("podman rm -af -t 0; podman volume rm dualmode_m{1,2,3}")
             terminal = Terminal(host, f"{CONTINUOUS}{variables}\n{choice}")
-            for introduction, commands in steps("containers"):
+            for introduction, commands in steps("containers", is_running=occasion != "total-loss"):
                 if occasion == "snapshot-file" or not introduction.endswith("Only for a snapshot file:"):
                     terminal.paste(commands)
             assert CONFIRMED in terminal.transcript

@@ -84,10 +84,10 @@ def test_the_manuals_cluster_is_secure_and_survives_an_upgrade_and_a_reboot(encl
     assert m1.run(f"cd {BACKUPS}; {AS_EXPORTER} find -type f -readable") == "./backup.prom"
 
 
-def restore(cluster, choice, others):
+def restore(cluster, choice, others, is_running=True):
     """Paste each block of the manual on the machines that it names."""
     terminals = {machine.name: Terminal(machine, choice) for machine in cluster}
-    for introduction, commands in steps("systemd"):
+    for introduction, commands in steps("systemd", is_running):
         where = introduction.rpartition(" On ")[2]
         for name, terminal in terminals.items():
             if name in where or where == "every machine:":
@@ -114,7 +114,7 @@ def test_the_restore_procedure(boot):
             machine.run("systemctl stop dualmode; rm -r /var/lib/dualmode/data")
         cluster[2] = boot("m3")
         cluster[2].run(install)
-        restore(cluster, choice, others="m2")
+        restore(cluster, choice, others="m2", is_running=False)
     with deployment.restored("earlier-time") as choice:
         restore(cluster, choice, others="m2 m3")
     with deployment.restored("snapshot-file") as choice:

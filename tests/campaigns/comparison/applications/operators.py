@@ -109,9 +109,11 @@ class Operator:
     async def restore(self, choice: str = "") -> None:
         """Follow the restore procedure for an unattended cluster whose members are down. `choice` has its flags."""
         page = "recover/everything-lost"
-        if "## The procedure" in (self._program.source / "docs" / f"{page}.md").read_text(encoding="utf-8"):
-            steps = ("1. Choose", "3. Move", "4. Prepare", "5. Start", "6. Check")
-            await self.follow(page, *steps, replaced={CHOICE: choice})
+        text = (self._program.source / "docs" / f"{page}.md").read_text(encoding="utf-8")
+        if "## The procedure" in text:
+            middle = ("3. Move", "4. Prepare") if "3. Move" in text else ("3. Prepare", "4. Stop")  # 0.6.0, or later
+            replaced = {CHOICE: choice, "dualmode backup take backups\n": ""}
+            await self.follow(page, "1. Choose", *middle, "5. Start", "6. Check", replaced=replaced)
         else:  # Up to 0.5.0, nothing is prepared, and the members take the candidate.
             flags = f"--cluster-forbid-empty {choice.replace('--candidate', '--restore-candidate')}"
             await self.follow(page, "2. Stop all", "3. Start all", replaced={"--cluster-forbid-empty": flags})

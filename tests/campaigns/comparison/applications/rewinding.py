@@ -145,7 +145,7 @@ async def namespace_deleted(scene: Scene) -> None:
         await operator.restore(choice)
     else:
         if choice:
-            await operator.follow("recover/everything-lost", "3. Move")
+            await operator.follow("recover/everything-lost", "4. Stop")
         await operator.follow("backup", "Restoring a cluster", replaced={CHOICE: choice})
     await scene.judge()
     await site.retried("the namespace is not back", shop.check_is_back)
