@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 import os
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from itertools import chain, islice
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -103,9 +103,12 @@ class KeyCounts(NamedTuple):
     with_unknown_ttl: int
 
 
-def write_folded(folded: Folded, target: Path, progress: Progress) -> KeyCounts:
+def write_folded(
+    folded: Folded, target: Path, progress: Progress, check_space: Callable[[int], None] | None = None
+) -> KeyCounts:
     """Write a snapshot that is compacted at its revision, and count its keys. Raises OSError.
 
+    `check_space` receives the size in bytes of the rows that are about to be written, and can raise to prevent that.
     Alarms are left out, because they are about members that no longer exist.
     """
     base, rows, revision = folded.base, folded.rows, folded.revision
@@ -119,6 +122,8 @@ def write_folded(folded: Folded, target: Path, progress: Progress) -> KeyCounts:
             with writer.bucket(name) as bucket:
                 if name == b"key":
                     while chunk := list(islice(rows, _CHUNK_ROWS)):
+                        if check_space:
+                            check_space(sum(len(value) for _, value in chunk))
                         bucket.put_all(chunk)
                         used.update(lease_of(value) for _, value in chunk)
                         keys += len(chunk)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
@@ -190,12 +190,14 @@ class Past:
         """Return the rows of the keys that exist in `state`, oldest first."""
         return self._replay_of(state).rows(self.snapshot(state.entry.backup))
 
-    def write(self, state: PastState, revision: int, target: Path, progress: Progress | None = None) -> KeyCounts:
-        """Write `state` as a snapshot at `revision`, its own or a higher one, and count its keys."""
+    def write(
+        self, state: PastState, revision: int, target: Path, check_space: Callable[[int], None] | None = None
+    ) -> KeyCounts:
+        """Write `state` as a snapshot at `revision`, its own or a higher one, as `write_folded` does."""
         base, is_whole = self.snapshot(state.entry.backup), state.revision == state.entry.record.revision
         ttls = self._replay_of(state).ttls
         folded = Folded(base, self.rows(state), ttls, is_whole, revision, revision > state.revision)
-        return write_folded(folded, target, progress or self.progress)
+        return write_folded(folded, target, self.progress, check_space)
 
     @contextmanager
     def file(self, state: PastState) -> Iterator[Path]:

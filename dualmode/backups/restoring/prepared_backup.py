@@ -12,6 +12,7 @@ import secrets
 import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -105,13 +106,9 @@ def _written(
             beside = stack.enter_context(scratch_in(directory))
         # If backups are encrypted, plaintext must never be written to their directory, even temporarily.
         plain = stack.enter_context(private_scratch()) if recipients else beside
-
-        def progress(stage: str, count: int) -> None:
-            require_space(plain, 0, reserve_bytes)  # The file's size is not known in advance.
-            past.progress(stage, count)
-
+        check_space = partial(require_space, plain, reserve_bytes=reserve_bytes)
         with _writing_to(plain):
-            keys = past.write(state, revision, file := plain / "snapshot", progress)
+            keys = past.write(state, revision, file := plain / "snapshot", check_space)
         verify_snapshot(file, past.progress)
         lineage = read_lineage(file, (), past.progress)
         require_space(beside, file.stat().st_size if recipients else 0, reserve_bytes)

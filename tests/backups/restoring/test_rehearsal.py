@@ -54,6 +54,7 @@ def test_it_leaves_a_running_member_its_space(site, monkeypatch):
     site.take()
     monkeypatch.setattr(platform, "disk_status", lambda _: os.statvfs_result((1, 1, 10**9, 0, 10**7, 0, 0, 0, 0, 255)))
     assert "--reserve-bytes" in site.run("prepare", "--dry-run", status=1)
+    site.run("prepare", "--dry-run", f"--reserve-bytes={10**7 - 1}", status=1)  # The unwritten rows count.
     site.run("prepare", "--dry-run", "--reserve-bytes=0")
     site.run("prepare", "--reserve-bytes=20000000", status=1)
     site.run("prepare")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import os
 import random
 import secrets
@@ -159,6 +160,9 @@ class World:
             self.counts["lags logged"] += 1
         if "a chain has ended" in text:
             self.counts["broken chains"] += 1
+
+    def fileno(self):
+        raise io.UnsupportedOperation
 
     def flush(self):
         """Do nothing: `write` has no buffer."""
