@@ -97,7 +97,7 @@ class MemberServer:
     ) -> None:
         """`peers` is the transport to the other members. Without it, the member has no peers.
 
-        `polling` is the poller of the listeners, which also reports the ends of disk syncs.
+        `polling` is the poller of the listeners, which also serves disk syncs and forwarded keep-alives.
         """
         self.settings = settings
         self.peers = peers or NoPeers()
@@ -105,6 +105,7 @@ class MemberServer:
         self.opened = opened
         self._epoch = epoch
         self.flusher = flusher
+        self._polling = polling or Polling(flusher)
         self.store = opened.store
         self.headers = ResponseHeaders(opened.cluster_id, opened.member_id)
         self.request_ids = RequestIds(opened.member_id, int(self.environment.unix_seconds() * 1000))
@@ -114,7 +115,7 @@ class MemberServer:
         #: leader may still replace the store, because it cannot wait that long.
         self.store_guard = trio.Lock()
         self.wal_sync_seconds = Histogram(exponential_buckets(0.001, 2, 14))
-        self.disk_sync = self.environment.make_disk_sync(self.wal_sync_seconds.observe, polling or Polling(flusher))
+        self.disk_sync = self.environment.make_disk_sync(self.wal_sync_seconds.observe, self._polling)
 
         # Each step uses the components of the earlier ones.
         self._load_state(watch_bounds)
@@ -328,6 +329,7 @@ class MemberServer:
             leader,
             self._keep_alive_streams,
             flusher=self.flusher,
+            polling=self._polling,
             scheduler=self.step_scheduler,
             propose=self.prechecks.propose,
             header_field=lambda: self.headers.field(self.store.revision),

@@ -22,6 +22,7 @@ from dualmode.peer.identity_headers import CLUSTER, parse_id
 from dualmode.peer.interface import KvHash
 from dualmode.peer.member import Member
 from dualmode.peer.member_state import DIGEST_PATH, STATE_PATH, WATCHES_PATH, ClientWatches, MemberState
+from dualmode.peer.renewal_lane import RenewalLane
 from dualmode.runtime.frozen import frozen
 from dualmode.runtime.lazy_imports import lazily
 
@@ -111,22 +112,20 @@ class PeerClient:
         response = await self._call("GET", url, "/downgrade/enabled")
         return response.status_code == 200 and response.text.strip() == "true"
 
-    async def keep_alive(self, url: str, lease_ids: list[int]) -> list[int]:
-        """Renew leases at the leader and return a result for each (see `renewal_batches`).
+    async def keep_alive(self, url: str, lane: RenewalLane) -> None:
+        """Complete the lane's batch at the leader. With a dualmode leader, the call stays to complete the later ones.
 
-        The caller limits the size of a batch, the number of concurrent calls and their duration.
+        The caller limits the size of a batch, the number of concurrent calls and the duration of each batch.
         """
         if url != self._unbatched_url or trio.current_time() >= self._unbatched_until:
-            response = await self._lease_connections.request(
-                b"POST", url, renewal_batches.PATH, renewal_batches.encode(lease_ids)
-            )
-            if response.status_code != 404:
-                results = renewal_batches.decode(response.content) if response.status_code == 200 else None
-                if results is None or len(results) != len(lease_ids):
-                    raise _lease_error(url, response)
-                return results
+            refusal = await self._lease_connections.renew_batches(url, lane)
+            if refusal is None:
+                return
+            if refusal.status_code != 404:
+                raise _lease_error(url, refusal)
             self._unbatched_url, self._unbatched_until = url, trio.current_time() + UNBATCHED_SECONDS
-        return await self._keep_alive_each(url, lease_ids)
+        if lane.lease_ids:
+            lane.complete(await self._keep_alive_each(url, lane.lease_ids))
 
     async def _keep_alive_each(self, url: str, lease_ids: list[int]) -> list[int]:
         """Renew leases with one request each, on several connections, for a leader that does not accept batches."""

@@ -19,6 +19,7 @@ from dualmode.peer.client import PeerClient
 from dualmode.peer.interface import KvHash
 from dualmode.peer.member import Member
 from tests.peer.fakes import CLUSTER, PeerNode, running_peer
+from tests.peer.lanes import renew
 
 
 @pytest.fixture
@@ -33,7 +34,7 @@ async def test_successful_responses_are_decoded(node: PeerNode) -> None:
     assert await client.members(url) == (CLUSTER, node.service.members())
     assert (await client.version(url))["etcdcluster"] == "3.6.0"
     assert await client.is_downgrade_enabled(url)
-    assert await client.keep_alive(url, [5]) == [60]
+    assert await renew(client, url, [5]) == [60]
     response = await client.time_to_live(url, 5, True)
     assert (response.ID, response.TTL, response.grantedTTL, list(response.keys)) == (5, 9, 60, [b"k"])
     assert await client.hash_kv(url, 3, CLUSTER) == KvHash(9, 0xFFFFFFFF, -1, 3)
@@ -89,7 +90,7 @@ async def errors_of_every_call(url: str) -> list[str]:
     calls: list[Callable[[], Awaitable[object]]] = [
         lambda: client.members(url),
         lambda: client.version(url),
-        lambda: client.keep_alive(url, [5]),
+        lambda: renew(client, url, [5]),
         lambda: client.time_to_live(url, 5, False),
         lambda: client.hash_kv(url, 3, CLUSTER),
         lambda: client.promote(url, 7),

@@ -19,6 +19,7 @@ from dualmode.peer.renewal_batches import MAX_LEASES, NOT_FOUND, RETRY
 from tests.harness.grpc_client import connect
 from tests.harness.servers import start_etcd
 from tests.peer.fakes import running_peer
+from tests.peer.lanes import lane_to, renew
 
 
 class EtcdLeader:
@@ -68,9 +69,18 @@ class EtcdLeader:
         return (400, b"not a primary lessor\n") if lease_id == 6 else (404, b"lease not found\n")
 
 
+class BatchLeader(EtcdLeader):
+    """A leader that accepts batches, and gives each lease its ID as the TTL."""
+
+    def _respond(self, path: bytes, body: bytes) -> tuple[int, bytes]:
+        return 200, body
+
+
 @contextlib.asynccontextmanager
-async def etcd_leader(requests_per_connection: int = 10_000) -> AsyncIterator[tuple[EtcdLeader, PeerClient]]:
-    leader, client = EtcdLeader(requests_per_connection), PeerClient(None)
+async def etcd_leader(
+    requests_per_connection: int = 10_000, kind: type[EtcdLeader] = EtcdLeader
+) -> AsyncIterator[tuple[EtcdLeader, PeerClient]]:
+    leader, client = kind(requests_per_connection), PeerClient(None)
     [listener] = await trio.open_tcp_listeners(0, host="127.0.0.1")
     leader.url = f"http://127.0.0.1:{listener.socket.getsockname()[1]}"
     async with trio.open_nursery() as nursery:
@@ -84,11 +94,11 @@ async def test_a_dualmode_leader_renews_a_whole_batch(tmp_path: Path) -> None:
     """The fake leader renews lease 5 for 60 s, asks for a retry of lease 6 and knows no other lease."""
     async with running_peer(0xA, tmp_path) as node:
         client = PeerClient(None)
-        assert await client.keep_alive(node.url, [5, 6, -1, 2**63 - 1]) == [60, RETRY, NOT_FOUND, NOT_FOUND]
-        assert await client.keep_alive(node.url, [5] * MAX_LEASES) == [60] * MAX_LEASES
+        assert await renew(client, node.url, [5, 6, -1, 2**63 - 1]) == [60, RETRY, NOT_FOUND, NOT_FOUND]
+        assert await renew(client, node.url, [5] * MAX_LEASES) == [60] * MAX_LEASES
         node.service.refusal = errors.NOT_LEADER
         with pytest.raises(PeerError, match="not a primary lessor"):
-            await client.keep_alive(node.url, [5])
+            await renew(client, node.url, [5])
         node.service.refusal = errors.LEASE_NOT_FOUND
         with pytest.raises(RpcError) as caught:
             await client.time_to_live(node.url, 7, False)
@@ -103,11 +113,11 @@ async def test_an_etcd_leader_gets_single_requests_on_a_limited_number_of_connec
     The fake leader renews lease 5 (1,000 keys) for 60 s, refuses lease 6 and knows no other lease.
     """
     async with etcd_leader() as (leader, client):
-        assert await client.keep_alive(leader.url, [5, 6, 7]) == [60, RETRY, NOT_FOUND]
+        assert await renew(client, leader.url, [5, 6, 7]) == [60, RETRY, NOT_FOUND]
         assert len((await client.time_to_live(leader.url, 5, True)).keys) == 1000
 
         async def renew_many() -> None:
-            assert await client.keep_alive(leader.url, [7, 5] * 40) == [NOT_FOUND, 60] * 40
+            assert await renew(client, leader.url, [7, 5] * 40) == [NOT_FOUND, 60] * 40
 
         async with trio.open_nursery() as nursery:
             for _ in range(3):
@@ -117,23 +127,66 @@ async def test_an_etcd_leader_gets_single_requests_on_a_limited_number_of_connec
         assert leader.paths.count(b"/dualmode/leases") == 1
 
 
+async def test_later_batches_do_not_wake_the_task_of_their_lane() -> None:
+    steps = []
+
+    class Steps(trio.abc.Instrument):
+        def before_task_step(self, task) -> None:
+            steps.append(task.name)
+
+    async with etcd_leader(kind=BatchLeader) as (leader, client), lane_to(client, leader.url) as send:
+        assert await send([1]) == [1]
+        trio.lowlevel.add_instrument(Steps())
+        assert [await send([2, 3]), await send([4])] == [[2, 3], [4]]
+        assert steps
+        assert "lane" not in steps
+
+
+@pytest.mark.parametrize("is_noticed_while_idle", [False, True])
+async def test_a_lane_replaces_a_connection_that_the_leader_closes(is_noticed_while_idle: bool) -> None:
+    async with etcd_leader(2, BatchLeader) as (leader, client), lane_to(client, leader.url) as send:
+        for lease_id in range(1, 7):
+            assert await send([lease_id]) == [lease_id]
+            if is_noticed_while_idle:
+                await trio.testing.wait_all_tasks_blocked()
+        assert leader.connections == 3
+
+
+async def test_a_lane_reconnects_when_the_certificates_change(monkeypatch) -> None:
+    async with etcd_leader(kind=BatchLeader) as (leader, client), lane_to(client, leader.url) as send:
+        await send([1])
+        monkeypatch.setattr(client._lease_connections, "_key_of", lambda url: (url, "a new TLS context"))
+        assert (await send([2]), leader.connections) == ([2], 2)
+
+
+async def test_a_lanes_timeout_applies_to_each_batch_and_a_late_response_is_discarded(mock_clock) -> None:
+    async with etcd_leader(kind=BatchLeader) as (leader, client), lane_to(client, leader.url, 5) as send:
+        await send([1])
+        mock_clock.jump(60)
+        await trio.testing.wait_all_tasks_blocked()
+        assert (await send([2]), leader.connections) == ([2], 1)
+        late = send([3])
+        mock_clock.jump(5)
+        assert [await late, await send([4])] == ["timeout", [4]]
+
+
 async def test_a_connection_that_the_leader_has_closed_is_replaced() -> None:
     """The first call takes two requests, because it tries the batch endpoint first. Three calls make four requests."""
     async with etcd_leader(requests_per_connection=2) as (leader, client):
         for _ in range(3):
-            assert await client.keep_alive(leader.url, [5]) == [60]
+            assert await renew(client, leader.url, [5]) == [60]
         assert leader.connections == 2
 
 
 async def test_the_responses_to_a_cancelled_call_are_not_given_to_the_next_one() -> None:
     """Calls reuse a connection. The last one must get lease 5's new TTL of 60 s, not the abandoned response."""
     async with etcd_leader() as (leader, client):
-        assert await client.keep_alive(leader.url, [5]) == [60]
+        assert await renew(client, leader.url, [5]) == [60]
         with trio.CancelScope() as scope:
             scope.cancel()
             # The request is written before the call's first checkpoint, so the leader still responds to it.
             await client.time_to_live(leader.url, 5, True)
-        assert await client.keep_alive(leader.url, [5]) == [60]
+        assert await renew(client, leader.url, [5]) == [60]
 
 
 @pytest.mark.slow
@@ -143,6 +196,6 @@ async def test_a_real_etcd_leader_renews_a_full_batch(tmp_path: Path) -> None:
         grpc.LeaseGrant(ID=5, TTL=600)
         url, client = grpc.MemberList().members[0].peerURLs[0], PeerClient(None)
         with trio.fail_after(30):
-            assert await client.keep_alive(url, [5, 6] * (MAX_LEASES // 2)) == [600, NOT_FOUND] * (MAX_LEASES // 2)
+            assert await renew(client, url, [5, 6] * (MAX_LEASES // 2)) == [600, NOT_FOUND] * (MAX_LEASES // 2)
             assert (await client.time_to_live(url, 5, False)).grantedTTL == 600
         await client.close()

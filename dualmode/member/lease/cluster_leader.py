@@ -11,6 +11,7 @@ from dualmode import errors, limits
 from dualmode.api import etcdserverpb
 from dualmode.errors import PeerError
 from dualmode.member.replica.replica import Replica
+from dualmode.peer.renewal_lane import RenewalLane
 from dualmode.runtime import log
 
 _log: Final = log.get("lease", __name__)
@@ -19,7 +20,7 @@ _log: Final = log.get("lease", __name__)
 class LeaseClient(Protocol):
     """The lease calls of `peer.client.PeerClient`."""
 
-    async def keep_alive(self, url: str, lease_ids: list[int]) -> list[int]: ...
+    async def keep_alive(self, url: str, lane: RenewalLane) -> None: ...
 
     async def time_to_live(self, url: str, lease_id: int, with_keys: bool) -> etcdserverpb.LeaseTimeToLiveResponse: ...
 
@@ -80,24 +81,25 @@ class ClusterLeader:
         valid_seconds = 0.0 if self._replica.may_have_etcd_peers else self._confirmed_seconds
         self._confirmed_until, self._confirmed_term = requested_at + valid_seconds, term
 
-    async def keep_alive(self, lease_ids: list[int]) -> list[int]:
-        results: list[int] = await self._forward(lambda url: self._client.keep_alive(url, lease_ids))
-        return results
+    async def keep_alive(self, lane: RenewalLane) -> None:
+        await self._forward(lambda url: self._client.keep_alive(url, lane), lane.attempt)
 
     async def time_to_live(self, lease_id: int, with_keys: bool) -> etcdserverpb.LeaseTimeToLiveResponse:
         response: etcdserverpb.LeaseTimeToLiveResponse = await self._forward(
-            lambda url: self._client.time_to_live(url, lease_id, with_keys)
+            lambda url: self._client.time_to_live(url, lease_id, with_keys), trio.move_on_after
         )
         return response
 
-    async def _forward(self, call: Callable[[str], Awaitable[Any]]) -> Any:
+    async def _forward(
+        self, call: Callable[[str], Awaitable[Any]], timeout: Callable[[float], trio.CancelScope]
+    ) -> Any:
         """Try each peer URL of the leader once. Raises NO_LEADER if none responds."""
         leader = self._replica.node.leader
         member = None if leader == self._replica.node.id else self._replica.applier.membership.get(leader)
         urls = () if member is None else member.peer_urls
         for url in urls:
             # The URLs share the time, so that one that drops packets cannot use up the request timeout.
-            scope = trio.move_on_after(limits.PEER_CALL_SECONDS / len(urls))
+            scope = timeout(limits.PEER_CALL_SECONDS / len(urls))
             self._calls.add(scope)
             try:
                 with scope:

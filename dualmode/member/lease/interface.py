@@ -9,6 +9,7 @@ from dualmode.api import etcdserverpb
 from dualmode.member.state.auth.caller import ANONYMOUS, Caller
 from dualmode.member.state.auth.user_permissions import KeySet
 from dualmode.member.state.requests import Request
+from dualmode.peer.renewal_lane import RenewalLane
 from dualmode.rpc.calls import Reply, ServerStream, UnaryCall
 from dualmode.runtime.fair_queue import Party
 
@@ -51,8 +52,8 @@ class Leader(Protocol):
     async def confirm_term(self) -> None:
         """Confirm this member's leadership like `confirm`, but without waiting for its disk to apply entries."""
 
-    async def keep_alive(self, lease_ids: list[int]) -> list[int]:
-        """Renew leases on the remote leader and return a result for each (see `peer.renewal_batches`)."""
+    async def keep_alive(self, lane: RenewalLane) -> None:
+        """Complete the lane's batch at the remote leader, and its later ones while a connection stays attached."""
 
     async def time_to_live(self, lease_id: int, with_keys: bool) -> etcdserverpb.LeaseTimeToLiveResponse:
         """Query the remote leader for a lease's remaining TTL. Raises LEASE_NOT_FOUND if there is no such lease."""

@@ -1,9 +1,9 @@
 """Keep-alives that cannot be served immediately: one queue for the member, and the response order of each stream.
 
 A follower must ask the leader, and a leader must sometimes confirm its leadership first. In both cases the keep-alives
-of all streams are queued here and renewed in batches by a few tasks. A batch holds whatever has accumulated when a task
-becomes free, so batching adds no delay. Renewing is idempotent, so a failed batch is retried until its requests time
-out, and clients do not notice a leader change.
+of all streams are queued here and renewed in batches on a few lanes (`peer.renewal_lane`). A batch holds
+whatever has accumulated when a round of reads ends and a lane is idle, so batching adds no delay. Renewing is
+idempotent, so a failed batch is retried until its requests time out, and clients do not notice a leader change.
 
 Retries form batches of their own and take turns with new keep-alives. The leader waits for its disk only for a batch in
 which no lease can be renewed without it, so a lease that it does not know yet delays no other.
@@ -13,15 +13,18 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Final
 
 import trio
 
 from dualmode import limits
 from dualmode.edge.flusher import Flusher
+from dualmode.edge.polling import Polling
 from dualmode.errors import RpcError
 from dualmode.member.lease.keep_alive_responses import KeepAliveResponse
 from dualmode.peer.renewal_batches import MAX_LEASES, RETRY
+from dualmode.peer.renewal_lane import RenewalLane
 from dualmode.rpc.calls import ServerStream
 from dualmode.runtime.waking import Signal, WakeUp
 
@@ -54,15 +57,16 @@ class Renewal:
 class RenewalQueue:
     """The member's unfinished renewals.
 
-    `renew` takes lease IDs and returns a result for each (see `peer.renewal_batches`), or raises `RpcError`.
+    `renew` completes the batches of a lane. If it returns or raises `RpcError` during a batch, that is retried.
     `timeout_error` returns the error for a renewal that has timed out.
     """
 
     def __init__(
         self,
-        renew: Callable[[list[int]], Awaitable[list[int]]],
+        renew: Callable[[RenewalLane], Awaitable[None]],
         timeout_error: Callable[[], RpcError],
         flusher: Flusher,
+        polling: Polling,
         timeout_seconds: float,
         max_renewals: int = MEMBER_RENEWALS,
     ) -> None:
@@ -79,13 +83,16 @@ class RenewalQueue:
         self._retries: deque[Renewal] = deque()
         #: Whether the last batch consisted of retries.
         self._was_retry = False
-        self._idle_tasks = trio.lowlevel.ParkingLot()
         self._finished = Signal()
+        self._can_dispatch = WakeUp()
+        #: The batch of each busy lane.
+        self._batches: dict[RenewalLane, list[Renewal]] = {}
+        self._lanes = [RenewalLane(polling, self._on_results) for _ in range(CONCURRENT_BATCHES)]
 
     def add(self, renewal: Renewal) -> None:
         """Queue a renewal. The caller has checked `capacity`."""
         if not self._waiting:
-            self._idle_tasks.unpark()
+            self._dispatch_soon()
         self._waiting.append(renewal)
         self.capacity -= 1
 
@@ -97,27 +104,37 @@ class RenewalQueue:
     async def run(self) -> None:
         """Renew batches until cancelled."""
         async with trio.open_nursery() as nursery:
-            for _ in range(CONCURRENT_BATCHES):
-                nursery.start_soon(self._work)
+            for lane in self._lanes:
+                nursery.start_soon(self._work, lane)
             nursery.start_soon(self._schedule_retries)
+            while True:
+                await self._can_dispatch.wait()
+                self._dispatch()
 
-    async def _work(self) -> None:
-        while True:
-            while not self._waiting and not self._retries:
-                await self._idle_tasks.park()
+    def _dispatch_soon(self) -> None:
+        if not self._flusher.read_rounds.call_at_end(self._dispatch):
+            self._can_dispatch.set()
+
+    def _dispatch(self) -> None:
+        """Load the idle lanes in order, so that few of them need a connection."""
+        for lane in self._lanes:
+            if not self._waiting and not self._retries:
+                return
+            if lane in self._batches:
+                continue
             is_retry = bool(self._retries) and not (self._was_retry and self._waiting)
             self._was_retry = is_retry
             queue = self._retries if is_retry else self._waiting
-            batch = [queue.popleft() for _ in range(min(len(queue), MAX_LEASES))]
-            if self._waiting or self._retries:
-                self._idle_tasks.unpark()
-            await self._attempt(batch)
-            unfinished = self._finish(batch)
-            if unfinished:
-                self._failed += unfinished
-                self._has_failed.set()
-            if self._waiting or self._retries:
-                await trio.lowlevel.checkpoint()  # a leader renews without yielding
+            batch = self._batches[lane] = [queue.popleft() for _ in range(min(len(queue), MAX_LEASES))]
+            lane.load([renewal.response.lease_id for renewal in batch], min([renewal.deadline for renewal in batch]))
+
+    async def _work(self, lane: RenewalLane) -> None:
+        while True:
+            await lane.wait_for_batch()
+            with suppress(RpcError):
+                await self._renew(lane)
+            if lane.lease_ids:
+                lane.complete([RETRY] * len(lane.lease_ids))
 
     async def _schedule_retries(self) -> None:
         while True:
@@ -125,16 +142,18 @@ class RenewalQueue:
             failed, self._failed = self._failed, []
             await trio.sleep(limits.LEADER_RETRY_SECONDS)
             self._retries.extend(failed)
-            self._idle_tasks.unpark()
+            self._dispatch_soon()
 
-    async def _attempt(self, batch: list[Renewal]) -> None:
-        with trio.move_on_at(min([renewal.deadline for renewal in batch])):
-            try:
-                results = await self._renew([renewal.response.lease_id for renewal in batch])
-            except RpcError:
-                return
-            for position, renewal in enumerate(batch):
-                renewal.ttl_seconds = results[position]
+    def _on_results(self, lane: RenewalLane, results: list[int]) -> None:
+        batch = self._batches.pop(lane)
+        for position, renewal in enumerate(batch):
+            renewal.ttl_seconds = results[position]
+        unfinished = self._finish(batch)
+        if unfinished:
+            self._failed += unfinished
+            self._has_failed.set()
+        if self._waiting or self._retries:
+            self._dispatch_soon()
 
     def _finish(self, batch: list[Renewal]) -> list[Renewal]:
         """Send the responses that are ready and return the renewals to retry."""

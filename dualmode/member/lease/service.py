@@ -16,6 +16,7 @@ import trio
 from dualmode import errors, limits
 from dualmode.api import etcdserverpb
 from dualmode.edge.flusher import Flusher
+from dualmode.edge.polling import Polling
 from dualmode.errors import RpcError, copy_of
 from dualmode.member.auth.call_access import Access
 from dualmode.member.lease import listing
@@ -33,6 +34,7 @@ from dualmode.member.lease.renewals import (
 from dualmode.member.replica.leader_streams import LeaderStreams
 from dualmode.member.state.auth.caller import ANONYMOUS
 from dualmode.peer.renewal_batches import NOT_FOUND, RETRY
+from dualmode.peer.renewal_lane import RenewalLane
 from dualmode.rpc.calls import Kind, Method, ServerStream, UnaryCall
 from dualmode.rpc.decode import decode
 from dualmode.rpc.local_calls import AwaitableReply
@@ -83,6 +85,7 @@ class LeaseService:
         leader_streams: LeaderStreams,
         *,
         flusher: Flusher,
+        polling: Polling,
         scheduler: StepScheduler,
         propose: ProposeFor,
         header_field: Callable[[], bytes],
@@ -108,7 +111,7 @@ class LeaseService:
         self._guard: Access | Guard = guard or NoGuard()
         self._responses = KeepAliveResponses()
         self._renewals = RenewalQueue(
-            self._renew, self._timeout_error, flusher, request_timeout_seconds, max_member_renewals
+            self._renew, self._timeout_error, flusher, polling, request_timeout_seconds, max_member_renewals
         )
         self._max_stream_renewals = max_stream_renewals
         self._batches_waiting_for_log = 0
@@ -220,10 +223,12 @@ class LeaseService:
             self._guard.check_renewal(stream, lease_id)
             lease.renewable_by = identity
 
-    async def _renew(self, lease_ids: list[int]) -> list[int]:
+    async def _renew(self, lane: RenewalLane) -> None:
         if self._lessor.is_primary:
-            return await self.renew_as_leader(lease_ids)
-        return await self._leader.keep_alive(lease_ids)
+            with lane.attempt(self._request_timeout_seconds):
+                lane.complete(await self.renew_as_leader(lane.lease_ids))
+        else:
+            await self._leader.keep_alive(lane)
 
     def renew_immediately(self, lease_ids: list[int]) -> list[int] | None:
         """Renew leases as a confirmed leader and return their TTLs, or return None if any needs `renew_as_leader`."""

@@ -357,14 +357,14 @@ class SimulatedPeerClient:
         """See PeerClient."""
         return bool(await self._request(url, lambda peer_service: _immediately(peer_service.is_downgrade_enabled())))
 
-    async def keep_alive(self, url: str, lease_ids: list[int]) -> list[int]:
+    async def keep_alive(self, url: str, lane: Any) -> None:
         """See PeerClient."""
+        lease_ids = lane.lease_ids
 
         async def renew(peer_service: Any) -> Any:
             return peer_service.renew_immediately(lease_ids) or await peer_service.keep_alive(lease_ids)
 
-        results: list[int] = await self._request(url, renew)
-        return results
+        lane.complete(await self._request(url, renew))
 
     async def time_to_live(self, url: str, lease_id: int, with_keys: bool) -> pb.LeaseTimeToLiveResponse:
         """See PeerClient."""

@@ -44,7 +44,7 @@ LASTING: Final = {
         _Score""",
     "listeners, and connections to other servers": """
         Admission ConnectionPool._used PeerConnections PeerTransport._probes PeerTransport._readers PeerTransport.peers
-        Polling RemotePeer Server Serving Streams.sinks _IdleConnections""",
+        Polling RemotePeer Server Serving Streams.sinks _IdleConnections ClusterLeader._calls""",
 }
 _LASTING_NAMES: Final = frozenset(" ".join(LASTING.values()).split())
 

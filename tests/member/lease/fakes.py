@@ -12,6 +12,7 @@ import trio
 from dualmode import errors
 from dualmode.api import etcdserverpb
 from dualmode.edge.flusher import Flusher
+from dualmode.edge.polling import Polling
 from dualmode.errors import RpcError
 from dualmode.member.lease.lessor import AppliedLeases, Lessor
 from dualmode.member.lease.service import LeaseService
@@ -20,6 +21,7 @@ from dualmode.member.state import requests
 from dualmode.member.state.auth.caller import ANONYMOUS, Caller
 from dualmode.member.state.headers import ResponseHeaders
 from dualmode.member.state.leases import apply_checkpoint, apply_grant, apply_revoke
+from dualmode.peer.renewal_lane import RenewalLane
 from dualmode.rpc.calls import Reply
 from dualmode.rpc.grpc.framing import unframed
 from dualmode.rpc.step_scheduler import StepScheduler
@@ -165,7 +167,11 @@ class FakeLeader:
     async def confirm_term(self) -> None:
         await self.confirm()
 
-    async def keep_alive(self, lease_ids: list[int]) -> list[int]:
+    async def keep_alive(self, lane: RenewalLane) -> None:
+        with lane.attempt(1000.0):
+            lane.complete(await self.renew(lane.lease_ids))
+
+    async def renew(self, lease_ids: list[int]) -> list[int]:
         self.batches.append(lease_ids)
         await trio.sleep(self.delay_seconds)
         if not isinstance(self.keep_alive_result, int):
@@ -200,6 +206,7 @@ class LeaseHarness:
             self.leader,
             self.leader_streams,
             flusher=Flusher(),
+            polling=Polling(Flusher()),
             scheduler=StepScheduler(),
             propose=self.propose,
             header_field=self.header_field,

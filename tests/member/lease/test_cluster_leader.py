@@ -16,6 +16,7 @@ from dualmode.config.settings import AuthSettings
 from dualmode.errors import RpcError
 from dualmode.member.lease.cluster_leader import ClusterLeader
 from dualmode.member.server import MemberServer
+from dualmode.peer.renewal_lane import RenewalLane
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.rpc.metadata import CallMetadata
 from tests.member.cluster.group import InMemoryPeers, running_group, until
@@ -32,7 +33,7 @@ async def test_a_call_to_a_frozen_leader_is_abandoned_when_another_is_elected(
     async with running_group(tmp_path) as group:
         leader, follower, urls = await group.leader(), await group.follower(), list[str]()
 
-        async def freeze(url: str, lease_ids: list[int]) -> None:
+        async def freeze(url: str, lane: RenewalLane) -> None:
             urls.append(url)
             group.isolate(leader)
             await trio.sleep_forever()
@@ -40,7 +41,7 @@ async def test_a_call_to_a_frozen_leader_is_abandoned_when_another_is_elected(
         client: Any = SimpleNamespace(keep_alive=freeze)
         for member in (leader, follower):  # the leader does not call itself
             with trio.fail_after(60), pytest.raises(RpcError) as caught:
-                await ClusterLeader(member.replica, client, 0.5).keep_alive([5])
+                await ClusterLeader(member.replica, client, 0.5).keep_alive(RenewalLane(member._polling, print))
             assert caught.value == errors.NO_LEADER
         assert urls == [f"http://{group.name_of(leader)}:2380"]
 

@@ -199,7 +199,7 @@ def leader_with_a_slow_disk(is_confirmed: bool) -> tuple[LeaseHarness, LeaseHarn
     leader.lessor.grant(1, 60, 0.0)
     leader.leader.is_caught_up, leader.leader.is_confirmed = False, is_confirmed
     leader.leader.confirm, leader.leader.confirm_term = trio.sleep_forever, trio.lowlevel.checkpoint
-    follower.leader.keep_alive = leader.service.renew_as_leader
+    follower.leader.renew = leader.service.renew_as_leader
     return leader, follower
 
 
