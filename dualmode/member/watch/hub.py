@@ -105,7 +105,7 @@ class WatchHub:
     @property
     def pending_events(self) -> int:
         """The number of events in the streams' send buffers, estimated from the average size of an event."""
-        unsent_bytes = sum([stream.stream.unsent_bytes for stream in self._streams])
+        unsent_bytes = sum([stream.transport.unsent_bytes for stream in self._streams])
         return round(unsent_bytes * self.events / max(self._delivery.sent_bytes, 1))
 
     def open_streams(self) -> list[WatchStream]:
@@ -166,7 +166,7 @@ class WatchHub:
             self._forget(watcher)
 
     def _end_stream(self, stream: WatchStream, error: RpcError) -> None:
-        stream.stream.end(error)
+        stream.transport.end(error)
         self.close_stream(stream)
 
     def drained(self, stream: WatchStream) -> None:

@@ -13,9 +13,10 @@ from collections.abc import Callable, Iterable
 from typing import Final
 
 from dualmode.errors import Code, RpcError
-from dualmode.member.watch.backlog import Backlog, PartialResponse, Transfer
+from dualmode.member.watch.backlog import Backlog
 from dualmode.member.watch.delivery import Delivery
 from dualmode.member.watch.large_revision import Chunk, ChunkCache, LargeRevision, RevisionReader
+from dualmode.member.watch.transfer import PartialResponse, Transfer
 from dualmode.member.watch.watcher import WatchBounds, Watcher, WatchStream
 from dualmode.rpc.grpc.framing import SharedMessage
 from dualmode.rpc.large_response import READER_TIMEOUT_SECONDS
@@ -89,7 +90,7 @@ class LargeSender:
                 continue
             backlog = self._backlogs.get(stream)
             if backlog is None:
-                backlog = self._backlogs[stream] = Backlog(stream, self._bounds.unsent_bytes)
+                backlog = self._backlogs[stream] = Backlog(stream)
             backlog.add(Transfer(large, header, its_watchers))
             holders[backlog] = None
         if not holders:
@@ -165,7 +166,7 @@ class LargeSender:
         is_line = is_gateway and not message.is_started and message.left_bytes <= self._bounds.large_line_bytes
         size_bytes = message.left_bytes if is_line else message.body.chunks[message.position].size_bytes
         # Backlogs may hold all the memory that it would wait for, so a client that has read everything gets more.
-        must_continue = backlog.holds_output and not stream.stream.unsent_bytes
+        must_continue = backlog.holds_output and not stream.transport.unsent_bytes
         if self._is_unread(stream) or (not must_continue and stream.waits_for_memory(size_bytes)):
             del self._ready[backlog]
             return False
@@ -188,7 +189,7 @@ class LargeSender:
         return self._left_changes < changes or self._left_bytes < size_bytes
 
     def _is_unread(self, stream: WatchStream) -> bool:
-        return stream.stream.unsent_bytes > self._bounds.unsent_bytes
+        return stream.transport.unsent_bytes > self._bounds.unsent_bytes
 
     def _send_chunk(self, stream: WatchStream, large: LargeRevision, message: PartialResponse) -> bool:
         """Send the next chunk of a message, and return whether it had to be read."""
@@ -200,7 +201,7 @@ class LargeSender:
             self._delivery.sent_bytes += len(message.head)
             data = message.head + data
         self._note_sent(message, chunk)
-        stream.stream.send_part(data, message.left_bytes)
+        stream.transport.send_part(data, message.left_bytes)
         stream.release_memory()
         return cached is None
 
@@ -228,7 +229,7 @@ class LargeSender:
             self._note_sent(message, chunk)
         if watcher.id_field not in line.shared.json_lines:
             line.shared.json_lines.clear()
-        backlog.stream.stream.send_shared(line.shared, watcher.id_field)
+        backlog.stream.transport.send_shared(line.shared, watcher.id_field)
         backlog.stream.release_memory()
         return self._charge(sum(chunk.count for chunk in chunks), sum(chunk.size_bytes for chunk in chunks))
 

@@ -116,7 +116,7 @@ class WatchService:
         try:
             # An empty key means the lowest key. The permission is checked for the range that would be watched, before
             # the request is validated.
-            self._authorize(watch_stream.stream, request.key or b"\0", request.range_end)
+            self._authorize(watch_stream.transport, request.key or b"\0", request.range_end)
         except RpcError as error:
             self.hub.refuse(watch_stream, str(error))
         else:

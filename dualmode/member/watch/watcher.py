@@ -31,6 +31,8 @@ from dualmode.runtime.memory_budget import (
 if TYPE_CHECKING:
     from dualmode.rpc.grpc.streaming import GrpcStream
 
+#: The number of queued large revisions that make a stream full. Each keeps a view of the store open.
+MAX_QUEUED_REVISIONS: Final = 16
 #: A past revision with more changes than this, or with more bytes including previous records, is streamed.
 WATCH_LARGE_REVISION_CHANGES: Final = 1000
 WATCH_LARGE_REVISION_BYTES: Final = 4 * 1024 * 1024
@@ -86,7 +88,7 @@ class Output(Protocol):
 
     def send_frames(self, data: bytes, count: int) -> None: ...
 
-    def send_shared(self, message: SharedMessage, middle: bytes) -> bool: ...
+    def send_shared(self, message: SharedMessage, id_field: bytes, /) -> bool: ...
 
     @property
     def unsent_bytes(self) -> int: ...
@@ -199,12 +201,13 @@ class WatchStream:
         "output",
         "paused",
         "progress_due",
-        "stream",
+        "queued_revisions",
+        "transport",
         "user",
         "watchers",
     )
 
-    def __init__(self, stream: ServerStream, call: ClientCall, bounds: WatchBounds = DEFAULT_BOUNDS) -> None:
+    def __init__(self, transport: ServerStream, call: ClientCall, bounds: WatchBounds = DEFAULT_BOUNDS) -> None:
         #: The client's call: the stream itself, or the lock or election call that watches on the client's behalf.
         self.call = call
         #: The connection that is charged for the watchers. None for the single watcher of a lock or an election.
@@ -217,11 +220,13 @@ class WatchStream:
         self.user = ""
         self.auth_revision = 0
         self._bounds = bounds
-        #: The transport. Sending on it directly overtakes whatever waits in a backlog.
-        self.stream = stream
-        #: Where new messages go: a `Backlog` while a large revision is queued, and otherwise `stream`.
+        #: The RPC's stream. Sending on it directly overtakes whatever waits in a backlog.
+        self.transport = transport
+        #: Where new messages go: a `Backlog` while a large revision is queued, and otherwise `transport`.
         #: Naming the usual class lets compiled code call its methods directly.
-        self.output: GrpcStream | Output = stream
+        self.output: GrpcStream | Output = transport
+        #: The number of large revisions in that backlog.
+        self.queued_revisions = 0
         #: The watchers in every state, by ID. Each is charged to `account` for as long as it is here.
         self.watchers: dict[int, Watcher] = {}
         self.next_watch_id = 0
@@ -251,13 +256,13 @@ class WatchStream:
     @property
     def has_backlog(self) -> bool:
         """Whether a large revision is queued, so that new messages wait behind it."""
-        return self.output is not self.stream
+        return self.queued_revisions > 0
 
     @property
     def is_stalled(self) -> bool:
         """Whether the client has too much left to read, or the stream waits for memory."""
         is_waiting = self._claim is not None and not self._claim.is_granted
-        return is_waiting or self.output.unsent_bytes > self._bounds.unsent_bytes
+        return is_waiting or self._room_bytes() < 0
 
     @property
     def may_copy_events(self) -> bool:
@@ -299,11 +304,17 @@ class WatchStream:
         if turn != self._turn:
             self._turn, self._turn_bytes = turn, 0
         self._turn_bytes += self._allowed - self.capacity
-        capacity = self._bounds.unsent_bytes - self.output.unsent_bytes
+        capacity = self._room_bytes()
         if self._turn_bytes > self._bounds.turn_bytes:
             capacity = min(capacity, -1)
         self.capacity = self._allowed = capacity
         return capacity < 0
+
+    def _room_bytes(self) -> int:
+        """Return how much more output may wait for the client. The result is negative if the stream is full."""
+        if self.queued_revisions >= MAX_QUEUED_REVISIONS:
+            return -1
+        return self._bounds.unsent_bytes - self.output.unsent_bytes
 
     def free_watch_id(self) -> int:
         """Allocate the next ID that no watcher of this stream has."""
