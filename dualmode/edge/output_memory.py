@@ -44,14 +44,13 @@ class OutputMemory:
         self._share.change(change_bytes)
 
     def note_written(self, http: HttpServerConnection) -> None:
-        """Let small responses pass the paused streams, if everything that flow control permits has been written.
+        """Tell the budget how large a new response could leave immediately, although other output is still queued.
 
-        A load balancer carries many clients on one connection, and withholds only the credit of those that do not read.
+        That is possible when the queued streams only lack credit. A load balancer carries many clients on one
+        connection, and withholds the credit of just those that do not read. They must not hold up the others.
         """
-        share, window_bytes = self._share, 0
-        if share.held_bytes and not self._socket_stream.unsent_bytes and not http.can_write:
-            window_bytes = min(http.new_stream_window, share.pool.allowance_bytes)
-        share.set_paused(max(share.held_bytes - share.pool.allowance_bytes + window_bytes, 0) if window_bytes else 0)
+        has_written_all_it_may = not self._socket_stream.unsent_bytes and not http.can_write
+        self._share.let_pass(http.new_stream_window if has_written_all_it_may else 0)
 
     def refuses(self, http: HttpServerConnection, stream_id: int, data: bytes) -> bool:
         """Count a refusal and return True if there is no memory for `data`, which could not be made to wait."""
@@ -59,7 +58,7 @@ class OutputMemory:
         if not pool.is_overflowing or id(data) in pool.buffers:
             return False
         if http.unsent_bytes(stream_id):  # This stream is one of the paused ones.
-            self._share.set_paused(0)
+            self._share.let_pass(0)
         return self._account.refuses_output(stream_id, len(data))
 
     def must_drop_unread(self, http: HttpServerConnection, now: float) -> bool:

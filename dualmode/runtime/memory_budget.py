@@ -181,7 +181,7 @@ class Share:
         self.is_socket_full = False
         self.waiting: OrderedDict[Claim, Callable[[], None]] = OrderedDict()
         self._small_waiting: OrderedDict[Claim, None] = OrderedDict()
-        #: The part of `held_bytes` that does not count against the pool's allowance. See `set_paused`.
+        #: The part of `held_bytes` that does not count against the pool's allowance. See `let_pass`.
         self.paused_bytes = 0
         #: One bit for each of the pool's queues that the share is in.
         self._queued_in = 0
@@ -209,10 +209,12 @@ class Share:
         flowing_bytes = max(self.held_bytes - self.paused_bytes, 0)
         return size_class.connections == ALL or flowing_bytes + size_bytes <= self.pool.allowance_bytes
 
-    def set_paused(self, size_bytes: int) -> None:
-        """Record how much the share holds for streams that do not keep a new response from being written at once."""
-        if size_bytes != self.paused_bytes:
-            self.paused_bytes = size_bytes
+    def let_pass(self, size_bytes: int) -> None:
+        """Leave up to `size_bytes` of the allowance free for new responses, however much paused streams hold."""
+        flowing_bytes = max(self.pool.allowance_bytes - size_bytes, 0)
+        paused_bytes = max(self.held_bytes - flowing_bytes, 0) if size_bytes else 0
+        if paused_bytes != self.paused_bytes:
+            self.paused_bytes = paused_bytes
             if self._small_waiting:
                 self._update_queues()
                 self.pool.grant_waiting()
