@@ -20,6 +20,8 @@ from dualmode.storage.wal.disk_calls import DiskCalls
 
 #: A larger chunk makes the sync that includes it slower; a smaller one makes such syncs more frequent.
 ZEROS_AHEAD_BYTES: Final = 256 * 1024
+#: A write of this size gets no zeros. They would double the bytes written, to spare only a few syncs their update.
+_LARGE_WRITE_BYTES: Final = ZEROS_AHEAD_BYTES // 4
 _ZEROS: Final = bytes(ZEROS_AHEAD_BYTES)
 
 
@@ -58,7 +60,7 @@ class SegmentEnd:
         if self.is_synced:
             self._unsynced.append(data)
         self.offset += len(data)
-        if self.offset > self._zeros_end and self.is_synced:
+        if self.offset > self._zeros_end and self.is_synced and len(data) < _LARGE_WRITE_BYTES:
             self._write_zeros()
 
     def _write_zeros(self) -> None:

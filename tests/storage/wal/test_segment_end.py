@@ -22,6 +22,15 @@ def segment_end(
     return SegmentEnd(os.open(path, os.O_RDWR), 0, disk.calls, is_synced), disk
 
 
+def test_large_records_are_not_written_twice_as_zeros(tmp_path: Path) -> None:
+    end, disk = segment_end(tmp_path / "segment")
+    for record in (RECORD * 25, RECORD * 25, RECORD):
+        end.write(record)
+    assert disk.call_log.count("write") == 4  # Zeros follow only the small one.
+    assert (tmp_path / "segment").read_bytes().rstrip(b"\0") == RECORD * 51
+    os.close(end.descriptor)
+
+
 def test_preallocated_space_is_zero_filled_ahead_of_the_records_in_few_writes(tmp_path: Path) -> None:
     """Zeros are written in large chunks ahead of the log's end, so that later syncs need no metadata update."""
     end, disk = segment_end(tmp_path / "segment")
