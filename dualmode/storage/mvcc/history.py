@@ -80,6 +80,14 @@ def version_at(reader: Reader, key: bytes, revision: int) -> tuple[int, int, boo
     return None
 
 
+def record_row_at(view: View, key: bytes, tail: bytes) -> bytes | None:
+    """Return the row of the record that `key` had at a revision, or None. `tail` is that revision's `row_tail`."""
+    prefix = rows.history_prefix(key)
+    for row, mark in view.rows(prefix + tail, prefix + _AFTER_VERSIONS, 1):
+        return None if mark else rows.revision_row_of(row)
+    return None
+
+
 def is_put_after_delete(reader: Reader, main: int, sub: int) -> bool:
     """Return whether the key put at (main, sub) was deleted earlier in the same revision."""
     record = reader.get(rows.revision_row(main, sub))
@@ -107,12 +115,12 @@ class PreviousRecords:
             return None
         if self._view is None:
             self._view = self._backend.view()
-        version = version_at(self._view, key, revision - 1)
-        if version is None or version[2]:
+        row = record_row_at(self._view, key, row_tail(revision - 1))
+        if row is None:
             return None
-        record = self._backend.get_once(rows.revision_row(version[0], version[1]))
+        record = self._backend.get_once(row)
         if record is None:
-            raise self._backend.report_corruption(f"the record at revision {version[0]} is missing")
+            raise self._backend.report_corruption(f"the record at revision {rows.revision_of(row)[0]} is missing")
         return record
 
     def __enter__(self) -> Callable[[bytes, int], bytes | None]:

@@ -14,6 +14,7 @@ class RevisionView:
     def __init__(self, backend: Backend, revision: int, compacted: int) -> None:
         self._revision = revision
         self._has_previous = revision > compacted
+        self._previous_tail = history.row_tail(revision - 1)
         self._view = backend.view(has_twin=True)
 
     def changes(self, start: int, count: int, limit_bytes: int) -> list[tuple[int, Change]]:
@@ -35,12 +36,12 @@ class RevisionView:
         """Return the KeyValue of `key` just before the view's `revision`, or None if it was absent or is compacted."""
         lookups = self._view.twin
         assert lookups is not None
-        version = history.version_at(lookups, key, revision - 1) if self._has_previous else None
-        if version is None or version[2]:
+        row = history.record_row_at(lookups, key, self._previous_tail) if self._has_previous else None
+        if row is None:
             return None
-        record = lookups.get(rows.revision_row(version[0], version[1]))
+        record = lookups.get(row)
         if record is None:
-            raise lookups.report_corruption(f"the record at revision {version[0]} is missing")
+            raise lookups.report_corruption(f"the record at revision {rows.revision_of(row)[0]} is missing")
         return record
 
     def close(self) -> None:
