@@ -17,6 +17,7 @@ BENCHMARKS: Final = {
     "pauses": ("pauses", "How long reads and keep-alives wait while very large entries are applied"),
     "revisions": ("revisions", "CPU per change in revisions of 10 to 100,000 changes"),
     "patterns": ("patterns", "CPU of locks, queues, watched deletions and streamed lists, at two sizes"),
+    "queue-writes": ("queue_writes", "Disk writes for each job of a queue, in stores of two sizes"),
     "leases": ("reference.leases", "Whether leases survive a leader kill and a reconnect storm"),
     "scale": ("scale", "One member with very many connections or leases"),
     "pagination": ("pagination", "What each read cache contributes to a paginated list"),

@@ -1,6 +1,6 @@
 """`make guard`: detect performance regressions by comparing CPU time with a calibration loop.
 
-The recorded values are in guard.json. The exit status is 1 if a workload is too slow.
+The recorded values are in guard.json. The exit status is 1 if a workload is too slow, or a queue writes too much.
 
 Each workload runs several times and the lowest CPU time counts. It is divided by the time of a loop that does similar
 work without dualmode, which cancels out the machine's speed. The two alternate, because a shared machine's speed
@@ -21,7 +21,7 @@ from typing import Any, Final
 
 import click
 
-from benchmarks import patterns
+from benchmarks import patterns, queue_writes
 from benchmarks.reference.loads import Load
 from dualmode.api import etcdserverpb
 from dualmode.http.interface import WHOLE_OR_STREAMED, Fields
@@ -49,6 +49,11 @@ CLUSTER_FLAGS: Final = ("--unsafe-no-fsync", "--heartbeat-interval=1000", "--ele
 REPETITIONS: Final = 7
 #: How often a slow workload is measured again. Hardware threads of one core can slow each other for seconds.
 RETRIES: Final = 3
+#: A queue beside these megabytes of other values may write this much to disk for each job. That is about five times
+#: a job's own rows, and one rewrite of the larger store exceeds it.
+QUEUE_STORE_MEGABYTES: Final = (3, 30)
+QUEUE_JOBS: Final = 8_000
+QUEUE_BYTES_PER_JOB: Final = 1_000
 CALLS: Final = 2_000
 PUTS: Final = 10_000
 PUTS_PER_BATCH: Final = 100
@@ -400,6 +405,15 @@ def measured(names: Sequence[str]) -> dict[str, float]:
     return found | cluster_in_loops(in_cluster) if in_cluster else found
 
 
+def check_queue_writes() -> bool:
+    """Print the disk writes of a queue in stores of two sizes, and return whether they are within the limit."""
+    found = {megabytes: queue_writes.bytes_per_job(megabytes, QUEUE_JOBS) for megabytes in QUEUE_STORE_MEGABYTES}
+    for megabytes, written in found.items():
+        result = "ok" if written <= QUEUE_BYTES_PER_JOB else "TOO MANY"
+        click.echo(f"queue beside {megabytes} MB: {written:.0f} bytes per job, allowed {QUEUE_BYTES_PER_JOB}: {result}")
+    return max(found.values()) <= QUEUE_BYTES_PER_JOB
+
+
 @click.command()
 @click.option("--record", is_flag=True, help="Record the current measurements as the baseline.")
 def main(record: bool) -> None:
@@ -422,5 +436,5 @@ def main(record: bool) -> None:
         click.echo(
             f"{name}: {ratio:.2f} calibration loops, recorded {recorded[name]:.2f}, allowed {allowed:.2f}: {result}"
         )
-    if is_slower:
+    if not check_queue_writes() or is_slower:
         raise SystemExit(1)

@@ -11,9 +11,9 @@ from click.testing import CliRunner
 from benchmarks import guard
 
 
-@pytest.mark.parametrize(("factor", "code"), [(1.0, 0), (1.5, 0), (2.0, 1)])
-def test_the_performance_guard_fails_on_a_twofold_slowdown_but_not_a_smaller_one(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, factor: float, code: int
+@pytest.mark.parametrize(("factor", "job_bytes", "code"), [(1.0, 200, 0), (1.5, 200, 0), (2.0, 200, 1), (1.0, 9000, 1)])
+def test_the_performance_guard_fails_on_a_twofold_slowdown_or_on_excess_disk_writes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, factor: float, job_bytes: int, code: int
 ) -> None:
     """The guard compares CPU costs with recorded baselines. Here, one workload costs `factor` times its baseline."""
     recorded = dict.fromkeys([*guard.GUARDED, *guard.CLUSTER_GUARDED, *guard.PATTERNS_GUARDED], 3.0)
@@ -21,10 +21,11 @@ def test_the_performance_guard_fails_on_a_twofold_slowdown_but_not_a_smaller_one
     monkeypatch.setattr(
         guard, "measured", lambda names: {name: 3.0 * (factor if name == "applied puts" else 1.0) for name in names}
     )
+    monkeypatch.setattr(guard.queue_writes, "bytes_per_job", lambda megabytes, jobs: job_bytes)
     guard.RECORD.write_text(json.dumps(recorded))
     result = CliRunner().invoke(guard.main, [])
     assert result.exit_code == code
-    assert ("SLOWER" in result.output) is bool(code)
+    assert ("SLOWER" in result.output) is (factor == 2)
 
 
 @pytest.mark.full

@@ -36,6 +36,8 @@ from dualmode.storage.failures import corruption
 from dualmode.storage.layout import RECORDS_FROM
 
 _LARGE_VALUE: Final = bytes(2 * MARKS_MEMTABLE_BYTES)
+#: The search for one end of a gap gives up after this many deleted or overwritten rows, because it occupies the caller.
+_GAP_SEARCH_ROWS: Final = 200_000
 
 
 class _UnmigratedRecords:
@@ -123,6 +125,19 @@ class Database:
         """Return an unpositioned cursor for the main family and one for the records family."""
         return self.main.iter(options), self.records.iter(options)
 
+    def gap_around(self, key: bytes) -> tuple[bytes, bytes] | None:
+        """Return an interval [low, high) around `key`, or right after it, in which the main family has no row.
+
+        Returns None if no row follows, the search takes too long or a read fails. A cursor is valid in no such case.
+        """
+        options = ReadOptions()
+        options.set_max_skippable_internal_keys(_GAP_SEARCH_ROWS)
+        cursor = self.main.iter(options)
+        cursor.seek_for_prev(key)
+        low: bytes = cursor.key() + b"\x00" if cursor.valid() else key
+        cursor.seek(low)
+        return (low, cursor.key()) if cursor.valid() else None
+
     def _family(self, low: bytes, high: bytes) -> Any:
         if low >= RECORDS_FROM:
             return self.records
@@ -142,6 +157,12 @@ class Database:
     def delete(self, key: bytes) -> None:
         """Delete one row of the main family."""
         self.main.delete(key)
+
+    def delete_range(self, low: bytes, high: bytes) -> None:
+        """Delete the rows in [low, high) of the main family."""
+        batch = self.new_batch()
+        batch.rows.delete_range(low, high)
+        self.write(batch)
 
     def ingest(self, paths: list[str], key: bytes) -> None:
         """Move table files durably into the family that holds `key`. Their rows override existing ones."""

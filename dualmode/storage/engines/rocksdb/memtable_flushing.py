@@ -148,8 +148,17 @@ class FlushControl:
 
     def _accepts_write(self) -> bool:
         """Make a write without effect, and return False if the disk is full. Raises any other `StorageError`."""
+        return self._try_write(lambda: self._database.delete(b""))  # no row has the empty key
+
+    def _cover_tombstones(self) -> None:
+        """Cover the runs of tombstones with range deletions, for the reason that `tombstones.py` gives."""
+        # This deletes nothing. A cursor has just found no row in these intervals, and only this thread writes rows.
+        for low, high in self.tombstones.runs(self._database.gap_around):
+            self._database.delete_range(low, high)
+
+    def _try_write(self, write: Callable[[], object]) -> bool:
         try:
-            self._database.delete(b"")  # no row has the empty key
+            write()
         except Exception as error:
             failure = self._failures.record("write to", error)
             if not isinstance(failure, NoSpaceError):
@@ -171,6 +180,8 @@ class FlushControl:
         try:
             self.check_for_flush()
         except NoSpaceError:
+            return False
+        if self.tombstones.steps and not self._try_write(self._cover_tombstones):
             return False
         self.note_flush()
         self._database.flush(False)

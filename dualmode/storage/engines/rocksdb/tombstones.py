@@ -4,12 +4,17 @@ RocksDB deletes a row by writing a tombstone. A scan steps over each tombstone i
 RocksDB compact them away, so a queue or a lock gets slower with every key that has passed through it. The binding does
 not report those steps. They are estimated here from a sample of the deleted rows, for `memtable_flushing.py`.
 
-The estimate only decides when to flush. No result of a read depends on it.
+A flush alone would not remove them cheaply. RocksDB drops a tombstone only in the last level, and each new file spans
+nearly all rows, so getting there rewrites the store. Each long run of tombstones is therefore first covered with one
+range deletion. The flush then omits the whole run, and its small file can wait for others.
+
+The estimate only decides when to flush and where to look for runs. No result of a read depends on it.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
+from collections.abc import Callable
 from typing import Final
 from zlib import crc32
 
@@ -17,6 +22,9 @@ from zlib import crc32
 STORE_DELETION_WINDOW_ROWS: Final = 1024
 #: The number of deleted rows that one sampled row stands for.
 _SAMPLE_ROWS: Final = 31
+#: The sampled rows in the shortest run that is worth a range deletion, and the most places at which to look for runs.
+_RUN_SAMPLES: Final = 8
+_MAX_PROBES: Final = 64
 
 
 def is_sampled(row: bytes) -> bool:
@@ -55,6 +63,21 @@ class Tombstones:
         steps = (bisect_left(sample, high) - bisect_left(sample, low)) * _SAMPLE_ROWS
         if steps >= STORE_DELETION_WINDOW_ROWS:
             self.steps += steps
+
+    def runs(self, gap_around: Callable[[bytes], tuple[bytes, bytes] | None]) -> list[tuple[bytes, bytes]]:
+        """Return the intervals from `gap_around` (see `Database.gap_around`) that hold many deleted rows."""
+        sample, place = self._sample, 0
+        stride = max(_RUN_SAMPLES, len(sample) // _MAX_PROBES)
+        found: list[tuple[bytes, bytes]] = []
+        while place < len(sample):
+            gap = gap_around(sample[place])
+            if gap is None:
+                break
+            end = bisect_left(sample, gap[1])
+            if end - bisect_left(sample, gap[0]) >= _RUN_SAMPLES:
+                found.append(gap)
+            place = max(end, place + stride)
+        return found
 
     def clear(self) -> None:
         """Forget everything, because the memtable is being flushed."""

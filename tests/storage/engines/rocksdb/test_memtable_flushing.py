@@ -43,6 +43,9 @@ class FakeDatabase:
         self.running_flushes = 1
         self.memory_bytes = 0
 
+    def gap_around(self, key: bytes) -> None:
+        return None
+
     def delete(self, key: bytes) -> None:
         if self.is_stopped:
             raise RuntimeError("IO error: No space left on device")

@@ -56,6 +56,31 @@ def test_keys_that_were_deleted_as_a_range_count_too(filled):
     assert flushes_after(filled, SCANS["range"])
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("is_flushed_before", [False, True])
+def test_the_flush_omits_runs_of_tombstones_and_keeps_every_row_around_them(filled, is_flushed_before):
+    """The keys that return lie at both ends of a run, right after a deleted key, and at places that are probed."""
+    backend, database = filled.backend, filled.backend._engine._database
+    database.main.set_options({"disable_auto_compactions": "true"})
+    if is_flushed_before:
+        backend.flush()
+    earlier = backend.view()
+    apply(filled, lambda: filled.delete_range(b"q/", b"q0"))
+    sampled = [key for key in KEYS if is_sampled(b"K" + key)]
+    returning = sorted({KEYS[0], sampled[0], sampled[40], KEYS[2000] + b"\0", KEYS[-1]})
+    apply(filled, lambda: [filled.put(key, b"", 7) for key in returning])
+    rows = backend.rows(b"", b"R")
+    assert flushes_after(filled, SCANS["comparison"])
+    backend.flush()
+    assert backend.rows(b"", b"R") == rows
+    assert sum(file["num_deletions"] for file in database.main.live_files()) < 500  # of 6,000
+    assert len(earlier.rows(b"K", b"L")) == len(KEYS)
+    earlier.close()
+    apply(filled, lambda: filled.put(KEYS[500], b"", 7))
+    backend.compact(b"", b"R")
+    assert filled.leases.keys_of(7) == sorted([*returning, KEYS[500]])
+
+
 @pytest.mark.parametrize(("rows", "steps"), [(KEYS, 3000), (KEYS * 3, 3000), (KEYS[:100] * 100, 0)])
 def test_the_estimate_counts_distinct_rows_and_ignores_a_few(rows, steps):
     tombstones = Tombstones()
