@@ -254,6 +254,7 @@ def test_a_cancellation_at_any_point_leaves_nothing(shared_member, library, pati
 
 
 @pytest.mark.slow
+@pytest.mark.filterwarnings("ignore:.*was never started")  # The earliest interrupts precede the block.
 def test_a_keyboard_interrupt_at_any_point_of_the_wait_leaves_nothing(shared_member, patient_cleanup):
     """This varies how far the jobs have come. test_interrupted_blocks.py varies where the program's thread is."""
 
