@@ -185,6 +185,7 @@ def proxy_settings(values: Values) -> ProxySettings:
         is_readonly=values["proxy"] == "readonly",
         endpoint_policy=values["endpoint-policy"],
         shares_watches=values["share-watches"],
+        max_temp_file_bytes=values["max-temp-file-bytes"],
         cache_bytes=values["cache-bytes"],
         has_access_log=values["access-log"],
         refresh_seconds=_refresh_seconds(values),

@@ -331,6 +331,7 @@ class ProxySettings:
     is_readonly: bool
     endpoint_policy: str  # the value of --endpoint-policy
     shares_watches: bool  # whether identical watches share one upstream watch
+    max_temp_file_bytes: int  # total size of the files for large watch responses; 0: none
     cache_bytes: int  # size of the cache for serializable reads; 0: disabled
     has_access_log: bool  # whether to log every call
     refresh_seconds: float  # interval between member list refreshes; 0: never

@@ -6,6 +6,7 @@ UNAVAILABLE or status 503.
 
 from __future__ import annotations
 
+import os
 import secrets
 from collections.abc import Callable
 from functools import partial
@@ -48,6 +49,7 @@ from dualmode.proxy.parts import Parts
 from dualmode.proxy.registration.service import RegistrationService
 from dualmode.proxy.routes import client_limits, muxes
 from dualmode.proxy.sharing.keep_alive_service import KeepAliveService
+from dualmode.proxy.sharing.spool import SpoolSpace, temporary_directories
 from dualmode.proxy.sharing.token_users import TokenUsers
 from dualmode.proxy.sharing.watch_service import SharedWatchService
 from dualmode.proxy.workers.worker import Worker
@@ -223,13 +225,16 @@ def _parts(
     registration = None
     if settings.advertise_client_urls:
         registration = RegistrationService(settings, proxy_user, announces=worker is None or worker.is_first)
+    space = SpoolSpace(temporary_directories(os.environ), settings.max_temp_file_bytes // settings.workers)
     return Parts(
         upstreams=upstreams,
         transports=transports,
         deadlines=Deadlines(),
         mark=connector.mark,
         users=users,
-        watches=SharedWatchService(upstreams, users, inside, shares=settings.shares_watches, budget=serving.budget),
+        watches=SharedWatchService(
+            upstreams, users, inside, shares=settings.shares_watches, budget=serving.budget, space=space
+        ),
         keep_alives=KeepAliveService(upstreams, users),
         long_lived_streams=LongLivedStreams(),
         departed_clients=DepartedClients(),

@@ -63,6 +63,16 @@ def _directories_of(root: Path, groups: str) -> Sequence[tuple[int, Path]]:
     return found
 
 
+def is_in_memory(directory: str, root: Path = Path("/")) -> bool:
+    """Return whether the files in `directory` are kept in memory, and so count toward the memory limit."""
+    path, kinds = Path(os.path.realpath(directory)), {}
+    for line in _read(root, "proc/self/mountinfo").splitlines():
+        mount, _, source = line.partition(" - ")
+        if source:
+            kinds[Path(_unescaped(mount.split(" ")[4]))] = source.partition(" ")[0]
+    return next((kinds[one] for one in (path, *path.parents) if one in kinds), "") in ("tmpfs", "ramfs")
+
+
 def _mounts(root: Path) -> Iterator[tuple[int, str, str]]:
     """Yield the version, topmost group and relative mount point of each hierarchy that may limit memory."""
     for line in _read(root, "proc/self/mountinfo").splitlines():

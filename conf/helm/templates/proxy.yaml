@@ -45,8 +45,11 @@ spec:
           resources: {{ toJson .Values.proxy.resources }}
           volumeMounts:
             - {name: tls, mountPath: /run/tls, readOnly: true}
+            # Large watch responses wait here for slow clients.
+            - {name: watch-responses, mountPath: /var/tmp}
             {{- include "dualmode.items" (list . .Values.proxy "volumeMounts") | nindent 12 }}
       volumes:
+        - {name: watch-responses, emptyDir: {}}
         {{- include "dualmode.tlsVolume" (list . .Values.proxy "server" "proxy") | nindent 8 }}
         {{- include "dualmode.items" (list . .Values.proxy "volumes") | nindent 8 }}
 ---

@@ -20,6 +20,7 @@ from dualmode.proxy.forwarding.buffered_body import parsed_body, pass_on
 from dualmode.proxy.limits import SHARED_REQUEST_BYTES
 from dualmode.proxy.sharing.identities import Identity, identity_of
 from dualmode.proxy.sharing.parsed_response import NO_WATCH
+from dualmode.proxy.sharing.spooled_response import SpooledResponse
 from dualmode.proxy.sharing.upstream_stream import UpstreamStream
 from dualmode.proxy.sharing.watch_service import SharedWatchService
 from dualmode.proxy.sharing.watch_state import DownstreamWatches
@@ -88,7 +89,7 @@ class CachedRangeRoute:
     def _listen_for(self, identity: Identity) -> _Listener | None:
         """Create the listener of `identity`.
 
-        Return None if there are too many listeners or no endpoint is connected.
+        Return None if there are too many listeners, no endpoint is connected, or a large response would delay it.
         """
         if len(self._listeners) >= PROXY_CACHE_LISTENERS:
             for idle in [one for one in self._listeners.values() if not one.watches]:
@@ -97,7 +98,7 @@ class CachedRangeRoute:
             if len(self._listeners) >= PROXY_CACHE_LISTENERS:
                 return None
         shared = self._watches.shared_now(identity)
-        if shared is None or not shared.call.connection.is_open:
+        if shared is None or shared.watches.spooling is not None or not shared.call.connection.is_open:
             return None
         listener = self._listeners[identity] = _Listener(self, identity, shared)
         return listener
@@ -150,11 +151,8 @@ class _Listener:
         self.send_now(message.head + middle + message.tail)
         return False
 
-    def send_part(self, part: bytes, left_bytes: int) -> None:
-        raise AssertionError("a stream that ends with its member is not relayed to")
-
-    async def wait_for_capacity(self) -> None:
-        """Return immediately."""
+    def send_spooled(self, response: SpooledResponse, floors: dict[int, int]) -> None:
+        raise AssertionError("a stream that ends with its member also ends before a response is spooled")
 
     def send_frames(self, data: bytes, count: int) -> None:
         for message in unframed(data):

@@ -20,7 +20,7 @@ current revision in their header. The proxy obtains it by creating a watch and c
 
 A fragmented response is delivered only once it is complete, with nothing between its fragments. etcd's Go client
 reassembles one response per stream, and silently discards events if any other response interrupts it. A response
-that does not fit into memory is not shared (`relay.py`).
+that does not fit into memory is shared through a spool (`spooled_delivery.py`).
 
 A client that is not reading is *paused*: its watches leave their groups, and are recreated after the last delivered
 revision when it reads again. No client delays another, and no event is lost, duplicated or reordered.
@@ -43,7 +43,8 @@ from dualmode.proxy.limits import QUEUED_REQUESTS
 from dualmode.proxy.observability.containment import contained
 from dualmode.proxy.sharing.dispatcher import ResponseDispatcher, ResponseHooks
 from dualmode.proxy.sharing.parsed_response import refused
-from dualmode.proxy.sharing.relay import Refusals, Relays
+from dualmode.proxy.sharing.spool import Spool
+from dualmode.proxy.sharing.spooled_delivery import SpooledDelivery
 from dualmode.proxy.sharing.subscriptions import Subscriptions
 from dualmode.proxy.sharing.upstream_table import kind_of
 from dualmode.proxy.sharing.watch_state import ClientWatch, DownstreamWatches
@@ -55,19 +56,14 @@ _TOO_MANY: Final = "dualmode: too many watches on one stream"
 class WatchMultiplexer:
     """The watches of one user. `send` writes a serialized WatchRequest to the upstream stream."""
 
-    def __init__(
-        self,
-        send: Callable[[bytes], None],
-        hooks: ResponseHooks | None = None,
-        refusals: Refusals | None = None,
-    ) -> None:
+    def __init__(self, send: Callable[[bytes], None], hooks: ResponseHooks | None = None) -> None:
         self._subscriptions = Subscriptions(send)
         self.responses = ResponseDispatcher(self._subscriptions, hooks or ResponseHooks())
-        self.relays = Relays(self._subscriptions, self.responses, refusals or Refusals())
+        #: The response that is being spooled. No other response of this stream is handled meanwhile.
+        self.spooling: SpooledDelivery | None = None
         #: These operations are delegated unchanged.
         self.open, self.close = self._subscriptions.open, self._subscriptions.close
         self.end_stream = self._subscriptions.end_stream
-        self.interrupt = self._subscriptions.interrupt
         self.note_progress = self._subscriptions.note_progress
         self.on_response = self.responses.on_response
 
@@ -125,6 +121,38 @@ class WatchMultiplexer:
             if upstream is not None and upstream.is_created and start > max(watch.floor, upstream.made_at + 1):
                 self._subscriptions.pause(watch)
 
+    def begin_spooled(self, head: etcdserverpb.WatchResponse, spool: Spool) -> SpooledDelivery | None:
+        """Begin a response whose fields before the events are `head`. Return None if its watch has been cancelled."""
+        self.responses.seen_revision = max(self.responses.seen_revision, head.header.revision)
+        upstream = self._subscriptions.upstream.by_id.get(head.watch_id)
+        if upstream is not None:
+            # The cache would rather drop its entries than learn of a change late.
+            self._subscriptions.interrupt(RpcError(Code.UNAVAILABLE, "a large watch response delays the stream"))
+            self.spooling = SpooledDelivery(self._subscriptions, self.responses, upstream, head.header, spool)
+        return self.spooling
+
+    def end_spooled(self) -> None:
+        """Deliver the response of `begin_spooled`, or discard it if it is incomplete because no client needs it."""
+        spooling, self.spooling = self.spooling, None
+        if spooling is not None and spooling.response.is_complete:
+            spooling.finish()
+
+    @property
+    def is_paced(self) -> bool:
+        """Whether the stream advances only as fast as clients read, because a large response has no file space."""
+        return self.spooling is not None and not self.spooling.response.spool.has_file_space
+
+    def is_within_response(self, stream: DownstreamWatches | None) -> bool:
+        """Return whether a move of `stream`, or of all clients, would break off a response that is being spooled."""
+        return self.spooling is not None and (stream is None or stream in self.spooling.recipients)
+
+    def interrupt(self, error: RpcError) -> None:
+        """Handle the loss of the member: end the streams of the clients that cannot continue at another one."""
+        spooling, self.spooling = self.spooling, None
+        if spooling is not None:
+            spooling.interrupt(error)
+        self._subscriptions.interrupt(error)
+
     def resend(self) -> None:
         """Recreate all watches and pending requests after the member was lost."""
         self.responses.inherit(self.responses)
@@ -132,8 +160,8 @@ class WatchMultiplexer:
 
     def take_over(self, other: WatchMultiplexer, stream: DownstreamWatches) -> None:
         """Move a client from `other` to this stream, with its watches and pending responses."""
-        if other.relays.client is stream.client:
-            other.relays.interrupt(RpcError(Code.UNAVAILABLE, "dualmode: the stream had to move within a response"))
+        if other.is_within_response(stream):
+            other.end_stream(stream, RpcError(Code.UNAVAILABLE, "dualmode: the stream had to move within a response"))
             return
         self.responses.inherit(other.responses)
         other._subscriptions.release(stream)
@@ -202,6 +230,7 @@ class WatchMultiplexer:
 
     def lost(self, error: RpcError) -> None:
         """End all client streams with `error`, because the upstream stream has ended permanently."""
+        self.spooling = None
         streams, self._subscriptions.streams = self._subscriptions.streams, {}
         for stream in streams:
             stream.is_gone = True

@@ -1,32 +1,36 @@
 """The reading of a member's watch responses within the proxy's memory budget.
 
-A response is *gathered*, with its earlier fragments, if the budget has room for it. Any number of clients can then
-share it. Otherwise it is *relayed* a few events at a time, at the pace of a single client (`relay.py`).
+A response is *gathered* in memory, with its earlier fragments, if the budget has room for it now. Otherwise it is
+*spooled* a few events at a time (`spool.py`). Either way the member sends it once, however many clients receive it.
 
 A member produces a large response as its own memory allows, and the streams that wait here may hold all of that. So
-gathering must never be the only way forward. All gathered responses use one share, which leaves the pool's reserve
-free, and a response is relayed once it has waited for `GATHER_WAIT_SECONDS`. A relay claims only events that have begun
-to arrive, which the member can always finish, and holds no claim while it waits for another.
+spooling must always be able to continue. All gathered responses use one share, which leaves the pool's reserve free.
+Spooling claims only events that have begun to arrive, which the member can always finish, and holds no claim for a
+response while it waits for another.
 
-A wait for memory blocks the whole stream, so a stream with several clients never waits. It discards the response, whose
-clients wait for it on private streams.
+A wait for memory blocks the whole stream. Events that are bound for a file need their memory only briefly, so they may
+use the pool's overdraft instead of waiting for slow clients.
 """
 
 from __future__ import annotations
 
+from dataclasses import dataclass, field
 from typing import Final
 
 import trio
 from google.protobuf.message import DecodeError
 
 from dualmode.api import etcdserverpb
+from dualmode.client.status import CallError
 from dualmode.client.upstream.connection import UpstreamConnection
 from dualmode.errors import Code, RpcError
-from dualmode.proxy.sharing.dispatcher import ResponseDispatcher
 from dualmode.proxy.sharing.metered_input import READ_AHEAD_BYTES, MeteredInput
-from dualmode.proxy.sharing.relay import Relays
+from dualmode.proxy.sharing.multiplexer import WatchMultiplexer
+from dualmode.proxy.sharing.parsed_response import ParsedResponse
+from dualmode.proxy.sharing.spool import Spool, SpoolSpace
+from dualmode.proxy.sharing.spooled_delivery import Refusals, SpooledDelivery
+from dualmode.proxy.sharing.spooled_response import STEP_BYTES, SpooledResponse, Step
 from dualmode.rpc.grpc.framing import PREFIX_BYTES
-from dualmode.rpc.large_response import READER_TIMEOUT_SECONDS
 from dualmode.runtime.memory_budget import Account
 from dualmode.runtime.size_classes import UNLIMITED
 from dualmode.runtime.varints import read_varint
@@ -34,36 +38,39 @@ from dualmode.runtime.varints import read_varint
 #: The parts of the memory limit that a gathered response and a single event may take. Parsing needs several times that.
 GATHERED_DIVISOR: Final = 32
 EVENT_DIVISOR: Final = 16
-GATHER_WAIT_SECONDS: Final = 2.0
 #: A response of up to this size never waits for memory.
 SMALL_BYTES: Final = READ_AHEAD_BYTES
-#: The events that are relayed in one event-loop iteration, unless a single one is larger.
-STEP_BYTES: Final = 64 * 1024
 
 #: The most that a field's tag and its length or number take.
 _FIELD_START_BYTES: Final = 11
 _LENGTH_DELIMITED: Final = 2
 _EVENT_TAG: Final = 0x5A
-_KV_TAG: Final = 0x12
-_MOD_REVISION_TAG: Final = 0x18
+
+
+@dataclass(frozen=True, slots=True)
+class ReaderResources:
+    """What all response readers of a process have in common. `gathered` pays for the gathered responses."""
+
+    gathered: Account
+    space: SpoolSpace
+    refusals: Refusals = field(default_factory=Refusals)
 
 
 class ResponseReader(MeteredInput):
-    """A Watch call at a member. `gathered` is the account that all such calls of the process have in common."""
+    """The Watch call at a member that carries `watches`. A `head` is a member's message without its events."""
 
-    def __init__(
-        self, responses: ResponseDispatcher, relays: Relays, gathered: Account, connection: UpstreamConnection
-    ) -> None:
-        self._own = Account(gathered.budget, "upstream:relayed")
+    def __init__(self, watches: WatchMultiplexer, resources: ReaderResources, connection: UpstreamConnection) -> None:
+        self._gathered = gathered = resources.gathered
+        self._own = Account(gathered.budget, "upstream:spooled")
         super().__init__(connection, self._own.standing)
-        self._responses = responses
-        self._relays = relays
-        self._gathered = gathered
-        #: Covers the fragments that `responses` holds.
+        self._watches = watches
+        self._responses = watches.responses
+        self._resources = resources
+        #: Covers the fragments that the dispatcher holds.
         self._fragments = gathered.responses.take(0)
 
     async def receive(self) -> bytes | None:
-        """Return the next gathered message, which stays charged until the next call, and relay those before it.
+        """Return the next gathered message, which stays charged until the next call, and spool those before it.
 
         Returns None if the call ended with OK. Raises CallError if it failed, and RpcError if it cannot continue.
         """
@@ -78,64 +85,105 @@ class ResponseReader(MeteredInput):
         return message
 
     async def _read_message(self) -> bytes | None:
-        """Return the next message, or None after relaying it."""
+        """Return the next message, or None after spooling the response that it belongs to."""
         self._fragments.resize(self._responses.fragment_bytes)
         self.release()
+        size_bytes = await self._read_prefix()
+        if await self._may_gather(size_bytes):
+            await self.fill(size_bytes)
+            return self.take(size_bytes)
+        with self.withholding():
+            start = await self._read_head(size_bytes)
+            head, left_bytes = etcdserverpb.WatchResponse.FromString(start), size_bytes - len(start)
+            if not left_bytes:
+                return start
+            delivery = self._watches.begin_spooled(head, Spool(self._resources.space, self._own.responses))
+            if delivery is not None:
+                try:
+                    left_bytes = await self._spool_response(delivery, head, left_bytes)
+                    self._watches.end_spooled()
+                finally:
+                    delivery.response.end_writing()
+            await self.drop(left_bytes)
+        return None
+
+    async def _read_prefix(self) -> int:
         await self.fill(PREFIX_BYTES)
         if self.buffer[0]:
             raise DecodeError("it is compressed")
         size_bytes = int.from_bytes(self.buffer[1:PREFIX_BYTES], "big")
         self.skip(PREFIX_BYTES)
-        if not self._relays.is_active and await self._may_gather(size_bytes):
-            await self.fill(size_bytes)
-            return self.take(size_bytes)
-        with self.withholding():
-            return await self._read_in_steps(size_bytes)
+        return size_bytes
 
     async def _may_gather(self, size_bytes: int) -> bool:
-        total_bytes = self._responses.fragment_bytes + size_bytes
+        total_bytes, share = self._responses.fragment_bytes + size_bytes, self._gathered.responses
         if total_bytes <= SMALL_BYTES:
             return True
-        if total_bytes <= self._part_of_limit(GATHERED_DIVISOR):
-            with trio.move_on_after(0 if self._relays.is_shared else GATHER_WAIT_SECONDS):
-                await self.claim(self._gathered.responses, size_bytes)
-                return True
-            self.release()
-        return False
+        if total_bytes > self._part_of_limit(GATHERED_DIVISOR) or not share.has_room(size_bytes):
+            return False
+        await self.claim(share, size_bytes)
+        return True
 
     def _part_of_limit(self, divisor: int) -> int:
         return self._gathered.budget.limit_bytes // divisor or UNLIMITED
 
-    async def _read_in_steps(self, size_bytes: int) -> bytes | None:
-        """Relay a message. If the first step turns out to be a whole response, return that instead."""
-        relays = self._relays
-        start = await self._read_head(size_bytes)
-        head, left_bytes = etcdserverpb.WatchResponse.FromString(start), size_bytes - len(start)
-        if not left_bytes:
-            relays.interrupt(RpcError(Code.UNAVAILABLE, "the endpoint has interrupted a fragmented watch response"))
-            return start
-        is_alone = not (head.fragment or relays.is_active or self._responses.fragment_bytes)
-        relays.begin_message(head)
+    async def _spool_response(
+        self, delivery: SpooledDelivery, head: etcdserverpb.WatchResponse, left_bytes: int
+    ) -> int:
+        """Spool a response until it is complete or no client needs it. Return what is left of its current message."""
+        response, fragments = delivery.response, delivery.earlier_fragments
+        while fragments:
+            await response.append(*_split(fragments.pop(0)), 0)
+            await self._make_room(delivery)
         self._fragments.resize(self._responses.fragment_bytes)
-        while left_bytes and relays.is_wanted(head):
-            await self._wait_for_client()
+        while delivery.is_wanted and not response.is_complete:
+            if not left_bytes:
+                head, left_bytes = await self._read_next_fragment(head.watch_id)
             step_bytes = await self._next_step_bytes(left_bytes)
             if step_bytes is None:
-                relays.refuse(head, self._part_of_limit(EVENT_DIVISOR))
+                delivery.refuse(self._resources.refusals, self._part_of_limit(EVENT_DIVISOR))
                 break
-            if not relays.is_active and not self._own.responses.has_room(step_bytes):
-                relays.isolate_recipients(head, await self._peek_revision(step_bytes))
-                if not relays.is_wanted(head):
-                    break
-            events = await self._read_events(step_bytes)
-            if is_alone and not relays.is_active and len(start) + len(events) == size_bytes:
-                return start + events
-            left_bytes -= len(events)
-            relays.forward(head, events, left_bytes)
-            del events  # Nothing is charged for it during the next wait.
+            left_bytes -= step_bytes
+            await self._spool_step(response, head, step_bytes, left_bytes)
+            await self._make_room(delivery)
+        return left_bytes
+
+    async def _make_room(self, delivery: SpooledDelivery) -> None:
+        """Wait until the clients have read the window, if there is one and more events follow."""
+        if delivery.response.spool.window and not delivery.response.is_complete:
+            delivery.begin_early(self._resources.refusals)
+            await delivery.response.free_window()
+
+    async def _spool_step(
+        self, response: SpooledResponse, head: etcdserverpb.WatchResponse, step_bytes: int, left_bytes: int
+    ) -> None:
+        share = self._own.responses
+        try:
+            if not share.has_room(step_bytes) and await response.spool.reserve(step_bytes):
+                share.request_overdraft()
+            await self.claim(share, step_bytes)
+            await trio.lowlevel.checkpoint()
+            await self.fill(step_bytes)
+            await response.append(head, self._parse_step(self.take(step_bytes)), left_bytes)
+        finally:
             self.release()
-        await self.drop(left_bytes)
-        return None
+            share.end_overdraft()
+
+    def _parse_step(self, data: bytes) -> Step:
+        part = self._responses.parse(data)
+        # Another proxy's padding sets no field, and a step may consist of nothing else.
+        if [descriptor.name for descriptor, _ in part.ListFields()] not in (["events"], []):
+            raise DecodeError("it has fields after its events")
+        return Step.of(part)
+
+    async def _read_next_fragment(self, watch_id: int) -> tuple[etcdserverpb.WatchResponse, int]:
+        """Return the head of the next message, which must continue the response, and the size of its events."""
+        size_bytes = await self._read_prefix()
+        start = await self._read_head(size_bytes)
+        head = etcdserverpb.WatchResponse.FromString(start)
+        if head.watch_id != watch_id or len(start) == size_bytes:
+            raise CallError(Code.UNAVAILABLE, "the endpoint has interrupted a fragmented watch response")
+        return head, size_bytes - len(start)
 
     async def _read_head(self, size_bytes: int) -> bytes:
         """Return the fields before the events, which are the last ones in a member's response."""
@@ -160,19 +208,6 @@ class ResponseReader(MeteredInput):
             end = following
         return end
 
-    async def _peek_revision(self, step_bytes: int) -> int:
-        """Return the revision of the next event, or 0 if its key is too long to read past without a claim."""
-        most_bytes = min(step_bytes, READ_AHEAD_BYTES)
-        while not (revision := _first_revision(bytes(self.buffer[:most_bytes]))) and len(self.buffer) < most_bytes:
-            await self.fill(len(self.buffer) + 1)
-        return revision
-
-    async def _read_events(self, step_bytes: int) -> bytes:
-        await self.claim(self._own.responses, step_bytes)
-        await self.fill(step_bytes)
-        await trio.lowlevel.checkpoint()
-        return self.take(step_bytes)
-
     async def _next_field_bytes(self, left_bytes: int) -> int:
         # Asking for more than the field has could wait for an event that the member has yet to produce.
         for count in range(2, min(_FIELD_START_BYTES, left_bytes) + 1):
@@ -180,17 +215,6 @@ class ResponseReader(MeteredInput):
             if (size_bytes := _end_of_field(bytes(self.buffer[:count]), 0)) <= left_bytes:
                 return size_bytes
         raise DecodeError("it ends inside a field")
-
-    async def _wait_for_client(self) -> None:
-        """Wait until the client of a relay has read most of its output, and end its stream if it has stopped."""
-        while (client := self._relays.client) is not None:
-            unsent_bytes = client.unsent_bytes
-            with trio.move_on_after(READER_TIMEOUT_SECONDS):
-                await client.wait_for_capacity()
-                return
-            if client.unsent_bytes == unsent_bytes:
-                reason = f"dualmode: the client has read nothing of a large response for {READER_TIMEOUT_SECONDS:.0f} s"
-                self._relays.interrupt(RpcError(Code.UNAVAILABLE, reason))
 
     def cancel(self) -> None:
         super().cancel()
@@ -202,17 +226,11 @@ def malformed(cause: DecodeError) -> RpcError:
     return RpcError(Code.INTERNAL, f"the endpoint sent a malformed watch response: {cause}")
 
 
-def _first_revision(events: bytes) -> int:
-    """Return `kv.mod_revision` from the start of serialized events, or 0 if they are cut off before it."""
-    number = position = 0
-    try:
-        for tag in (_EVENT_TAG, _KV_TAG, _MOD_REVISION_TAG):
-            while events[position] != tag:
-                position = _end_of_field(events, position)
-            number, position = read_varint(events, position + 1)
-    except IndexError:
-        return 0
-    return number
+def _split(fragment: ParsedResponse) -> tuple[etcdserverpb.WatchResponse, Step]:
+    """Return the head and the events of a gathered fragment."""
+    head, part = map(etcdserverpb.WatchResponse.FromString, (fragment.head, fragment.shared.tail))
+    head.fragment, part.fragment = True, False
+    return head, Step.of(part)
 
 
 def _end_of_field(data: bytes, position: int) -> int:

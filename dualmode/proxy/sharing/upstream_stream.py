@@ -19,12 +19,10 @@ from dualmode.proxy.observability.containment import contained
 from dualmode.proxy.sharing.dispatcher import ResponseHooks
 from dualmode.proxy.sharing.identities import Identity, Renew, identity_from, metadata_of
 from dualmode.proxy.sharing.multiplexer import WatchMultiplexer
-from dualmode.proxy.sharing.relay import Refusals
-from dualmode.proxy.sharing.response_reader import ResponseReader, malformed
+from dualmode.proxy.sharing.response_reader import ReaderResources, ResponseReader, malformed
 from dualmode.proxy.sharing.resumable_call import ResumableCall
 from dualmode.proxy.sharing.token_users import probe_token
 from dualmode.proxy.sharing.watch_state import DownstreamWatches
-from dualmode.runtime.memory_budget import Account
 from dualmode.runtime.waking import Signal
 
 _PATH: Final = b"/etcdserverpb.Watch/Watch"
@@ -49,10 +47,8 @@ class UpstreamStream:
         after_move: Callable[[], Awaitable[None]],
         on_end: Callable[[], None],
         hooks: ResponseHooks,
-        gathered: Account,
-        refusals: Refusals,
+        resources: ReaderResources,
     ) -> None:
-        """All streams of a process have `gathered` and `refusals` in common."""
         #: The identity with which the current upstream stream was opened.
         self.identity = identity
         self._upstreams = upstreams
@@ -60,7 +56,7 @@ class UpstreamStream:
         self._is_resuming = self._is_checking_for_rollback = False
         #: The key under which new clients find this stream; None if it was private from the start.
         self.key = key
-        self.watches = WatchMultiplexer(self._send, hooks, refusals)
+        self.watches = WatchMultiplexer(self._send, hooks)
         self.call = ResumableCall(
             upstreams,
             _PATH,
@@ -70,7 +66,7 @@ class UpstreamStream:
             renew=renew,
             before_move=self.until_movable,
             after_move=after_move,
-            new_call=partial(ResponseReader, self.watches.responses, self.watches.relays, gathered),
+            new_call=partial(ResponseReader, self.watches, resources),
         )
         self._on_end = on_end
         self._caught_up = Signal()
@@ -100,13 +96,13 @@ class UpstreamStream:
         """Wait until the watches of `client`, or of all clients, can be recreated on another stream.
 
         The last revision known for a quiet watch may have been compacted, although the watch has missed nothing. It
-        then stays until progress responses have advanced it. A relayed response must be complete too. Returns False if
+        then stays until progress responses have advanced it. A spooled response must be complete too. Returns False if
         that takes too long.
         """
         with trio.move_on_after(_MOVE_SECONDS):
             while (oldest := self.watches.oldest(client)) is not None:
                 is_compacted = await self._is_compacted(identity or identity_from(self.call.metadata), *oldest)
-                if not is_compacted and not self.watches.relays.is_active:
+                if not is_compacted and not self.watches.is_within_response(client):
                     break
                 if trio.current_time() - self._progress_noted_at >= _PROGRESS_SECONDS:
                     self._progress_noted_at = trio.current_time()
@@ -176,7 +172,6 @@ class UpstreamStream:
         return self._is_resuming and isinstance(error, LimitReached)
 
     def on_loss(self, error: RpcError) -> None:
-        self.watches.relays.interrupt(error)
         self.watches.interrupt(error)
 
     def on_reconnect(self) -> None:

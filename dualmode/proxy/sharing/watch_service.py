@@ -20,6 +20,7 @@ from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.endpoints.internal_calls import ready_connection
 from dualmode.proxy.limits import RETRY_SECONDS, SHARED_REQUEST_BYTES
 from dualmode.proxy.observability.containment import contained
+from dualmode.proxy.sharing.client_output import ClientOutput
 from dualmode.proxy.sharing.dispatcher import ResponseHooks
 from dualmode.proxy.sharing.identities import (
     Identity,
@@ -30,7 +31,8 @@ from dualmode.proxy.sharing.identities import (
     of_user,
     with_token,
 )
-from dualmode.proxy.sharing.relay import Refusals
+from dualmode.proxy.sharing.response_reader import ReaderResources
+from dualmode.proxy.sharing.spool import SpoolSpace
 from dualmode.proxy.sharing.token_users import TokenUsers
 from dualmode.proxy.sharing.upstream_stream import UpstreamStream
 from dualmode.proxy.sharing.watch_state import DownstreamWatches
@@ -70,10 +72,11 @@ class SharedWatchService:
         *,
         shares: bool = True,
         budget: MemoryBudget | None = None,
+        space: SpoolSpace | None = None,
     ) -> None:
         """With `shares=False`, every client stream gets its own upstream stream."""
-        self._gathered = Account(budget or MemoryBudget(), "upstream:gathered")
-        self._refusals = Refusals()
+        self._budget = budget or MemoryBudget()
+        self._resources = ReaderResources(Account(self._budget, "upstream:gathered"), space or SpoolSpace())
         self._shares = shares
         self._upstreams = upstreams
         self._users = users
@@ -112,28 +115,30 @@ class SharedWatchService:
 
     async def watch(self, stream: ServerStream) -> None:
         """Serve one client until it leaves. Raises UNAVAILABLE if no endpoint is reachable."""
+        assert self._nursery is not None, "run() has started"
         identity = identity_in(stream.metadata)
         shared = await self._for(identity)
-        client = shared.watches.open(stream)
-        attachment = self._attachments[client] = _Attachment(identity, self._users.renewal_of(identity), shared)
         changed = Signal()
 
         def on_drained() -> None:
             changed.set()
             attachment.shared.watches.drained(client)
 
-        stream.on_drained(on_drained)
+        output = ClientOutput(stream, self._budget, self._nursery.start_soon, on_drained)
+        client = shared.watches.open(output)
+        attachment = self._attachments[client] = _Attachment(identity, self._users.renewal_of(identity), shared)
         stream.on_disconnect(changed.set)
         try:
             while (message := await stream.receive()) is not None:
                 await self._handle(attachment, client, message)
                 await attachment.shared.wait_for_capacity()
                 # Stop reading the requests of a client that is not reading the responses.
-                while stream.is_open and stream.unsent_bytes > limits.WATCH_STREAM_UNSENT_BYTES:
+                while stream.is_open and output.unsent_bytes > limits.WATCH_STREAM_UNSENT_BYTES:
                     await changed.wait()
             while stream.is_open:
                 await changed.wait()
         finally:
+            output.close()
             del self._attachments[client]
             attachment.shared.leave(client)
 
@@ -160,16 +165,6 @@ class SharedWatchService:
             self._isolate(client)
         else:
             attachment.shared.watches.pause_future(client)
-            self._nursery.start_soon(self._isolate_and_resume, attachment, client)
-
-    def _on_large_response(self, client: DownstreamWatches) -> None:
-        """Isolate a client that needs a response which cannot be shared, and resume its paused watches."""
-        assert self._nursery is not None, "run() has started"
-        attachment = self._attachments[client]
-        if attachment.shared.watches.has_one_client:
-            self._isolate(client)
-            attachment.shared.watches.drained(client)
-        else:
             self._nursery.start_soon(self._isolate_and_resume, attachment, client)
 
     async def _isolate_and_resume(self, attachment: _Attachment, client: DownstreamWatches) -> None:
@@ -307,6 +302,9 @@ class SharedWatchService:
         user = self._users.user_of(identity)
         key = identity if user is None else of_user(identity, user)
         shared = self._shared.get(key)
+        if shared is not None and shared.watches.is_paced:  # A new client must not wait for its slowest reader.
+            self._make_private(shared)
+            shared = None
         if shared is None or shared.call.is_over:
             connection = await ready_connection(self._upstreams)
             shared = self._shared.get(key)  # another task may have opened it meanwhile
@@ -348,10 +346,8 @@ class SharedWatchService:
             lambda: self._end_stale_logins(stream),
             lambda: self._forget(stream),
             hooks,
-            self._gathered,
-            self._refusals,
+            self._resources,
         )
-        stream.watches.relays.isolate = self._on_large_response
         return stream
 
     def _make_private(self, stream: UpstreamStream) -> None:

@@ -9,6 +9,7 @@ from typing import Protocol
 from dualmode.api import etcdserverpb
 from dualmode.errors import RpcError
 from dualmode.proxy.sharing.parsed_response import ParsedResponse, id_field
+from dualmode.proxy.sharing.spooled_response import SpooledResponse
 from dualmode.rpc.grpc.framing import SharedMessage, by_length
 
 #: The key of equivalent watches: their range, filters, `prev_kv`, `fragment` and `progress_notify`.
@@ -16,7 +17,7 @@ Kind = bytes
 
 
 class WatchClient(Protocol):
-    """The part of `rpc.calls.ServerStream` that is needed here."""
+    """The receiver of a client stream's responses. Most of its methods are those of `rpc.calls.ServerStream`."""
 
     def send_now(self, message: bytes) -> None: ...
 
@@ -24,9 +25,8 @@ class WatchClient(Protocol):
 
     def send_shared(self, message: SharedMessage, middle: bytes) -> bool: ...
 
-    def send_part(self, part: bytes, left_bytes: int) -> None: ...
-
-    async def wait_for_capacity(self) -> None: ...
+    def send_spooled(self, response: SpooledResponse, floors: dict[int, int]) -> None:
+        """Queue `response` for each watch ID in `floors`, with only the events above that watch's floor."""
 
     def end(self, error: RpcError | None = None) -> None: ...
 

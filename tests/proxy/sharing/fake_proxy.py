@@ -9,12 +9,13 @@ from typing import Any
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from dualmode.http.interface import Pairs
+from dualmode.http.interface import Pairs, RequestHead
 from dualmode.http.routing import Sink
 from dualmode.proxy.sharing.keep_alive_service import KeepAliveService
 from dualmode.proxy.sharing.observe_service import ObserveService
 from dualmode.proxy.sharing.token_users import TokenUsers
 from dualmode.proxy.sharing.watch_service import SharedWatchService
+from dualmode.rpc.gateway.routes import json_routes
 from dualmode.rpc.grpc.framing import frame
 from dualmode.rpc.grpc.routes import grpc_routes
 from dualmode.rpc.method_table import MethodTable
@@ -34,7 +35,8 @@ class SharingProxy:
     def __init__(self, nursery: trio.Nursery, upstreams: FakeUpstreams, users: TokenUsers, methods: list[Any]) -> None:
         self.upstreams = upstreams
         self.users = users
-        self._routes = grpc_routes(MethodTable(methods))
+        self._table = MethodTable(methods)
+        self._routes = grpc_routes(self._table)
         self.link = FakeLink(nursery)
         self._newest = -1
 
@@ -45,6 +47,14 @@ class SharingProxy:
             data = frame(message.SerializeToString())
             sink.on_data(data, len(data))
         return sink, self.link.response(self._newest)
+
+    def open_json(self, path: bytes, body: bytes) -> Sink:
+        """Open a stream of the JSON gateway."""
+        self._newest += 2
+        head = RequestHead(b"POST", b"http", b"localhost", path, ())
+        sink = present(json_routes(self._table)[path].serve(self.link, self._newest, head, b""))
+        sink.on_data(body, len(body))
+        return sink
 
     def call_unary(self, path: bytes, message: Any) -> RecordedResponse:
         """Make a unary call."""

@@ -1,6 +1,8 @@
 """Watch responses of any size pass through a proxy within its memory budget. The test plays the member."""
 
+import json
 import random
+import tempfile
 from contextlib import asynccontextmanager
 from itertools import accumulate
 
@@ -14,7 +16,7 @@ from dualmode.proxy.limits import SHARED_REQUEST_BYTES
 from dualmode.proxy.namespace.key_space import KeySpace
 from dualmode.proxy.namespace.service import NamespacedWatches
 from dualmode.proxy.sharing.metered_input import READ_AHEAD_BYTES
-from dualmode.proxy.sharing.response_reader import GATHER_WAIT_SECONDS
+from dualmode.proxy.sharing.spool import SpoolSpace
 from dualmode.rpc.grpc.framing import frame
 from dualmode.rpc.large_response import READER_TIMEOUT_SECONDS
 from dualmode.runtime.memory_budget import Account, MemoryBudget
@@ -23,17 +25,38 @@ from tests.proxy.sharing.fake_proxy import RANGE, WATCH, sharing_proxy
 #: At this limit, responses of 64 KiB are gathered, and an event may take 128 KiB.
 LIMIT_BYTES = 2 << 20
 CREATED_AT = 5
+AMPLE_BYTES = 1 << 30
+with_any_file = pytest.mark.parametrize("file_bytes", [AMPLE_BYTES, 70_000, 0], ids=["file", "full file", "no file"])
+
+
+@pytest.fixture(autouse=True)
+def _without_threads(monkeypatch):
+    """Write files on the event loop, because neither a mock clock nor `wait_all_tasks_blocked` waits for a thread."""
+
+    async def run_sync(function, *arguments, **_):
+        await trio.lowlevel.checkpoint()
+        return function(*arguments)
+
+    monkeypatch.setattr(trio.to_thread, "run_sync", run_sync)
 
 
 @asynccontextmanager
-async def limited_proxy(namespace=b""):
+async def limited_proxy(namespace=b"", file_bytes=0):
     """Provide a proxy, and check that it has refunded everything when its streams have ended."""
-    budget = MemoryBudget(LIMIT_BYTES)
+    budget, space = MemoryBudget(LIMIT_BYTES), SpoolSpace([tempfile.gettempdir()], file_bytes)
     inside = NamespacedWatches(KeySpace(namespace)) if namespace else None
-    async with sharing_proxy(budget=budget, inside=inside) as proxy:
-        proxy.budget = budget
+    async with sharing_proxy(budget=budget, inside=inside, space=space) as proxy:
+        proxy.budget, proxy.space = budget, space
         yield proxy
     assert (held_bytes(proxy), budget.responses.waiting_claims, proxy.upstreams.withheld_responses) == (0, 0, 0)
+    assert (space.used_bytes, budget.responses.overdrafts) == (0, [])
+
+
+async def read_again(proxy, sink):
+    """Let a client read whose stream was in `proxy.link.blocked`. The first client has stream 1."""
+    proxy.link.blocked.clear()
+    sink.on_drained()
+    await wait_all_tasks_blocked()
 
 
 def held_bytes(proxy):
@@ -69,11 +92,11 @@ async def confirm(member, revision=CREATED_AT):
     return create
 
 
-async def watch(proxy, key=b"k"):
+async def watch(proxy, key=b"k", revision=CREATED_AT):
     """Open a stream with one confirmed watch, and return its sink and its output."""
     sink, output = proxy.open(WATCH, pb.WatchRequest(create_request={"key": key}))
     await wait_all_tasks_blocked()
-    await confirm(proxy.member)
+    await confirm(proxy.member, revision)
     output.body = b""
     return sink, output
 
@@ -82,14 +105,17 @@ def received(output):
     return [pb.WatchResponse.FromString(message) for message in output.messages]
 
 
+@with_any_file
 @pytest.mark.parametrize("seed", range(18))
-async def test_a_large_response_arrives_unchanged_but_for_the_events_that_the_client_has(seed, autojump_clock):
+async def test_a_large_response_arrives_unchanged_but_for_the_events_that_the_client_has(
+    seed, file_bytes, autojump_clock
+):
     generator, namespace = random.Random(seed), (b"", b"n", b"team/")[seed % 3]
     revisions = [CREATED_AT] * generator.choice((0, 1, 20)) + [6] * 30 + [7, 8]
     count = generator.choice((2, 7, 16, 100, 100))
     parts = [revisions[start : start + count] for start in range(0, len(revisions), count)]
     sent = [response(events(part, key=namespace + b"k"), fragment=part is not parts[-1]) for part in parts]
-    async with limited_proxy(namespace) as proxy:
+    async with limited_proxy(namespace, file_bytes) as proxy:
         _, output = await watch(proxy)
         await feed(proxy.member, framed(*sent), generator.choice((4001, 16_384, 10**6)))
         assert received(output) == [
@@ -114,13 +140,12 @@ async def test_a_long_lived_watch_returns_the_memory_of_each_fragmented_response
         assert len(proxy.upstreams.received) == 1
 
 
-async def test_a_large_event_stays_at_the_member_until_there_is_memory_and_delays_no_new_client(autojump_clock):
+async def test_without_a_file_a_large_event_waits_at_the_member_for_memory_and_delays_no_new_client():
     data = framed(response(events([6], 60_000)))
     async with limited_proxy() as proxy:
         _, output = await watch(proxy)
         others = Account(proxy.budget, "other:1").responses.take(LIMIT_BYTES)
         await feed(proxy.member, data[:1000])
-        await trio.sleep(2 * GATHER_WAIT_SECONDS)
         assert proxy.member.granted_bytes < 2 * READ_AHEAD_BYTES
         assert proxy.upstreams.withheld_responses
         waiting = proxy.member
@@ -133,46 +158,98 @@ async def test_a_large_event_stays_at_the_member_until_there_is_memory_and_delay
         assert received(output) == [response(events([6], 60_000), watch_id=0)]
 
 
-@pytest.mark.parametrize(
-    ("event", "start_revision"),
-    [
-        ({"kv": {"key": b"k", "create_revision": 2, "mod_revision": 300, "value": bytes(60_000)}}, 299),
-        ({"type": "DELETE", "kv": {"key": b"k", "mod_revision": 300}, "prev_kv": {"value": bytes(90_000)}}, 299),
-        ({"kv": {"key": b"k" * 60_000, "mod_revision": 300}}, CREATED_AT),
-    ],
-    ids=["put", "deletion", "long key"],
-)
-async def test_an_event_that_waits_for_memory_delays_only_its_own_clients(event, start_revision, mock_clock):
-    async with limited_proxy() as proxy:
+async def test_a_large_event_does_not_wait_for_the_memory_that_slow_clients_hold():
+    async with limited_proxy(file_bytes=AMPLE_BYTES) as proxy:
         *outputs, bystander = [(await watch(proxy, key))[1] for key in (b"k", b"k", b"other")]
-        stalled = Account(proxy.budget, "other:1").responses.take(LIMIT_BYTES)
-        await feed(proxy.member, framed(response([event]), response(events([301], 10), watch_id=3)))
-        assert received(bystander) == [response(events([301], 10), watch_id=0)]
-        for private in proxy.upstreams.received[1:]:
-            assert (await confirm(private, revision=301)).start_revision == start_revision
-            await feed(private, framed(response([event])))
-        assert not any(output.body for output in outputs)
-        stalled.release()
+        stalled = [Account(proxy.budget, f"other:{port}").responses.take(50_000) for port in range(12)]
+        assert not Account(proxy.budget, "new:1").responses.has_room(60_000)
+        await feed(proxy.member, framed(response(events([6], 60_000)), response(events([7], 10), watch_id=3)))
+        assert received(bystander) == [response(events([7], 10), watch_id=0)]
+        assert [received(output) for output in outputs] == [[response(events([6], 60_000), watch_id=0)]] * 2
+        for claim in stalled:
+            claim.release()
+
+
+@with_any_file
+async def test_a_large_response_is_read_once_and_each_client_gets_the_events_after_its_creation(file_bytes):
+    revisions = [6] * 20 + [7] * 20 + [8]
+    async with limited_proxy(file_bytes=file_bytes) as proxy:
+        outputs = {floor: (await watch(proxy, revision=floor))[1] for floor in (5, 6, 7, 8)}
+        requests = proxy.member.body
+        await feed(proxy.member, framed(response(events(revisions)), response(events([9]))))
+        for floor, output in outputs.items():
+            parts = [one for one in revisions if one > floor], [9]
+            assert received(output) == [response(events(part), watch_id=0) for part in parts if part]
+        assert [call.body for call in proxy.upstreams.received] == [requests]
+
+
+async def test_a_slow_client_delays_no_other_and_gets_its_responses_in_order():
+    batches = [events([6] * 30), events([7]), events([8] * 30), events([9] * 5)]
+    expected = [response(batch, watch_id=0) for batch in batches]
+    async with limited_proxy(file_bytes=AMPLE_BYTES) as proxy:
+        (sink, slow), (_, fast) = await watch(proxy), await watch(proxy)
+        proxy.link.blocked.add(1)
+        await feed(proxy.member, framed(*map(response, batches)))
+        assert (received(fast), received(slow)) == (expected, [])
+        assert held_bytes(proxy) < 32_000
+        await read_again(proxy, sink)
+        assert (received(slow), proxy.space.used_bytes) == (expected, 0)
+
+
+async def test_a_client_with_too_many_unread_responses_is_paused_and_resumes_after_them():
+    async with limited_proxy(file_bytes=AMPLE_BYTES) as proxy:
+        sink, output = await watch(proxy)
+        proxy.link.blocked.add(1)
+        await feed(proxy.member, framed(*(response(events([one], 70_000)) for one in range(6, 26))), 10**6)
+        await read_again(proxy, sink)
+        assert [one.events[0].kv.mod_revision for one in received(output)] == list(range(6, 22))
+        assert (await confirm(proxy.member, revision=50)).start_revision == 21
+
+
+@with_any_file
+async def test_a_watch_whose_confirmation_a_large_response_overtakes_gets_it_too(file_bytes):
+    async with limited_proxy(file_bytes=file_bytes) as proxy:
+        await watch(proxy)
+        _, output = proxy.open(WATCH, pb.WatchRequest(create_request={"key": b"k"}))
         await wait_all_tasks_blocked()
-        assert [received(output) for output in outputs] == [[response([event], watch_id=0)]] * 2
+        await feed(proxy.member, framed(response(events([6] * 30))))
+        await confirm(proxy.member)
+        await feed(proxy.member, framed(response(events([6] * 30), watch_id=2)))
+        assert received(output)[1:] == [response(events([6] * 30), watch_id=0)]
 
 
-async def test_the_clients_of_a_large_response_get_private_streams_and_the_others_continue():
-    async with limited_proxy() as proxy:
-        *outputs, bystander = [(await watch(proxy, key))[1] for key in (b"k", b"k", b"other")]
-        await feed(proxy.member, framed(response(events([9] * 30)), response(events([10]), watch_id=3)))
-        assert received(bystander) == [response(events([10]), watch_id=0)]
-        for private in proxy.upstreams.received[1:]:
-            assert (await confirm(private, revision=50)).start_revision == 8
-            await feed(private, framed(response(events([9] * 30))))
-        assert [received(output) for output in outputs] == [[response(events([9] * 30), watch_id=0)]] * 2
+@with_any_file
+async def test_the_padding_of_another_proxy_is_accepted(file_bytes):
+    """Release 0.6.0 pads between the events too."""
+    first, second = response(events([6], 70_000)), pb.WatchResponse(events=events([6], 70_000))
+    data = first.SerializeToString() + b"\x18\x00" * 9 + second.SerializeToString() + b"\x18\x00\x18\x80\x00"
+    async with limited_proxy(file_bytes=file_bytes) as proxy:
+        _, output = await watch(proxy)
+        await feed(proxy.member, frame(data))
+        assert received(output) == [response(events([6, 6], 70_000), watch_id=0)]
+
+
+@with_any_file
+async def test_a_json_client_gets_a_large_event_in_one_chunk_even_if_memory_is_short(file_bytes):
+    async with limited_proxy(file_bytes=file_bytes) as proxy:
+        sink = proxy.open_json(b"/v3/watch", b'{"create_request": {"key": "aw=="}}')
+        await wait_all_tasks_blocked()
+        await confirm(proxy.member)
+        chunks = []
+        proxy.link.send_data = lambda _, data: chunks.append(data)
+        proxy.link.blocked.add(1)
+        await feed(proxy.member, framed(response(events([6], 90_000))))
+        stalled = [Account(proxy.budget, f"other:{port}").responses.take(50_000) for port in range(12)]
+        await read_again(proxy, sink)
+        assert [len(json.loads(chunk)["result"]["events"][0]["kv"]["value"]) for chunk in chunks] == [120_000]
+        for claim in stalled:
+            claim.release()
 
 
 async def test_a_discarded_response_takes_one_round_trip_and_no_memory():
-    data = framed(response(events([9] * 100)))
+    data = framed(response(events([9] * 100), watch_id=7))
     async with limited_proxy() as proxy:
-        for key in (b"k", b"other"):
-            await watch(proxy, key)
+        await watch(proxy)
         shared = proxy.member
         await feed(shared, data[:10_000])
         assert shared.granted_bytes > len(data)
@@ -180,30 +257,55 @@ async def test_a_discarded_response_takes_one_round_trip_and_no_memory():
         assert held_bytes(proxy) == 0
 
 
-async def test_equal_watches_of_one_client_receive_a_large_response_in_turn():
-    async with limited_proxy() as proxy:
+@with_any_file
+async def test_equal_watches_of_one_client_receive_a_large_response_in_turn(file_bytes):
+    async with limited_proxy(file_bytes=file_bytes) as proxy:
         sink, output = await watch(proxy)
         sink.on_data(framed(pb.WatchRequest(create_request={"key": b"k"})), 0)
         await confirm(proxy.member)
         await feed(proxy.member, framed(response(events([9] * 30))))
-        again = await confirm(proxy.member, revision=50)
-        await feed(proxy.member, framed(response(events([9] * 30), watch_id=again.watch_id)))
+        if file_bytes != AMPLE_BYTES:
+            again = await confirm(proxy.member, revision=50)
+            await feed(proxy.member, framed(response(events([9] * 30), watch_id=again.watch_id)))
         assert received(output)[1:] == [response(events([9] * 30), watch_id=number) for number in (0, 1)]
 
 
-async def test_a_relay_waits_for_its_client_and_gives_up_on_one_that_reads_nothing(autojump_clock):
+async def test_without_a_file_the_slowest_client_sets_the_pace_until_it_has_read_nothing_for_long(autojump_clock):
     async with limited_proxy() as proxy:
-        _, output = await watch(proxy)
-        proxy.link.unsent = 1 << 20
-        await feed(proxy.member, framed(response(events([6] * 30)))[:100_000])
+        (_, stalled), (_, other) = await watch(proxy), await watch(proxy)
+        proxy.link.blocked.add(1)
+        await feed(proxy.member, framed(response(events([6] * 30))))
         assert proxy.member.granted_bytes < 2 * READ_AHEAD_BYTES
-        assert held_bytes(proxy) > 80_000
-        assert 0 < len(output.body) < 20_000
+        assert 0 < len(other.body) < 20_000
         await trio.sleep(READER_TIMEOUT_SECONDS + 1)
-        assert output.grpc_status[0] == Code.UNAVAILABLE
+        assert stalled.grpc_status[0] == Code.UNAVAILABLE
+        assert received(other) == [response(events([6] * 30), watch_id=0)]
 
 
-async def test_a_member_that_is_lost_within_a_relayed_response_ends_the_stream():
+@with_any_file
+async def test_a_watch_that_is_cancelled_within_a_response_gets_no_incomplete_message(file_bytes):
+    data = framed(response(events([6] * 30)), response(canceled=True))
+    async with limited_proxy(file_bytes=file_bytes) as proxy:
+        sink, output = await watch(proxy)
+        await feed(proxy.member, data[:50_000])
+        sink.on_data(framed(pb.WatchRequest(cancel_request={"watch_id": 0})), 0)
+        await wait_all_tasks_blocked()
+        await feed(proxy.member, data[50_000:])
+        assert [len(one.events) for one in received(output)] == ([0] if file_bytes else [30, 0])
+
+
+async def test_a_member_that_is_lost_within_a_response_goes_unnoticed(autojump_clock):
+    data = framed(response(events([6] * 30)))
+    async with limited_proxy(file_bytes=AMPLE_BYTES) as proxy:
+        _, output = await watch(proxy)
+        await feed(proxy.member, data[:50_000])
+        await proxy.lose_member()
+        assert (await confirm(proxy.member, revision=50)).start_revision == CREATED_AT
+        await feed(proxy.member, data)
+        assert received(output) == [response(events([6] * 30), watch_id=0)]
+
+
+async def test_without_a_file_a_member_that_is_lost_within_a_response_ends_the_stream():
     async with limited_proxy() as proxy:
         _, output = await watch(proxy)
         await feed(proxy.member, framed(response(events([6] * 30)))[:50_000])
@@ -212,12 +314,13 @@ async def test_a_member_that_is_lost_within_a_relayed_response_ends_the_stream()
         assert output.grpc_status[0] == Code.UNAVAILABLE
 
 
+@with_any_file
 @pytest.mark.parametrize("before", [[], [6]], ids=["first", "within a response"])
-async def test_an_event_that_can_never_fit_is_reported_as_compacted(before):
+async def test_an_event_that_can_never_fit_is_reported_as_compacted(before, file_bytes):
     data = framed(response([*events(before), *events([7], 200_000)]))
-    async with limited_proxy() as proxy:
+    async with limited_proxy(file_bytes=file_bytes) as proxy:
         _, output = await watch(proxy)
-        if before:
+        if before and not file_bytes:
             await feed(proxy.member, data[:10_000])
             assert output.grpc_status[0] == Code.UNAVAILABLE
             _, output = await watch(proxy)

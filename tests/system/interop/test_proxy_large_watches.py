@@ -1,4 +1,4 @@
-"""etcd's Go client on watch responses that a proxy relays as they arrive, or cannot pass on."""
+"""etcd's Go client on watch responses that a proxy cannot hold in memory, or cannot pass on."""
 
 import base64
 import json
@@ -13,7 +13,7 @@ from tests.harness.servers import ETCDCTL, make_certificates, start_dualmode, st
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow, pytest.mark.full]
 
-#: The proxy relays a response above 4 MiB, and refuses an event above 8 MiB.
+#: The proxy spools a response above 4 MiB, and refuses an event above 8 MiB.
 LIMIT_BYTES = 128 << 20
 TOO_LARGE = bytes(9 << 20)
 TIMEOUT_SECONDS = 60
@@ -57,14 +57,15 @@ class Site:
 
 @pytest.fixture(
     scope="module",
-    params=[(start_dualmode, ""), (start_dualmode, "team/"), (start_etcd, "team/")],
-    ids=["plain", "namespace", "namespace at etcd"],
+    params=[(start_dualmode, "", 1 << 30), (start_dualmode, "team/", 0), (start_etcd, "team/", 1 << 20)],
+    ids=["plain", "namespace without a file", "namespace at etcd with a full file"],
 )
 def site(request, tmp_path_factory):
-    (start_member, namespace), directory = request.param, tmp_path_factory.mktemp("site")
+    (start_member, namespace, file_bytes), directory = request.param, tmp_path_factory.mktemp("site")
     tls = make_certificates(directory / "certs").without_user()
     member_flags = ("--unsafe-no-fsync", "--bcrypt-cost=4", f"--max-request-bytes={16 << 20}")
     flags = (*tls.client_flags(), f"--namespace={namespace}", f"--memory-limit-bytes={LIMIT_BYTES}")
+    flags += (f"--max-temp-file-bytes={file_bytes}",)
     with (
         start_member(directory, tls, member_flags) as member,
         start_proxy(directory, member.url, tls, flags=flags) as proxy,
@@ -99,7 +100,7 @@ def watch(site, tmp_path_factory):
 
 
 @pytest.mark.parametrize("clients", [1, 2])
-def test_a_relayed_revision_arrives_in_one_response(site, watch, clients):
+def test_a_large_revision_arrives_in_one_response(site, watch, clients):
     watchers = watch(clients)
     sizes = {b"key%03d" % number: number * 700 for number in range(125)}
     site.put({key: bytes(size) for key, size in sizes.items()})

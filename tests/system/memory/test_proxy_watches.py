@@ -22,23 +22,29 @@ USERS = 300
 PATIENCE_SECONDS = 400
 
 
-@pytest.fixture(params=["", "team/"], ids=["plain", "namespace"])
-def site(request, tmp_path):
+@pytest.fixture(
+    params=[("", True), ("team/", True), ("", False), ("team/", False)],
+    ids=["plain", "namespace", "no directory", "namespace and no directory"],
+)
+def site(request, tmp_path, monkeypatch):
     """Provide a proxy, a client of its member, and the namespace."""
     if not os.access(own_cgroup() or "", os.W_OK):
         pytest.skip("needs a writable memory cgroup of version 1")
+    namespace, has_directory = request.param
+    monkeypatch.setenv("TMPDIR", "/var/tmp" if has_directory else str(tmp_path / "missing"))
     tls = make_certificates(tmp_path / "certs").without_user()
     member_flags = ("--unsafe-no-fsync", "--bcrypt-cost=4", f"--memory-limit-bytes={256 << 20}")
-    flags = (*tls.client_flags(), f"--namespace={request.param}", "--proxy-dial-timeout=30000")
+    flags = (*tls.client_flags(), f"--namespace={namespace}", "--proxy-dial-timeout=30000")
     with (
         limited(own_cgroup(), LIMIT_MIB) as program,
         start_dualmode(tmp_path, tls, member_flags) as member,
         start_proxy(tmp_path, member.url, tls, flags=flags, program=program.command) as proxy,
         Client(member.target, tls, PATIENCE_SECONDS) as direct,
     ):
-        yield proxy, direct, request.param.encode()
+        yield proxy, direct, namespace.encode()
         assert proxy.process.is_alive
         assert "this is a bug" not in proxy.process.log_path.read_text()
+        assert has_directory != ("No such file or directory; set TMPDIR" in proxy.process.log_path.read_text())
         for processes in own_cgroup().glob("dualmode-*/*/cgroup.procs"):
             if str(proxy.process.pid) in processes.read_text().split():
                 print(

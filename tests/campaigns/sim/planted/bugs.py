@@ -408,6 +408,35 @@ FORMER_BUGS: Final = (
         mode="program",
     ),
     Bug(
+        "second-proxy-refuses-padding",
+        "proxy/sharing/response_reader.py",
+        'not in (["events"], [])',
+        '!= ["events"]',
+        mode="program",
+    ),
+    Bug(
+        "large-response-recreates-watches-with-expired-tokens",
+        "proxy/sharing/spooled_delivery.py",
+        "self._subscriptions.upstream.meet(upstream)",
+        "self._subscriptions.upstream.resume(upstream) or self._subscriptions.upstream.cancel(upstream)"
+        " if not upstream.is_resumed else None",
+        mode="program",
+    ),
+    Bug(
+        "slow-watchers-fill-the-reserve",
+        "proxy/sharing/client_output.py",
+        "max(free_bytes // _FREE_DIVISOR, _LEAST_PART_BYTES)",
+        "_MOST_PART_BYTES",
+        mode="program",
+    ),
+    Bug(
+        "large-response-ends-sharing",
+        "proxy/sharing/spooled_delivery.py",
+        "self._subscriptions.upstream.meet(upstream)",
+        "[self._dispatcher._hooks.on_future(one) for one in self.recipients if self._dispatcher._hooks.on_future]",
+        mode="program",
+    ),
+    Bug(
         "long-key-cancels-quiet-watch",
         "proxy/sharing/upstream_stream.py",
         "return error.message == COMPACTED.message",

@@ -10,6 +10,7 @@
     history.py       the record against which responses are checked
     applications/    the programs that use the cluster
     whole_api.py     clients of the whole API, checked against the reference model
+    large_responses.py  slow, idle and chained watchers of a response that a proxy cannot hold in memory
     calls.py         single attempts at calls
     namespace.py     the test's own mapping of a namespace's keys
     certificates.py  the common names of the proxy's clients

@@ -70,6 +70,8 @@ class Plan:
     #: The proxy's command and flags, or nothing if there is no proxy.
     proxy_command: tuple[str, ...] = ()
     namespace: bytes = b""
+    #: The proxy's `--max-temp-file-bytes`.
+    temp_file_bytes: int = 1 << 30
     #: How long the load balancer before the members keeps an idle connection, or 0 if there is none.
     balancer_idle_seconds: float = 0
 
@@ -93,6 +95,8 @@ class Plan:
     applications: tuple[str, ...] = ()
     #: Whether `whole_api` runs instead of the applications and procedures.
     uses_whole_api: bool = False
+    #: Whether `large_responses` runs instead of them.
+    has_large_responses: bool = False
     lock_names: tuple[str, ...] = ("lock", "election")
     #: The mean pause between the requests of one client.
     pause_seconds: float = 0.3
@@ -146,7 +150,10 @@ def make_plan(seed: int) -> Plan:
     focus, narrow = _ROTATION[seed % len(_ROTATION)]
     rng = random.Random(f"plan {seed}")
     plan = narrow(_draw(seed, focus, rng), rng)
-    return replace(plan, memory_limits_bytes=_memory_limits(plan))
+    if plan.has_large_responses:
+        return plan
+    file_bytes = plan.fork("temporary files").choice((plan.temp_file_bytes, 10_000, 0))
+    return replace(plan, memory_limits_bytes=_memory_limits(plan), temp_file_bytes=file_bytes)
 
 
 def _memory_limits(plan: Plan) -> tuple[int, ...]:
@@ -235,6 +242,21 @@ def _memory(plan: Plan, rng: random.Random) -> Plan:
     plan = replace(plan, has_auth=False, member_flags=flags, applications=applications, padded_values=0.5)
     plan = replace(plan, pool_bytes=rng.choice((40_000, 100_000)), window_bytes=16 << 10)
     return _behind_proxy(plan, rng, 1, namespace=rng.choice((b"", b"", b"", b"team/")), fault_seconds=3.0)
+
+
+def _large_responses(plan: Plan, rng: random.Random) -> Plan:
+    """Focus on watch responses that exceed what a proxy holds in memory, with the real thresholds."""
+    return replace(
+        plan,
+        has_large_responses=True,
+        has_auth=True,
+        member_flags=(_SLOW_HEARTBEATS, "--auth-token-ttl=10"),
+        proxy_command=("grpc-proxy", "start"),
+        namespace=rng.choice((b"", b"team/")),
+        memory_limits_bytes=(8 << 20,),
+        window_bytes=64 << 10,
+        large_values=1.0,
+    )
 
 
 def _whole_api(plan: Plan, rng: random.Random, has_namespace: bool = False, is_read_only: bool = False) -> Plan:
@@ -359,7 +381,7 @@ _ROTATION: Final = (
     _focus(_forwarding, applications=("json", "keep_alives", "observers", "locks", "monitoring"), size=3),
     _focus(_whole_api, has_namespace=True),
     _focus(_life_cycle, procedures=("interrupt_replacement", "replace", "resize"), is_unattended=False),
-    _focus(_watches),
+    _focus(_large_responses),
     _focus(_life_cycle, procedures=("alternate_outages", "roll_back", "start_afresh")),
     _focus(_life_cycle, procedures=("resize", "copy_volumes")),
     _focus(_mixed),

@@ -1,4 +1,4 @@
-"""The large watch responses that the proxy had begun to relay when it lost their member."""
+"""The large watch responses that the proxy had begun to pass on when it lost their member."""
 
 from __future__ import annotations
 
@@ -13,11 +13,12 @@ from tests.campaigns.sim.trace import Trace
 
 @contextmanager
 def noting_interrupted_relays(trace: Trace) -> Iterator[None]:
-    """Note each response that the loss of a member interrupts during the block."""
+    """Note each client whose response the loss of a member interrupts during the block."""
     on_loss = UpstreamStream.on_loss
 
     def note_loss(stream: UpstreamStream, error: RpcError) -> None:
-        if stream.watches.relays.is_active:
+        spooling = stream.watches.spooling
+        for _ in spooling.recipients if spooling is not None else ():
             trace.note("interrupted relay", error.message)
         on_loss(stream, error)
 

@@ -17,6 +17,7 @@ from tests.campaigns.sim.program.faults import Faults
 from tests.campaigns.sim.program.healthy import check_healthy
 from tests.campaigns.sim.program.history import SETTLING_SECONDS, History
 from tests.campaigns.sim.program.incidents import Incidents
+from tests.campaigns.sim.program.large_responses import check_large_responses
 from tests.campaigns.sim.program.liveness import check_quorum_serves
 from tests.campaigns.sim.program.plan import make_plan
 from tests.campaigns.sim.program.procedures import Operator
@@ -81,6 +82,9 @@ async def _run(world: World) -> None:
             with observed(world) as oracle:
                 await operator.form_cluster(faults)
                 await use_whole_api(world, oracle, faults)
+        elif world.plan.has_large_responses:
+            await operator.form_cluster(faults)
+            await check_large_responses(world, servers)
         else:
             await operator.form_cluster(faults)
             if await operator.replace_cluster(await _use(world, operator, faults)):

@@ -38,6 +38,7 @@ def memory_limits(plan: Plan) -> Iterator[None]:
     with (
         patch.object(cgroups, "memory_limit_bytes", limit_bytes),
         patch.object(cgroups, "socket_bytes", lambda: 0),
+        patch.object(cgroups, "is_in_memory", lambda _: False),
         patch.object(server, "resident_bytes", limit_bytes),
         patch.multiple(serving, MIN_MEMBER_BYTES=1, MIN_PROXY_BYTES=1),
     ):

@@ -41,12 +41,14 @@ THRESHOLDS: Final[dict[str, dict[str, tuple[int, ...]]]] = {
     "rpc.gateway.unary": {"LARGE_MESSAGE_BYTES": _BYTES},
     "rpc.grpc.unary": {"LARGE_MESSAGE_BYTES": _BYTES},
     "runtime.memory_budget": {"_MAX_POOL_BYTES": (100_000, 400_000)},
-    # At the least memory limit, these divisors gather responses of 256 bytes to 8 KiB, and relay the others.
+    # At the least memory limit, these divisors gather responses of 256 bytes to 8 KiB, and spool the others.
     "proxy.sharing.response_reader": {
         "SMALL_BYTES": (200, 1000),
         "STEP_BYTES": _BYTES,
         "GATHERED_DIVISOR": (1024, 32_768),
     },
+    "proxy.sharing.spooled_response": {"STEP_BYTES": _BYTES},
+    "proxy.sharing.client_output": {"_MOST_PART_BYTES": _BYTES},
 }
 
 

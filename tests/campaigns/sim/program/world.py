@@ -249,6 +249,8 @@ class World:
         flags = [*plan.proxy_command, "--listen-addr=0.0.0.0:2379", f"--endpoints={','.join(self.endpoints)}"]
         if plan.namespace:
             flags.append(f"--namespace={plan.namespace.decode()}")
+        if plan.proxy_command[0] != "gateway":
+            flags.append(f"--max-temp-file-bytes={plan.temp_file_bytes}")
         if plan.has_auth and plan.proxy_command[0] != "gateway":
             flags.append(f"--proxy-user=root:{PASSWORD}")
         return flags

@@ -1,0 +1,63 @@
+"""A spool keeps its bytes in a private file while it can, and continues with a window otherwise."""
+
+import errno
+import os
+import threading
+import weakref
+from functools import partial
+
+import pytest
+
+from dualmode.proxy.sharing import spool as spool_module
+from dualmode.proxy.sharing.spool import Spool, SpoolSpace, temporary_directories
+from dualmode.runtime import cgroups
+from dualmode.runtime.memory_budget import Account, MemoryBudget
+from tests.edge.peers import until
+
+
+def new_spool(space):
+    return Spool(space, Account(MemoryBudget(), "test:1").responses)
+
+
+async def test_the_file_has_no_name_is_private_and_closes_with_its_spool(tmp_path):
+    spool = new_spool(SpoolSpace([str(tmp_path / "missing"), str(tmp_path)], 100))
+    await spool.append(b"secret")
+    status = os.fstat(spool._file.descriptor)
+    assert (status.st_nlink, status.st_mode & 0o77, spool.window, spool.read(1, 100)) == (0, 0, b"", b"ecret")
+    file = weakref.ref(spool._file)
+    spool.close()
+    await until(lambda: file() is None)
+
+
+async def test_all_spools_share_one_limit(tmp_path):
+    space = SpoolSpace([str(tmp_path)], 10)
+    first, second = new_spool(space), new_spool(space)
+    for spool, data in ((first, b"abcd"), (second, b"efgh"), (first, b"ijkl")):
+        await spool.append(data)
+    assert (first.window, first.read(2, 100), first.read(5, 2), space.used_bytes) == (b"ijkl", b"cd", b"jk", 8)
+
+
+@pytest.mark.parametrize("is_hung", [False, True], ids=["full", "hung"])
+async def test_a_failing_disk_loses_nothing(tmp_path, monkeypatch, is_hung):
+    spool, may_return = new_spool(SpoolSpace([str(tmp_path)], 100)), threading.Event()
+    await spool.append(b"abcd")
+
+    def fail(*_):
+        may_return.wait(60 * is_hung)
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    monkeypatch.setattr(os, "pwrite", fail)
+    monkeypatch.setattr(spool_module, "WRITE_TIMEOUT_SECONDS", 0.01 if is_hung else 60)
+    await spool.append(b"efgh")
+    may_return.set()
+    assert (spool.read(0, 100), spool.read(4, 100), spool.has_file_space) == (b"abcd", b"efgh", False)
+
+
+def test_a_directory_in_memory_is_not_used(tmp_path, monkeypatch):
+    (tmp_path / "proc/self").mkdir(parents=True)
+    mounts = {"/": "ext4", "/tmp": "tmpfs", "/tmp/a\\040disk": "xfs"}
+    lines = [f"1 1 0:1 / {point} rw - {kind} none rw\n" for point, kind in mounts.items()]
+    (tmp_path / "proc/self/mountinfo").write_text("".join(lines))
+    monkeypatch.setattr(cgroups, "is_in_memory", partial(cgroups.is_in_memory, root=tmp_path))
+    found = [temporary_directories({"TMPDIR": named}) for named in ("", "/tmp/own", "/tmp/a disk/own")]
+    assert found == [["/var/tmp"], [], ["/tmp/a disk/own"]]
