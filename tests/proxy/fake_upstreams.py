@@ -61,6 +61,7 @@ class FakeUpstreams:
 
     scheme = b"http"
     cluster_generation = 0
+    has_leader = True
     degradation = ""
     problem = "nobody is there"
     reason = "connection reset"
@@ -96,6 +97,9 @@ class FakeUpstreams:
     def for_call(self, path: bytes) -> FakeUpstreams | None:
         self.chosen_for.append(path)
         return self.ready
+
+    async def finds_leader(self) -> bool:
+        return self.has_leader
 
     def count(self, attempt: int) -> None:
         self.attempts.append(attempt)

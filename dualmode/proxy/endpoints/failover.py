@@ -24,6 +24,7 @@ from dualmode.edge.flusher import Flusher
 from dualmode.errors import PeerError
 from dualmode.proxy.endpoints.connecting import ProbedConnection
 from dualmode.proxy.endpoints.dialling_ahead import DialsAhead
+from dualmode.proxy.endpoints.leader_search import LeaderSearch
 from dualmode.proxy.endpoints.load_balancing import LoadBalancer
 from dualmode.proxy.endpoints.pool import ConnectionPool
 from dualmode.proxy.endpoints.probing import OtherClusterError
@@ -117,6 +118,7 @@ class Upstreams:
         self._next: UpstreamConnection | None = None
         self.pool = ConnectionPool(self._connect_again)
         self.silence_detector = SilenceDetector(self._connect, self.connections)
+        self.finds_leader = LeaderSearch(self.order, self.probe).finds_leader
         self._waiting: list[WhenReady] = []
         self._wanted = WakeUp()
         #: Called after every change of the current endpoint and after every failed round.

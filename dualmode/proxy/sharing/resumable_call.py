@@ -15,7 +15,7 @@ import trio
 from dualmode.client.status import CallError
 from dualmode.client.upstream.calls import ClientStream
 from dualmode.client.upstream.connection import UpstreamConnection
-from dualmode.errors import Code, RpcError, fixed_error
+from dualmode.errors import NO_LEADER, Code, RpcError, fixed_error
 from dualmode.http.interface import ErrorCode, Pairs
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.endpoints.internal_calls import ready_connection
@@ -29,8 +29,7 @@ from dualmode.proxy.sharing.token_users import probe_token
 from dualmode.runtime import log
 from dualmode.runtime.waking import Signal, WakeUp
 
-#: How long a stream waits for another member. A client that set `hasleader` waits about as long as it would at a
-#: leaderless member.
+#: How long a stream waits for another member. A client that set `hasleader` waits only for an election.
 PROXY_STREAM_LOST_SECONDS: Final = 60.0
 PROXY_STREAM_LEADERLESS_SECONDS: Final = 10.0
 #: A stream that stays open this long was accepted, because health checks leave a frozen member sooner.
@@ -79,6 +78,7 @@ class ResumableCall:
         *,
         renew: Renew | None = None,
         has_one_request: bool = False,
+        is_reopening: bool = False,
         before_move: Callable[[], Awaitable[object]] | None = None,
         after_move: Callable[[], Awaitable[object]] | None = None,
         new_call: Callable[[UpstreamConnection], ClientStream] = ClientStream,
@@ -86,7 +86,8 @@ class ResumableCall:
         """Start the call on `connection`, or as after a lost member if that cannot open a stream.
 
         `before_move` is awaited before the call leaves a connection that is retired but still served. `after_move`
-        runs beside each reopened stream, and is cancelled when that ends.
+        runs beside each reopened stream, and is cancelled when that ends. `is_reopening` says that the call continues
+        the work of one that a member had accepted.
         """
         self._before_move = before_move
         self._after_move = after_move
@@ -108,7 +109,7 @@ class ResumableCall:
         self._scope = trio.CancelScope()
         self.is_over = False
         #: When the current outage began; infinite once a member has sent a message.
-        self._lost_at = math.inf
+        self._lost_at = trio.current_time() if is_reopening else math.inf
         self.connection = connection
         self._call = self._begin(connection)
 
@@ -178,7 +179,7 @@ class ResumableCall:
                     self._cancel()
                     if is_lost:
                         self._owner.on_loss(error)
-                        is_lost = await self._resume()
+                        is_lost = not await self._is_leaderless(error) and await self._resume()
         except Exception:
             _log.exception("a stream failed; this is a bug in dualmode, please report it")
             error = _BUG()
@@ -207,6 +208,15 @@ class ResumableCall:
         if is_lost and not self.connection.is_open:
             error = RpcError(Code.UNAVAILABLE, f"the endpoint was lost: {self.connection.reason}")
         return error, is_lost
+
+    async def _is_leaderless(self, error: RpcError) -> bool:
+        """Return whether to pass on a member's "no leader", because no other endpoint has one.
+
+        A member ends a running stream only after waiting for an election, but refuses a new one immediately. A stream
+        that the proxy is reopening must therefore do that waiting itself.
+        """
+        is_reopening = self._lost_at < math.inf
+        return error.message == NO_LEADER.message and not is_reopening and not await self._upstreams.finds_leader()
 
     def _can_resume(self, error: CallError) -> bool:
         if is_stale_token(error.message):

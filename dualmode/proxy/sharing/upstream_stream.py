@@ -48,7 +48,9 @@ class UpstreamStream:
         on_end: Callable[[], None],
         hooks: ResponseHooks,
         resources: ReaderResources,
+        is_for_move: bool,
     ) -> None:
+        """`is_for_move` says that the stream is opened for a client whose watches are running on another."""
         #: The identity with which the current upstream stream was opened.
         self.identity = identity
         self._upstreams = upstreams
@@ -64,6 +66,7 @@ class UpstreamStream:
             connection,
             self,
             renew=renew,
+            is_reopening=is_for_move,
             before_move=self.until_movable,
             after_move=after_move,
             new_call=partial(ResponseReader, self.watches, resources),

@@ -190,13 +190,17 @@ class SharedWatchService:
         if shared.watches.has_one_client or shared.call.is_cluster_left:
             self._make_private(shared)
         else:
-            private = attachment.shared = self._open_private(attachment.identity, shared.call.connection)
+            private = attachment.shared = self._open_private(
+                attachment.identity, shared.call.connection, is_for_move=True
+            )
             private.watches.take_over(shared.watches, client)
 
-    def _open_private(self, identity: Identity, connection: UpstreamConnection) -> UpstreamStream:
+    def _open_private(
+        self, identity: Identity, connection: UpstreamConnection, *, is_for_move: bool = False
+    ) -> UpstreamStream:
         """Open an upstream stream that no other client joins."""
         assert self._nursery is not None, "run() has started"
-        private = self._stream(connection, identity, key=None)
+        private = self._stream(connection, identity, key=None, is_for_move=is_for_move)
         self._private.add(private)
         self._nursery.start_soon(private.call.run)
         return private
@@ -329,7 +333,9 @@ class SharedWatchService:
         self._nursery.start_soon(shared.call.run)
         return shared
 
-    def _stream(self, connection: UpstreamConnection, identity: Identity, key: Identity | None) -> UpstreamStream:
+    def _stream(
+        self, connection: UpstreamConnection, identity: Identity, key: Identity | None, *, is_for_move: bool = False
+    ) -> UpstreamStream:
         assert self._nursery is not None, "run() has started"
         nursery = self._nursery
         hooks = ResponseHooks(
@@ -347,6 +353,7 @@ class SharedWatchService:
             lambda: self._forget(stream),
             hooks,
             self._resources,
+            is_for_move,
         )
         return stream
 

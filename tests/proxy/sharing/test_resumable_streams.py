@@ -319,6 +319,22 @@ async def test_a_stream_that_no_member_accepts_fails(fields: Pairs, seconds: flo
         assert seconds - 1 < trio.current_time() - started_at < seconds + 1
 
 
+@pytest.mark.parametrize("path", [KEEP_ALIVE, WATCH, OBSERVE])
+@pytest.mark.parametrize("is_reopening", [False, True])
+async def test_no_leader_is_passed_on_immediately_unless_an_election_may_have_just_begun(
+    path: bytes, is_reopening: bool, autojump_clock: MockClock
+) -> None:
+    async with sharing_proxy() as proxy:
+        proxy.upstreams.has_leader = False
+        _, response = proxy.open(path, keep_alive_request(0), fields=((b"hasleader", b"true"),))
+        await wait_all_tasks_blocked()
+        if is_reopening:
+            await proxy.lose_member()
+        proxy.member.fail(14, b"etcdserver: no leader")
+        await wait_all_tasks_blocked()
+        assert response.field(b"grpc-message") == (None if is_reopening else b"etcdserver: no leader")
+
+
 async def test_each_outage_gets_the_full_time_to_resume(autojump_clock: MockClock) -> None:
     async with sharing_proxy() as proxy:
         _, response = proxy.open(OBSERVE, v3electionpb.LeaderRequest(name=b"e"))
