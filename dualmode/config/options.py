@@ -527,7 +527,8 @@ GROUPS: Final = (
                    "Timeout in milliseconds for connecting to a member. 0 means no timeout.", PROXY),
             Option("proxy-write-timeout", MILLISECONDS, "5000",
                    "Milliseconds for which a member may accept no data before the proxy closes the connection. 0 "
-                   "means no timeout, which is the default with --mode tcp.", PROXY),
+                   "means no timeout, which is the default with --mode tcp. An HTTP request waits 12 times as long "
+                   "while the endpoint responds to health checks.", PROXY),
             Option("proxy-read-timeout", MILLISECONDS, "0",
                    "Milliseconds to wait for a member to start responding to a request. With 0, only the client's "
                    "deadline applies.", PROXY),

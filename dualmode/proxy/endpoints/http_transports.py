@@ -27,6 +27,9 @@ PROXY_IDLE_HTTP_CONNECTIONS: Final = 128
 #: The HTTP/1.1 connections to one endpoint that are opened at a time. A burst of TLS handshakes would make
 #: each of them exceed the dial timeout.
 _CONCURRENT_HTTP_DIALS: Final = 8
+#: Over HTTP/1.1, a member makes a request wait for memory by not reading it. An endpoint that responds to health checks
+#: therefore gets this multiple of the write timeout. A bound remains, because it may be a load balancer.
+_FLOW_CONTROL_FACTOR: Final = 12
 
 
 class HttpTransports:
@@ -46,8 +49,9 @@ class HttpTransports:
         """Without `rule`, connections are not probed."""
         self._tls = tls
         self._rule = rule
-        #: None means no timeout.
-        self.write_timeout_seconds = write_timeout_seconds or None
+        #: How long a write may wait for an endpoint that is silent, and for any endpoint. None means no timeout.
+        self.silent_write_seconds = write_timeout_seconds or None
+        self.write_timeout_seconds = write_timeout_seconds * _FLOW_CONTROL_FACTOR or None
         #: httpx's request extensions: the timeouts for connecting and for writing one chunk of a body.
         timeouts = {"connect": dial_timeout_seconds, "write": self.write_timeout_seconds}
         self.extensions: dict[str, Any] = {"timeout": timeouts}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 from collections.abc import AsyncIterator
 from typing import Any, Final
 
@@ -52,6 +53,8 @@ class ForwardedExchange:
         self._unsent = bytearray()
         self._unacknowledged_bytes = 0
         self._is_ended = False
+        #: When the write of the body's current chunk began; infinite between writes.
+        self.writing_since = math.inf
         self._changed = Signal()
 
     # --- The request body -------------------------------------------------------------------------------------
@@ -100,6 +103,7 @@ class ForwardedExchange:
     async def body(self) -> AsyncIterator[bytes]:
         """Yield the request body from its beginning, returning credit to the client as the member accepts it."""
         if self._sent:
+            self.writing_since = trio.current_time()
             yield bytes(self._sent)
         while True:
             while self._unsent or self._unacknowledged_bytes:
@@ -107,10 +111,12 @@ class ForwardedExchange:
                 del self._unsent[: len(data)]
                 if data:
                     self._keep(data)
+                    self.writing_since = trio.current_time()
                     yield data
                 flow_bytes = max(self._unacknowledged_bytes - len(self._unsent), 0)
                 self._unacknowledged_bytes -= flow_bytes
                 self.link.acknowledge(self.stream_id, flow_bytes)
+            self.writing_since = math.inf
             if self._is_ended:
                 return
             await self._changed.wait()

@@ -10,6 +10,7 @@ connection was only retired, the request continues while the endpoint responds.
 
 from __future__ import annotations
 
+import math
 from http import HTTPStatus
 from typing import Final
 from weakref import WeakValueDictionary
@@ -32,6 +33,7 @@ from dualmode.proxy.endpoints.probing import OtherClusterError, probe_endpoint
 from dualmode.proxy.forwarding import headers
 from dualmode.proxy.forwarding.http_exchange import SWITCHED, ForwardedExchange
 from dualmode.proxy.forwarding.retry_rule import may_send_again
+from dualmode.proxy.limits import PROXY_HEALTH_SECONDS
 from dualmode.rpc.departed_clients import DepartedClients, waits_for_lock
 from dualmode.rpc.gateway.json_paths import with_aliases
 from dualmode.rpc.tasks import scope_for
@@ -158,8 +160,9 @@ class HttpForwardRoute(BodylessRoute):
 
         async def abort_on_loss(scope: trio.CancelScope) -> None:
             nonlocal problem
-            await connection.ended.wait()
-            if connection.is_retired:
+            if await self._stalls(exchange, connection):
+                reason = f"it has accepted no data for {self._transports.silent_write_seconds:g} s"
+            elif connection.is_retired:
                 reason = await self._upstreams.silence_detector.until_silent(connection.target)
             else:
                 reason = connection.reason
@@ -173,7 +176,7 @@ class HttpForwardRoute(BodylessRoute):
             problem = httpx.ReadError(_SWITCHED_CLUSTER)
             scope.cancel()
 
-        generation = self._upstreams.cluster_generation
+        generation, exchange.writing_since = self._upstreams.cluster_generation, math.inf
         async with trio.open_nursery() as nursery:
             nursery.start_soon(abort_on_loss, nursery.cancel_scope)
             nursery.start_soon(abort_on_switch, nursery.cancel_scope)
@@ -194,6 +197,20 @@ class HttpForwardRoute(BodylessRoute):
             nursery.cancel_scope.cancel()
         if problem is not None:
             raise problem
+
+    async def _stalls(self, exchange: ForwardedExchange, connection: UpstreamConnection) -> bool:
+        """Return True once the endpoint is silent and does not read the request, or False if `connection` ends."""
+        timeout_seconds = self._transports.silent_write_seconds or math.inf
+        while not connection.ended.is_set():
+            now = trio.current_time()
+            # An idle connection receives something only at each health check, and a retired one has none.
+            responsive_until = connection.received_at + PROXY_HEALTH_SECONDS if connection.is_open else now
+            deadline = max(min(exchange.writing_since, now), responsive_until) + timeout_seconds
+            if now >= deadline:
+                return True
+            with trio.move_on_at(deadline):
+                await connection.ended.wait()
+        return False
 
     async def _send(self, exchange: ForwardedExchange, target: Url, transport: EndpointTransport) -> httpx.Response:
         exchange.endpoint = target

@@ -339,8 +339,12 @@ async def test_a_request_fails_at_its_deadline(mock_clock) -> None:
         await until(lambda: any(isinstance(event, tuple) for event in member.sinks[0].events))
 
 
-async def test_a_request_fails_if_the_member_does_not_read_its_body() -> None:
-    async with proxied(write_timeout_seconds=0.2) as (address, _, _), trio.open_nursery() as nursery:
+@pytest.mark.parametrize(("is_responsive", "seconds"), [(False, 4), (True, 24)], ids=["silent", "responsive"])
+async def test_a_member_that_does_not_read_a_body_gets_longer_while_it_is_responsive(
+    is_responsive: bool, seconds: float, mock_clock: MockClock
+) -> None:
+    """A member that is short of memory leaves a body unread. Silence counts from the health check due at 2 s."""
+    async with proxied(write_timeout_seconds=2) as (address, _, upstreams), trio.open_nursery() as nursery:
         stream = await dial(address)
         await stream.send_all(
             b"POST /lazy HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: 1000000000\r\n\r\n"
@@ -351,8 +355,17 @@ async def test_a_request_fails_if_the_member_does_not_read_its_body() -> None:
                 while True:
                     await stream.send_all(bytes(100_000))
 
+        async def pass_time() -> None:
+            while True:
+                await wait_all_tasks_blocked(0.005)
+                if is_responsive and upstreams.ready is not None:
+                    upstreams.ready.received_at = trio.current_time()
+                mock_clock.jump(0.5)
+
         nursery.start_soon(send)
+        nursery.start_soon(pass_time)
         assert (await stream.receive_some(100)).startswith(b"HTTP/1.1 502")
+        assert seconds <= trio.current_time() < 2 * seconds + 10
         nursery.cancel_scope.cancel()
 
 
