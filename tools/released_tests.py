@@ -153,6 +153,9 @@ _MOVED_MODULES: Final = {
     "dualmode.member.replica.epoch_record": "dualmode.member.directory.epoch_record",
 }
 
+#: A call of a private class in the releases' tests -> its present form. An endpoint counts only after 12 dials.
+_CHANGED_CALLS: Final = {"or guard.admit(url, reported):": "or all(guard.admit(url, reported) for _ in range(12)):"}
+
 #: The files that come from the release, and those that come from this checkout.
 _RELEASED_PATHS: Final = ("tests", "tools", "docs", "examples", "conf", "README.md")
 _CURRENT_PATHS: Final = ("dualmode", "requirements", "pyproject.toml", "hatch_build.py", "hatch_readme.py", "LICENSE")
@@ -244,7 +247,7 @@ def prepare(commit: str, covered: set[str]) -> list[str]:
     selection = _select(RELEASES[commit], directory, covered)
     for file in (directory / "tests").rglob("*.py"):
         source = file.read_text(encoding="utf-8")
-        for old, new in (RELEASES[commit].replaced | _MOVED_MODULES).items():
+        for old, new in (RELEASES[commit].replaced | _MOVED_MODULES | _CHANGED_CALLS).items():
             source = source.replace(old, new)
         file.write_text(tolerate_private_imports(source), encoding="utf-8")
     return selection

@@ -14,7 +14,7 @@ An endpoint that is merely unhealthy (a learner, leaderless or unresponsive) is 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Container, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from dualmode.client.reasons import Cause, Reason
@@ -25,6 +25,11 @@ if TYPE_CHECKING:
 
 #: If a request has this header, each dualmode proxy on its path adds the header to the response.
 MARK: Final = b"dualmode-proxy"
+
+#: How many dials must reach another cluster, and none this one, before an endpoint counts as belonging to it. This is
+#: the evidence for leaving the endpoint or switching clusters. A balancer that picks one stray backend in four at
+#: random gives it wrongly once in 16 million times.
+OTHER_CLUSTER_DIALS: Final = 12
 
 NO_LEADER: Final = "it has no leader"
 A_LEARNER: Final = "it is a learner"
@@ -57,6 +62,8 @@ class EndpointRule:
         self._is_confirmed = False
         #: The other clusters that configured endpoints have reported since the last `adopt_new_cluster`.
         self._other_clusters: dict[Url, int] = {}
+        #: How many dials in a row have reached another cluster at each of those endpoints.
+        self._other_dials: Counter[Url] = Counter()
         self.named = tuple(named)
         #: The ID of the cluster that is served; 0 until an endpoint has reported one.
         self.cluster_id = cluster_id
@@ -97,6 +104,7 @@ class EndpointRule:
         if self.cluster_id and info.cluster_id != self.cluster_id:
             if target in self.named:
                 self._other_clusters[target] = info.cluster_id
+                self._other_dials[target] += 1
             verb = "serves" if self._owner == "proxy" else "uses"
             remedy = f"restart the {self._owner} with the new cluster's endpoints"
             if self._owner == "proxy" and self._follows_new_cluster and self.named:
@@ -106,7 +114,12 @@ class EndpointRule:
                 f"if the cluster was restored or replaced, {remedy}",
                 Cause.OTHER_CLUSTER,
             )
+        self._other_dials.pop(target, None)
         return ""
+
+    def is_undecided(self, target: Url) -> bool:
+        """Return whether `target` has led to another cluster, but too few times to rule out a stray backend."""
+        return 0 < self._other_dials[target] < OTHER_CLUSTER_DIALS
 
     def accept(self, info: EndpointInfo) -> bool:
         """Record a permitted endpoint's cluster ID, and return whether it is the first and so selects the cluster."""
@@ -114,6 +127,7 @@ class EndpointRule:
             return False
         self._is_confirmed = True
         self._other_clusters.clear()
+        self._other_dials.clear()
         if self.cluster_id:
             return False
         self.cluster_id = info.cluster_id
@@ -128,14 +142,15 @@ class EndpointRule:
         self.accept(EndpointInfo(cluster_id))
         return is_switch
 
-    def adopt_new_cluster(self, confirmed: Container[Url] | None = None) -> bool:
+    def adopt_new_cluster(self) -> bool:
         """Switch to the cluster that most configured endpoints report, and return whether that happened.
 
         Call this when no endpoint of the current cluster is reachable. Requiring a majority keeps one stray endpoint
-        from redirecting clients during an outage. If `confirmed` is given, only the reports of those endpoints count.
+        from redirecting clients during an outage. An endpoint counts only after `OTHER_CLUSTER_DIALS` dials.
         """
         reports, self._other_clusters = self._other_clusters, {}
-        reported = Counter(reports[url] for url in reports if confirmed is None or url in confirmed)
+        dials, self._other_dials = self._other_dials, Counter()
+        reported = Counter(reports[url] for url in reports if dials[url] >= OTHER_CLUSTER_DIALS)
         if not reported or (self._is_confirmed and not self._follows_new_cluster):
             return False
         ((cluster_id, count),) = reported.most_common(1)

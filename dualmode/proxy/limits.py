@@ -19,10 +19,6 @@ RETRY_SECONDS: Final = 1.0
 DIAL_AHEAD_SECONDS: Final = 0.5
 #: How often an endpoint is dialled while it leads to an unhealthy member, in case it is a load balancer.
 DIALS: Final = 4
-#: How many dials must reach another cluster, and none this one, before an endpoint counts as belonging to it. This is
-#: the evidence for leaving the endpoint or switching clusters. A balancer that picks one stray backend in four at
-#: random gives it wrongly once in 16 million times.
-OTHER_CLUSTER_DIALS: Final = 12
 #: The interval between health checks.
 PROXY_HEALTH_SECONDS: Final = 2.0
 #: How long an endpoint may stay silent before its calls fail. An election takes a second or two, which clients should

@@ -50,6 +50,7 @@ class Relay:
         self.was_injected = False
         self._armed: tuple[Fault, Stage, bytes] | None = None
         self._pipes: set[_Pipe] = set()
+        self._detours: list[tuple[str | None, int | None]] = []
         self._is_closed = False
         self._listen()
 
@@ -67,6 +68,11 @@ class Relay:
         """Forward new connections to the server at `target`."""
         split = urlsplit(target)
         self._target = (split.hostname, split.port)
+
+    def detour(self, target: str, connections: int) -> None:
+        """Forward only the next few connections to the server at `target`."""
+        split = urlsplit(target)
+        self._detours = [(split.hostname, split.port)] * connections
 
     def inject(self, fault: Fault, stage: Stage, marker: bytes = b"") -> None:
         """Arrange one fault. The stages of a call apply to the first request that contains `marker`."""
@@ -114,7 +120,8 @@ class Relay:
                 threading.Thread(target=self._serve, args=(listener.accept()[0],), daemon=True).start()
 
     def _serve(self, client: socket.socket) -> None:
-        with client, suppress(OSError), socket.create_connection(self._target) as server:
+        target = self._detours.pop() if self._detours else self._target
+        with client, suppress(OSError), socket.create_connection(target) as server:
             pipe = _Pipe(client, server)
             self._pipes.add(pipe)
             for sock in (client, server):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dualmode.client.allowed_addresses import EndpointInfo, EndpointRule, counts
+from dualmode.client.allowed_addresses import OTHER_CLUSTER_DIALS, EndpointInfo, EndpointRule, counts
 from dualmode.urls import Url, parse_url
 
 PLAIN, SECURE, OTHER = (parse_url(text) for text in ("http://a:1", "https://b:1", "https://c:1"))
@@ -79,11 +79,9 @@ def test_a_member_list_is_trusted_only_if_it_includes_the_queried_address() -> N
 def test_a_saved_cluster_id_yields_to_the_majority_of_configured_endpoints() -> None:
     """`refuses` also records the cluster ID that an endpoint reported. Two of three must report 6 to replace 5."""
     rule = EndpointRule([PLAIN, SECURE, OTHER], cluster_id=5)
-    assert rule.refuses(PLAIN, EndpointInfo(6))
-    assert not rule.adopt_new_cluster()
-    assert rule.refuses(PLAIN, EndpointInfo(6))
-    assert rule.refuses(OTHER, EndpointInfo(6))
-    assert rule.adopt_new_cluster()
+    for dials in (0, OTHER_CLUSTER_DIALS - 1, OTHER_CLUSTER_DIALS):
+        assert all(rule.refuses(url, EndpointInfo(6)) for url in [PLAIN] * OTHER_CLUSTER_DIALS + [OTHER] * dials)
+        assert rule.adopt_new_cluster() == (dials == OTHER_CLUSTER_DIALS)
     assert rule.refuses(PLAIN, EndpointInfo(6)) == ""
 
 
@@ -91,5 +89,5 @@ def test_a_discovered_endpoint_never_changes_the_cluster() -> None:
     """`SECURE` is only discovered (`learn`), so its report of cluster 6 is no vote for replacing cluster 5."""
     rule = EndpointRule([PLAIN], cluster_id=5)
     rule.learn([SECURE])
-    assert rule.refuses(SECURE, EndpointInfo(6))
+    assert all(rule.refuses(SECURE, EndpointInfo(6)) for _ in range(OTHER_CLUSTER_DIALS))
     assert not rule.adopt_new_cluster()

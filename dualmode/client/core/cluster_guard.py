@@ -1,11 +1,13 @@
 """Keeping a client with one cluster, by the rule in `client/allowed_addresses.py`.
 
-An address can lead to another cluster at any time, because names and IP addresses are reused. Every connection of a
-client that has a choice of endpoints therefore asks for the cluster ID before it carries a request or a password.
+An address can lead to another cluster at any time, because names and IP addresses are reused. Every connection
+therefore asks for the cluster ID before it carries a request or a password. A client with a single endpoint saves that
+call until its first response has told it the ID.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Sequence
 from typing import Final
 
@@ -20,6 +22,9 @@ _STATUS: Final = "/etcdserverpb.Maintenance/Status"
 _WATCH: Final = "/etcdserverpb.Watch/Watch"
 #: The codes with which a server fails to respond now, but may respond later.
 _TRANSIENT: Final = (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.INTERNAL, Code.CANCELLED, Code.RESOURCE_EXHAUSTED)
+#: The start of a response: its header's tag and length, and the tag and varint of the cluster ID. Importing a parser
+#: would slow down every `ctl` command.
+_CLUSTER_ID: Final = re.compile(rb"\x0a[\x00-\x7f]\x08([\x80-\xff]{0,9}[\x01-\x7f])")
 
 
 class ClusterGuard:
@@ -27,18 +32,29 @@ class ClusterGuard:
 
     def __init__(self, configured: Sequence[Url]) -> None:
         self.rule = EndpointRule(configured, follows_new_cluster=True, owner="client")
-        #: Whether connections must identify their cluster. A client's only endpoint is authoritative.
+        #: Whether connections must identify their cluster.
         self.is_active = len(configured) > 1
         #: The endpoints that failed since one of them reported another cluster, or None if none has.
         self._unusable: set[Url] | None = None
         self._warnings: dict[Url, str] = {}
+
+    def learn(self, data: bytes, offset: int) -> int | None:
+        """Select and return the cluster of the response at `offset`, or return None if it begins with no cluster ID."""
+        if (match := _CLUSTER_ID.match(data, offset)) is None:
+            return None
+        cluster_id = sum((byte & 0x7F) << 7 * position for position, byte in enumerate(match[1]))
+        self.rule.accept(EndpointInfo(cluster_id))
+        self.is_active = True
+        return cluster_id
 
     def admit(self, url: Url, cluster_id: int) -> str:
         """Return why a connection to `url` must not be used, or "" if it may. The first ID selects the cluster."""
         info = EndpointInfo(cluster_id)
         if not self.rule.cluster_id:
             self.rule.accept(info)
-        if reason := self.rule.refuses(url, info):
+        reason = self.rule.refuses(url, info)
+        is_only = self.rule.addresses() == [url]  # No other endpoint could still lead to the cluster.
+        if reason and not (is_only and not self.rule.is_undecided(url) and self._adopt_new_cluster()):
             self._unusable = self._unusable or set()
             if reason != self._warnings.get(url):  # a watch retries without raising, so only the log shows the cause
                 self._warnings[url] = reason
@@ -55,17 +71,22 @@ class ClusterGuard:
 
     def follow_replacement(self, endpoints: Iterable[Url]) -> None:
         """Move to a restored or replaced cluster, if all `endpoints` failed and most configured ones lead to it."""
-        unusable, former_id = self._unusable, self.rule.cluster_id
+        unusable = self._unusable
         if unusable is None or not unusable.issuperset(endpoints):
             return
         self._unusable = None
-        if self.rule.adopt_new_cluster():
+        self._adopt_new_cluster()
+
+    def _adopt_new_cluster(self) -> bool:
+        former_id = self.rule.cluster_id
+        if has_moved := self.rule.adopt_new_cluster():
             LOGGER.warning(
                 "cluster %x is unreachable and the configured endpoints now lead to cluster %x, which the client "
                 "uses from now on; it assumes that the cluster was restored or replaced",
                 former_id,
                 self.rule.cluster_id,
             )
+        return has_moved
 
 
 class Inquiry:

@@ -4,8 +4,8 @@ A driver feeds received bytes to `ConnectionSession.receive` and sends what `tak
 
 A request is held back until the server has shown that it is alive, first by its HTTP/2 preface and, after an idle
 period, by acknowledging a probe. A frozen server or a connection that a firewall has dropped therefore fails a call
-before the request is sent, and even a write can safely be retried on another connection. If the client has a
-choice of endpoints, the request also waits until the server has shown that it belongs to the client's cluster.
+before the request is sent, and even a write can safely be retried on another connection. The request also waits
+until the server has shown that it belongs to the client's cluster (`cluster_guard.py`).
 """
 
 from __future__ import annotations
@@ -291,6 +291,8 @@ class ConnectionSession:
         if exchange.stream_id:
             self._check_silence(exchange, now)
             return False
+        if self.is_over:  # `_refuse` has released the call
+            return True
         exchange.check_at = self._held_until(exchange)
         if now < exchange.check_at:
             return False
@@ -427,7 +429,7 @@ class ConnectionSession:
                 return
             if cluster_id is not None:
                 if reason := self._guard.admit(self.server.url, cluster_id):
-                    self.lose(reason)
+                    self._refuse(reason, now)
                 else:
                     self._cluster_id = cluster_id
                 return
@@ -436,6 +438,15 @@ class ConnectionSession:
             call = self._inquiry_call = CallState(head, frame(inquiry.request), 0.0, 0.0, True)
             call.waiter, call.is_half_closed = _NoWaiter(), inquiry.is_unary
             self._open(call, now)
+
+    def _refuse(self, reason: str, now: float) -> None:
+        """Close a connection to another cluster. If that may be a stray backend, its calls dial the endpoint again."""
+        if self._guard.rule.is_undecided(self.server.url):
+            held, self._held = self._held, {}
+            for exchange in held:
+                exchange.check_at = now
+                exchange.waiter.wake()
+        self.lose(reason)
 
     def _close_if_client_moved(self) -> None:
         """Close a connection to a cluster that the client has left, so that it never uses two at once."""
@@ -552,6 +563,8 @@ class ConnectionSession:
     def _on_data(self, exchange: CallState, data: bytes, flow_bytes: int) -> None:
         exchange.unacknowledged_bytes += flow_bytes
         if exchange.http_status == 200:  # any other body is the error page of an HTTP proxy
+            if not self._guard.is_active and exchange.unframer is None:
+                self._cluster_id = self._guard.learn(data, PREFIX_BYTES)
             try:
                 exchange.feed(data)
             except RpcError as error:

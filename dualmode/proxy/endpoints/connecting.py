@@ -8,13 +8,13 @@
 from __future__ import annotations
 
 import ssl
-from collections.abc import Callable, Container
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final, Protocol
 
 import trio
 
-from dualmode.client.allowed_addresses import DRAINING, EndpointInfo, EndpointRule
+from dualmode.client.allowed_addresses import DRAINING, OTHER_CLUSTER_DIALS, EndpointInfo, EndpointRule
 from dualmode.client.reasons import Cause, cause_of
 from dualmode.client.upstream.connecting import connect
 from dualmode.client.upstream.connection import SharedRounds, UpstreamConnection
@@ -28,7 +28,7 @@ from dualmode.proxy.endpoints.pool import limit_cancellations
 from dualmode.proxy.endpoints.probing import OtherClusterError, is_draining, probe_endpoint
 from dualmode.proxy.endpoints.tls import EndpointTls
 from dualmode.proxy.endpoints.write_timeout import end_stalls
-from dualmode.proxy.limits import DIALS, OTHER_CLUSTER_DIALS
+from dualmode.proxy.limits import DIALS
 from dualmode.proxy.workers.cluster_choice import ChosenCluster
 from dualmode.runtime import log
 from dualmode.urls import Url
@@ -179,13 +179,10 @@ class EndpointConnector:
             return info._replace(problem=DRAINING)
         return info
 
-    def adopt_new_cluster(self, confirmed: Container[Url]) -> bool:
-        """Switch to a cluster that has replaced the current one if the rule allows it; return whether it did.
-
-        `confirmed` holds the endpoints for which `open` has just raised OtherClusterError.
-        """
+    def adopt_new_cluster(self) -> bool:
+        """Switch to a cluster that has replaced the current one if the rule allows it; return whether it did."""
         previous = self.rule.cluster_id
-        if not self.rule.adopt_new_cluster(confirmed):
+        if not self.rule.adopt_new_cluster():
             return False
         _log.warning(
             "the configured endpoints now belong to another cluster; serving that cluster",

@@ -105,7 +105,7 @@ class Upstreams:
         failure_wait_seconds: float = 0.0,
         *,
         on_change: Callable[[], None] = lambda: None,
-        on_all_failed: Callable[[set[Url]], bool] = lambda in_other_cluster: False,
+        on_all_failed: Callable[[], bool] = lambda: False,
     ) -> None:
         self._order = EndpointOrder(targets, failure_wait_seconds)
         self._open = open_
@@ -123,9 +123,7 @@ class Upstreams:
         self._wanted = WakeUp()
         #: Called after every change of the current endpoint and after every failed round.
         self._on_change = on_change
-        #: The endpoints that raised OtherClusterError in the last round. A single probe may have met a stray backend.
-        self._in_other_cluster: set[Url] = set()
-        #: Called with them when no endpoint was usable. Returns True if the proxy has switched to another cluster.
+        #: Called when no endpoint was usable. Returns True if the proxy has switched to another cluster.
         self._on_all_failed = on_all_failed
         #: Incremented at each such switch. Revisions and leases from an earlier generation are meaningless.
         self.cluster_generation = 0
@@ -221,7 +219,7 @@ class Upstreams:
                 following, self._next = self._next, None
                 self.degradation = ""
                 self._current = following if following is not None and following.is_open else await self._round()
-                if self._current is None and self._on_all_failed(self._in_other_cluster):
+                if self._current is None and self._on_all_failed():
                     self.leave_cluster()
                     self._current = await self._round()
                 self._update_balancer()
@@ -362,7 +360,6 @@ class Upstreams:
 
     async def _choose(self, targets: Sequence[Url], dials: DialsAhead) -> UpstreamConnection | None:
         problems = []
-        self._in_other_cluster = set()
         unfit: ProbedConnection | None = None
         for target in targets:
             if target not in self._order:
@@ -371,8 +368,6 @@ class Upstreams:
                 opened = await dials.connect(target)
             except PeerError as error:
                 problems.append(str(error))
-                if isinstance(error, OtherClusterError):
-                    self._in_other_cluster.add(target)
             else:
                 if not opened.info.problem:
                     if unfit is not None:

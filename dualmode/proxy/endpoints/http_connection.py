@@ -12,10 +12,10 @@ from typing import Any, Final
 import httpx
 import trio
 
-from dualmode.client.allowed_addresses import EndpointInfo, EndpointRule
+from dualmode.client.allowed_addresses import OTHER_CLUSTER_DIALS, EndpointInfo, EndpointRule
 from dualmode.errors import PeerError
 from dualmode.proxy.endpoints.probing import OtherClusterError, info_from_json
-from dualmode.proxy.limits import DIALS, OTHER_CLUSTER_DIALS, PROXY_HEALTH_SECONDS, SILENCE_SECONDS
+from dualmode.proxy.limits import DIALS, PROXY_HEALTH_SECONDS, SILENCE_SECONDS
 from dualmode.urls import Url
 
 _STATUS: Final = b"/v3/maintenance/status"

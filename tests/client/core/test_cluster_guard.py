@@ -7,6 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 import dualmode
+from dualmode.client.allowed_addresses import OTHER_CLUSTER_DIALS
 from dualmode.client.core.cluster_guard import ClusterGuard
 from dualmode.embed.ports import Port
 from dualmode.urls import parse_url
@@ -88,6 +89,27 @@ def test_an_endpoint_that_is_reused_by_another_cluster_is_skipped(
     with Relay(own_member.url) as relay:
         run(program)
     assert revision_of(other_member) == 1
+
+
+@pytest.mark.slow
+@on_every_driver
+def test_a_client_dials_past_a_stray_backend_but_follows_a_replacement(
+    run, own_member: dualmode.Member, other_member: dualmode.Member
+) -> None:
+    """The relay is the client's only endpoint, and plays a load balancer that restarts."""
+
+    async def program(open_client: OpenClient) -> None:
+        async with open_client(relay.url, timeout=60) as client:
+            await client.put("balanced", "1")
+            relay.detour(other_member.url, OTHER_CLUSTER_DIALS - 1)
+            relay.inject("reset", "idle")
+            assert await client.get("balanced") is not None
+            relay.redirect(other_member.url)
+            relay.inject("reset", "idle")
+            assert await client.get("balanced") is None
+
+    with Relay(own_member.url) as relay:
+        run(program)
 
 
 @pytest.mark.slow
@@ -181,7 +203,7 @@ def test_only_a_majority_of_the_configured_endpoints_replaces_an_unreachable_clu
     guard = ClusterGuard([A, B, C])
     assert not guard.admit(A, 1)
     for url, reported in round_of_attempts.items():
-        if reported is None or guard.admit(url, reported):
+        if reported is None or all(guard.admit(url, reported) for _ in range(OTHER_CLUSTER_DIALS)):
             guard.note_unusable(url)
             guard.follow_replacement([A, B, C])
     assert guard.rule.cluster_id == cluster_id
