@@ -14,6 +14,7 @@ import trio
 from dualmode import limits
 from dualmode.edge.mux import plain
 from dualmode.errors import Code, RpcError, reason_of
+from dualmode.http.h1.connection import HEADER_TIMEOUT_SECONDS
 from dualmode.http.interface import ErrorCode, Fields, Pairs, RequestHead
 from dualmode.http.routing import Link
 from dualmode.proxy.forwarding import headers
@@ -31,6 +32,8 @@ from dualmode.urls import Url
 
 _log = log.get("proxy")
 SWITCHED: Final = 101
+#: The largest JSON request of a member with the default limits.
+_GATHERED_BYTES: Final = RETAINED_BYTES * limits.JSON_SIZE_FACTOR
 _BROKEN: Final = (httpx.TransportError, httpx.StreamError, httpcore.NetworkError, httpcore.TimeoutException)
 
 
@@ -99,6 +102,29 @@ class ForwardedExchange:
     def is_whole(self) -> bool:
         """Whether the request can still be resent: its body is retained and no response has begun."""
         return self._sent is not None
+
+    async def gather_body(self) -> bool:
+        """Wait until a body of ordinary size is complete. Return False if its client has stopped sending.
+
+        A member reserves memory for a whole body at its first bytes. It could otherwise give all of that to bodies that
+        wait for the proxy's memory, while those that hold the proxy's memory wait for the member's.
+        """
+        while not self._is_ended and len(self._unsent) < _GATHERED_BYTES:
+            if flow_bytes := self._unacknowledged_bytes:
+                self._unacknowledged_bytes = 0
+                self.link.acknowledge(self.stream_id, flow_bytes)
+                continue
+            was_held_back = self._waits_for_memory
+            with trio.move_on_after(HEADER_TIMEOUT_SECONDS) as silence:
+                await self._changed.wait()
+            if silence.cancelled_caught and not (was_held_back or self._waits_for_memory):
+                return False
+        return True
+
+    @property
+    def _waits_for_memory(self) -> bool:
+        account = self.link.peer.account
+        return account is not None and bool(account.requests.waiting or account.arrivals.waiting)
 
     async def body(self) -> AsyncIterator[bytes]:
         """Yield the request body from its beginning, returning credit to the client as the member accepts it."""

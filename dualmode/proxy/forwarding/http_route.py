@@ -1,7 +1,8 @@
 """The route that forwards plain HTTP (JSON, health, version, metrics) to members with httpx.
 
 It uses HTTP/1.1, the only version in which etcd serves these requests on a plaintext port. Bodies are streamed in both
-directions with bounded memory. Each request has a task, which is acceptable because the hot path is gRPC.
+directions with bounded memory, but a unary JSON request is first received whole. Each request has a task, which is
+acceptable because the hot path is gRPC.
 
 A request goes only to an endpoint with a validated, open gRPC connection, and is aborted when that connection fails.
 Failover therefore follows the same health checks, and read-only requests are retried at the new endpoint. If the
@@ -97,11 +98,15 @@ class HttpForwardRoute(BodylessRoute):
         kind, limit = _kind_and_limit(exchange.head.path)
         is_lock = kind == "lock"
         limiter = self._limiters.setdefault((id(exchange.link.peer), kind), trio.CapacityLimiter(limit))
-        if is_lock and not limiter.available_tokens:
-            exchange.refuse(HTTPStatus.TOO_MANY_REQUESTS, _TOO_MANY, Code.RESOURCE_EXHAUSTED)
-            return
+        is_one_message = kind != "stream" and not exchange.is_websocket and exchange.head.path.startswith(b"/v3")
         deadline = scope_for(headers.timeout_of(exchange.head))
         with exchange.scope, deadline:
+            if is_one_message and not await exchange.gather_body():
+                exchange.refuse(HTTPStatus.REQUEST_TIMEOUT, "timed out reading the request body")
+                return
+            if is_lock and not limiter.available_tokens:
+                exchange.refuse(HTTPStatus.TOO_MANY_REQUESTS, _TOO_MANY, Code.RESOURCE_EXHAUSTED)
+                return
             try:
                 async with limiter:
                     if is_lock:

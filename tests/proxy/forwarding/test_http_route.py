@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 import trio
@@ -337,6 +338,19 @@ async def test_a_request_fails_at_its_deadline(mock_clock) -> None:
         assert (status, json.loads(body)["code"]) == (504, 4)
         # The member sees a reset.
         await until(lambda: any(isinstance(event, tuple) for event in member.sinks[0].events))
+
+
+async def test_an_incomplete_json_request_does_not_reach_the_member(mock_clock: MockClock) -> None:
+    """The member would reserve memory for it, although the rest may be waiting for the proxy's memory."""
+    async with proxied() as (address, _, upstreams):
+        await until(lambda: upstreams.ready is not None)
+        stream = await dial(address)
+        with patch.object(HttpForwardRoute, "_pass_on") as pass_on:
+            await stream.send_all(b"POST /v3/kv/put HTTP/1.1\r\nhost: a\r\ncontent-length: 9000\r\n\r\n" + bytes(5000))
+            await wait_all_tasks_blocked(0.01)
+            pass_on.assert_not_called()
+        mock_clock.jump(31)
+        assert (await stream.receive_some(100)).startswith(b"HTTP/1.1 408")
 
 
 @pytest.mark.parametrize(("is_responsive", "seconds"), [(False, 4), (True, 24)], ids=["silent", "responsive"])
