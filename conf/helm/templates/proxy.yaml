@@ -49,8 +49,8 @@ spec:
             - {name: watch-responses, mountPath: /var/tmp}
             {{- include "dualmode.items" (list . .Values.proxy "volumeMounts") | nindent 12 }}
       volumes:
-        - {name: watch-responses, emptyDir: {}}
         {{- include "dualmode.tlsVolume" (list . .Values.proxy "server" "proxy") | nindent 8 }}
+        - {name: watch-responses, emptyDir: {}}
         {{- include "dualmode.items" (list . .Values.proxy "volumes") | nindent 8 }}
 ---
 apiVersion: v1

@@ -42,7 +42,7 @@ class ClusterGuard:
         """Select and return the cluster of the response at `offset`, or return None if it begins with no cluster ID."""
         if (match := _CLUSTER_ID.match(data, offset)) is None:
             return None
-        cluster_id = sum((byte & 0x7F) << 7 * position for position, byte in enumerate(match[1]))
+        cluster_id: int = sum((byte & 0x7F) << 7 * position for position, byte in enumerate(match[1]))
         self.rule.accept(EndpointInfo(cluster_id))
         self.is_active = True
         return cluster_id
