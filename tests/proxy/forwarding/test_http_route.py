@@ -342,8 +342,7 @@ async def test_a_request_fails_at_its_deadline(mock_clock) -> None:
 
 async def test_an_incomplete_json_request_does_not_reach_the_member(mock_clock: MockClock) -> None:
     """The member would reserve memory for it, although the rest may be waiting for the proxy's memory."""
-    async with proxied() as (address, _, upstreams):
-        await until(lambda: upstreams.ready is not None)
+    async with proxied() as (address, _, _):
         stream = await dial(address)
         with patch.object(HttpForwardRoute, "_pass_on") as pass_on:
             await stream.send_all(b"POST /v3/kv/put HTTP/1.1\r\nhost: a\r\ncontent-length: 9000\r\n\r\n" + bytes(5000))
