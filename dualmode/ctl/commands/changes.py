@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable
-from itertools import groupby
-from os.path import commonprefix
+from itertools import groupby, takewhile
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -46,8 +45,10 @@ class Revision(NamedTuple):
         events = list(group)
         deleted = sum(bool(event.type) for event in events)
         created = sum(event.kv.version == 1 for event in events)
-        prefix = commonprefix([event.kv.key for event in events])  # noqa: RUF071 - keys are not paths
-        return cls(revision, created, len(events) - created - deleted, deleted, prefix or b"")
+        keys = [event.kv.key for event in events]
+        pairs = zip(min(keys, default=b""), max(keys, default=b""), strict=False)
+        prefix = bytes(byte for byte, _ in takewhile(lambda pair: pair[0] == pair[1], pairs))
+        return cls(revision, created, len(events) - created - deleted, deleted, prefix)
 
     @property
     def keys(self) -> int:
