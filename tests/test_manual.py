@@ -43,7 +43,8 @@ def strings_matching(pattern):
 
 @pytest.mark.slow
 def test_messages_name_help_topics_instead_of_files_of_the_checkout(capsys):
-    assert list(strings_matching(r"(?:docs|conf|examples)/[\w/-]+\.\w+|dualmode\[")) == []
+    # A finding shows the path of its recovery page together with the command that prints it.
+    assert list(strings_matching(r"(?:docs(?!/recover)|conf|examples)/[\w/-]+\.\w+|dualmode\[")) == []
     topics = set(strings_matching(r"dualmode help ([a-z][a-z-]+)"))
     assert "tutorial" in topics
     for topic in topics:

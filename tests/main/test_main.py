@@ -28,7 +28,7 @@ class Dispatcher:
         self._capsys = capsys
         monkeypatch.chdir(directory)
         # Logging is process-wide, so a real configuration would outlast this test.
-        monkeypatch.setattr(log, "configure", lambda *arguments: self.logs.append(arguments))
+        monkeypatch.setattr(log, "configure", lambda *arguments, has_backlog: self.logs.append(arguments))
 
     def __call__(self, line: str = "", **environ: str) -> int:
         code = main(line.split(), environ, self._run)
@@ -190,7 +190,7 @@ def test_notices_are_logged(dualmode: Dispatcher, monkeypatch: pytest.MonkeyPatc
 
 
 def test_a_log_setup_error_is_reported_in_one_line(dualmode: Dispatcher, monkeypatch: pytest.MonkeyPatch) -> None:
-    def refuse(*_: object) -> None:
+    def refuse(*_: object, has_backlog: bool) -> None:
         raise StartError("cannot open '/x'")
 
     monkeypatch.setattr(log, "configure", refuse)
