@@ -57,4 +57,4 @@ nav:
       - Interfaces: [configuration.md, ctl.md, api.md, json.md, python-api.md, status-page.md, metrics.md]
       - Behaviour: [security.md, limits.md, failover.md, self-repair.md, storage.md, backup-format.md, benchmarks.md]
       - Versions: [migrating.md, differences.md, upgrading.md, repository/CHANGELOG.md]
-      - Development: [architecture.md, testing.md, repository/CONTRIBUTING.md]
+      - Development: [architecture.md, safety.md, testing.md, repository/CONTRIBUTING.md]

@@ -12,7 +12,44 @@ call belongs to the call's stream (`Account.hold`), so that it is refunded howev
 
 A pool admits everything until it reaches its limit. From then on it admits only what `size_classes.py` lists, and the
 other claims wait round-robin by host and connection. Memory that cannot wait is charged regardless, and its owner
-refuses work at the pool's ceiling. docs/architecture.md explains why this cannot deadlock.
+refuses work at the pool's ceiling. docs/safety.md explains why this cannot deadlock.
+
+Output that has been granted a claim is never refused. These are the pools' sizes in MiB:
+
+                with a memory limit of 512 MiB    without a memory limit
+                limit   reserve   ceiling         limit   reserve   ceiling
+    requests       16        16       128            32        32     1,024
+    arrivals       32        32        96            64        64       768
+    responses      32        64       192            64       256     1,536
+    standing      128       128       128         1,024     1,024     1,024
+
+The sizes are proportional to the memory limit, but the first three limits stop growing when that reaches 4 GiB. The
+*reserve* keeps one heavy client from blocking the others in a full pool: it counts only the first 2 MiB of each
+connection. Below 1 GiB, a member's range caches and the Raft log in its memory shrink too (`cache_scale`).
+
+Work waits for memory in these places:
+
+- A request body waits for `requests` (`http/intake.py`). Its stream gets no credit, or its HTTP/1.1 socket is not read.
+- A socket with much input waits for `arrivals`, and is not read (`edge/connection.py`).
+- A large read or event on a member waits for `responses`. It is discarded, and read again later
+  (`member/kv/read_queue.py`, `member/watch/delivery.py`).
+- The task that sends a snapshot, or a range in chunks, waits for `responses` (`rpc/response_memory.py`).
+- A response in a proxy waits for `responses`, and its upstream stream gets no credit
+  (`proxy/forwarding/response_credit.py`). A large watch response does so for a few events at a time, which then go to a
+  temporary file (`proxy/sharing/response_reader.py`).
+
+For example, a client sends a Put of 1 MB while `requests` is full and its reserve is used up:
+
+1. The body's claim is queued, and its stream gets no more credit. The bytes that have arrived count in `arrivals`.
+2. Another call responds, which refunds its claim. The pool grants the waiting claim, and the rest of the body arrives.
+3. The response begins, which refunds the body. Any output that the socket does not take counts in `responses`.
+
+Flushed memtables that views keep are outside the pools, because the store's engine owns them. Once the process uses 5/8
+of its memory limit, `member/paced_views.py` bounds them at a quarter of that limit less 32 MiB. Without a memory limit,
+the bound is about 1 GiB.
+
+`serving.py` owns a process's one budget. Read this module, then `size_classes.py`, `http/intake.py` and
+`edge/output_memory.py`.
 """
 
 from __future__ import annotations

@@ -8,6 +8,16 @@ Example: `responses` at a memory limit of 512 MiB has a limit of 32 MiB and a re
 1 MiB each, so the first class is closed. A forty-first reads 1 MiB: it holds nothing, which makes it light, and only
 40 MiB of the reserve are used, so it is admitted. Once it holds 2 MiB, its next read waits. With 64 slow clients the
 reserve is used up, and only the classes for up to 256 KiB are still open.
+
+These are the classes of that pool:
+
+    connection          largest claim   while the pool holds under   and the reserve under
+    any                 any             32 MiB                       any
+    READING             32 KiB          208 MiB                      any
+    holds under 2 MiB   32 KiB          192 MiB                      80 MiB
+    holds under 2 MiB   256 KiB         192 MiB                      72 MiB
+    holds under 2 MiB   2 MiB           any                          64 MiB
+    holds under 2 MiB   32 MiB          96 MiB                       64 MiB
 """
 
 from __future__ import annotations

@@ -1,20 +1,30 @@
-"""Every function that docs/architecture.md names on the path of a Put exists."""
+"""Every function that the tour in docs/architecture.md names exists, as do the notes to which it leads."""
 
+import ast
 import re
 from pathlib import Path
 
 import pytest
 
 ROOT = Path(__file__).parents[2]
-STEP = re.compile(r"^\d+\. `(dualmode/[\w/]+\.py)` `([\w.]+)`", re.MULTILINE)
+PAGE = (ROOT / "docs" / "architecture.md").read_text()
+STEP = re.compile(r"^\d+\. `([\w/]+\.py)`\s+`([\w.]+)`", re.MULTILINE)
 
 
-@pytest.mark.parametrize("heading", ["The path of a request", "The life of a Put in a cluster"])
+@pytest.mark.parametrize("heading", ["A start", "A Put", "A watch", "A restore"])
 def test_every_function_named_in_the_architecture_page_exists(heading: str) -> None:
-    page = (ROOT / "docs" / "architecture.md").read_text()
-    steps = STEP.findall(page.partition(f"\n## {heading}\n")[2].partition("\n## ")[0])
-    assert steps
+    section = PAGE.partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
+    steps = STEP.findall(section)
+    assert len(steps) == len(re.findall(r"^\d+\. ", section, re.MULTILINE)) > 0
     for file, function in steps:
-        source = (ROOT / file).read_text()
+        source = (ROOT / "dualmode" / file).read_text()
         for name in function.split("."):
             assert re.search(rf"^\s*(class|def|async def) {name}\b", source, re.MULTILINE), (file, function)
+
+
+def test_each_package_with_which_the_tour_continues_has_a_note() -> None:
+    packages = re.findall(r"`([\w/]+)/`", "".join(re.findall(r"(?s)Continue with.*?\n\n", PAGE)))
+    assert packages
+    for package in packages:
+        note = ast.get_docstring(ast.parse((ROOT / "dualmode" / package / "__init__.py").read_text()))
+        assert "\n\n" in note, package

@@ -39,4 +39,16 @@ Read the modules in this order:
 3. Incremental reads: `large_responses`, `incremental`, `footprint` and `range_stream`.
 4. Transactions: `txn_reads` and `unsafe_branches`.
 5. The operator's limits and warnings: `range_limit` and `slow_reads`.
+
+Design decisions:
+
+- The cache holds segments instead of whole responses, because one write would invalidate a whole response.
+- Older revisions come from the undo log or a pinned view, because looking up each changed key in the history is slower
+  than etcd.
+- The first or last key of an interval is ranked in the segments, also with filters and in a writing transaction,
+  because each waiter for a lock asks for both. The requests stay those of etcd's recipe, so Go's client gains as much
+  as the Lock service.
+- RangeStream has a unary handler and splits only a large response, because a task and a view cost more than a short
+  list.
+- Counts come from blocks of known size (`member/state/kv/counts.py`), because every response includes the total count.
 """
