@@ -86,7 +86,7 @@ def _show(record: dict[str, Any], save: bool) -> None:
     click.echo(with_machine)
     if save:
         page = PAGE.read_text(encoding="utf-8")
-        is_usual_machine = machine in page.partition("\n## ")[0]  # The introduction names it once.
+        is_usual_machine = machine in " ".join(page.partition("\n## ")[0].split())  # The introduction names it once.
         section = record.get("section", record["benchmark"])
         page = with_section(page, section, text if is_usual_machine else with_machine)
         PAGE.write_text(page, encoding="utf-8")

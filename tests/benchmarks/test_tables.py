@@ -121,11 +121,11 @@ def test_publishing_replaces_only_the_benchmarks_section(tmp_path: Path, monkeyp
 def test_publishing_adds_a_missing_section_and_names_only_another_machine(machine, line, tmp_path, monkeypatch):
     page, file = tmp_path / "page.md", tmp_path / "record.json"
     monkeypatch.setattr(publishing, "PAGE", page)
-    page.write_text("Measured on 2 cores.\n")
+    page.write_text("Measured on 2\ncores.\n")
     record = {"benchmark": "failover", "conditions": "3 kills.", "machine": machine, "figures": {"Plain": [9, 1, 2]}}
     file.write_text(json.dumps(record))
     assert CliRunner().invoke(publishing.main, [str(file), str(file)]).exit_code == 0
     text = page.read_text()
-    assert text.startswith("Measured on 2 cores.\n\n## Failover\n\n<!-- failover: begin -->\n\n| Program |")
+    assert text.startswith("Measured on 2\ncores.\n\n## Failover\n\n<!-- failover: begin -->\n\n| Program |")
     assert text.endswith(f"| Plain | 2 | 1 | 9 |\n\n{line}\n\n<!-- failover: end -->\n")
     assert text.count("## Failover") == 1
