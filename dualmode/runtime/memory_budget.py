@@ -37,6 +37,7 @@ Work waits for memory in these places:
 - A response in a proxy waits for `responses`, and its upstream stream gets no credit
   (`proxy/forwarding/response_credit.py`). A large watch response does so for a few events at a time, which then go to a
   temporary file (`proxy/sharing/response_reader.py`).
+- A large event from such a file waits for `responses` before it goes out as JSON (`proxy/sharing/client_output.py`).
 
 For example, a client sends a Put of 1 MB while `requests` is full and its reserve is used up:
 
