@@ -19,7 +19,7 @@ class Area(NamedTuple):
 AREAS = {
     "authorization": Area(
         "member/state/auth/authorization.py member/state/auth/*permissions.py member/auth/call_access.py",
-        "member/state/auth member/auth/test_call_access.py member/state/test_missing_checks.py "
+        "member/state/auth member/auth/test_call*.py member/state/test_missing_checks.py "
         "member/auth/test_pending_logins.py member/lease/test_listing.py",
         drops_arguments=True,
     ),

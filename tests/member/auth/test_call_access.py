@@ -205,3 +205,4 @@ def test_denied_reads_are_reported_without_their_key_unless_they_are_probes(auth
     assert [("peer" in one.evidence, "secret" in one.evidence) for one in conditions.current()] == [
         (True, False)
     ] * is_reported
+    assert all("ctl user get" in one.remedy for one in conditions.current())

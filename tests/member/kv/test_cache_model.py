@@ -145,6 +145,22 @@ class CachedStore:
                 assert 0 <= cache.size_bytes <= cache.budget_bytes
                 return response
 
+    def check_read_after_writes(self):
+        """Rank keys in the middle of a transaction, as a lock does, before the caches have its writes."""
+        store, writes, request = self.store, self._draw_writes(3), self._draw_request()
+        request.MergeFrom(pb.RangeRequest(limit=2, sort_target="CREATE", sort_order="DESCEND"))
+        request.revision, request.keys_only, request.count_only = 0, False, False
+        store.begin_batch()
+        store.begin_transaction()
+        for name, arguments in writes:
+            getattr(store, name)(*arguments)
+        overlay = store.pending_changes(request.key, request.range_end)
+        ranked = self.caches.records.ranked_with(ranges.Ranking(request), overlay)
+        store.commit_transaction()
+        store.end_batch(store.applied_index + 1, 1)
+        self._record(writes)
+        assert pb.RangeResponse.FromString(ranges.ranked_fields(ranked)) == expected_response(self._model, request)
+
     def check_reads(self, count):
         for _ in range(count):
             keys = self._rng.sample(KEYS, 3)
@@ -164,8 +180,14 @@ def test_every_read_agrees_with_the_model(tmp_path, seed):
     rng = Random(seed)
     with closing(Backend.open(tmp_path)) as backend:
         cached = CachedStore(backend, rng)
-        steps = (cached.apply_batch, cached.apply_in_steps, cached.compact, cached.install_snapshot)
+        steps = (
+            cached.apply_batch,
+            cached.apply_in_steps,
+            cached.compact,
+            cached.install_snapshot,
+            cached.check_read_after_writes,
+        )
         with closing(cached.caches.views):
-            for step in rng.choices(steps, weights=(20, 8, 2, 1), k=100):
+            for step in rng.choices(steps, weights=(16, 8, 2, 1, 4), k=100):
                 step()
                 cached.check_reads(rng.randrange(10))

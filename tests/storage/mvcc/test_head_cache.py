@@ -1,11 +1,15 @@
 """The cache of newest versions stays within its budget and never returns a stale value."""
 
+from copy import deepcopy
 from random import Random
 
 import pytest
 
-from dualmode.storage.mvcc import rows
+from dualmode.storage.backend import Backend
+from dualmode.storage.layout import LARGE_RECORD_BYTES
+from dualmode.storage.mvcc import keyvalue, rows
 from dualmode.storage.mvcc.head_cache import ENTRY_OVERHEAD_BYTES, HeadCache
+from dualmode.storage.mvcc.store import Store
 
 KEYS = [b"%d" % number for number in range(8)]
 
@@ -54,3 +58,23 @@ def test_an_oversized_value_is_not_cached_and_evicts_its_predecessor() -> None:
     cache.remember(b"a", b"old")
     cache.remember(b"a", bytes(5000))
     assert cache.get(b"a") is None
+
+
+def test_a_long_range_of_small_and_large_records_ends_at_its_range_end(backend: Backend) -> None:
+    """A long read checks its end by the key in its last value, but a large record's value is only a reference."""
+    store, keys = Store(backend), [b"%03d" % number for number in range(300)]
+    store.begin_batch()
+    for number, key in enumerate(keys):
+        store.put(key, b"small" if number % 3 else bytes(LARGE_RECORD_BYTES))
+    store.end_batch(1, 1)
+    for first, end in ((0, 100), (1, 200), (2, 299)):
+        assert list(map(keyvalue.key_of, store.select(keys[first], keys[end]))) == keys[first:end]
+
+
+@pytest.mark.plain
+def test_values_that_grow_and_shrink_stay_within_the_budget() -> None:
+    rng, cache = Random(0), HeadCache(10_000)
+    for _ in range(500):
+        cache.remember(rng.choice(KEYS), bytes(rng.choice([0, 0, 1000, 4000])))
+        # Each read gets a copy, because it may evict other entries.
+        assert sum(len(deepcopy(cache).get(key) or b"") for key in KEYS) <= 10_000

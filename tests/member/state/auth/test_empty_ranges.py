@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dualmode.member.state.auth.empty_ranges import PermissionTree
+from dualmode.member.state.auth.user_permissions import KeySet
 
 SINGLE_KEYS = [(bytes((letter,)), bytes((letter, 0))) for letter in b"mgtcpwek"]
 
@@ -26,6 +27,8 @@ def test_allowed_ends_of_an_empty_range_match_etcd(
     """`highs` lists the one-letter range ends, none after `low`, that etcd allows with the permitted `intervals`."""
     tree = PermissionTree(intervals)
     assert bytes(high for high in range(ord("a"), low[0] + 1) if tree.allows(low, bytes((high,)))) == highs
+    keys = KeySet(intervals)
+    assert bytes(high for high in range(ord("a"), low[0] + 1) if keys.covers(low, bytes((high,)))) == highs
 
 
 def test_an_empty_range_is_allowed_exactly_at_each_permitted_key() -> None:
