@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from dualmode.api import authpb
 from dualmode.member.state.auth.empty_ranges import PermissionTree
-from dualmode.member.state.auth.user_permissions import KeySet
+from dualmode.member.state.auth.user_permissions import KeySet, permissions_of
 
 SINGLE_KEYS = [(bytes((letter,)), bytes((letter, 0))) for letter in b"mgtcpwek"]
 
@@ -37,3 +38,13 @@ def test_an_empty_range_is_allowed_exactly_at_each_permitted_key() -> None:
         tree = PermissionTree(SINGLE_KEYS[:count])
         found = [low for low, _ in SINGLE_KEYS if tree.allows(low, low)]
         assert found == [low for low, _ in SINGLE_KEYS[:count]]
+
+
+def test_an_empty_range_at_the_end_of_the_only_permission_is_denied() -> None:
+    assert not KeySet([(b"a", b"c")]).covers(b"c", b"b")
+
+
+def test_invalid_permissions_from_an_older_etcd_grant_nothing_and_hide_no_others() -> None:
+    ranges = [(b"", b"z"), (b"c", b"a"), (b"m", b"\0"), (b"m", b"n")]
+    role = authpb.Role(keyPermission=[{"key": key, "range_end": range_end} for key, range_end in ranges])
+    assert permissions_of(authpb.User(), [role]).readable.intervals == [(b"m", None)]
