@@ -71,8 +71,9 @@ def test_older_revisions_are_exact_while_the_undo_log_grows_and_shrinks(store, c
 def test_caches_that_are_scaled_down_give_their_memory_back_and_grow_again(store, caches):
     for fraction in (1, 1e-6, 1, 1e-6):
         caches.scale(fraction)
-        put(store, KEYS[0], b"value")
-        assert (caches.past.start < store.revision) == (fraction == 1)
+        for _ in range(3):
+            put(store, KEYS[0], b"value")
+        assert (caches.past.start <= store.revision - 3) == (fraction == 1)
         for cache in (caches.records, caches.keys):
             assert read_mod_revisions(cache, 0) == {KEYS[0]: store.revision}
             assert (cache.size_bytes > 0) == (fraction == 1)

@@ -38,6 +38,10 @@ class Upstream:
     def watch_count(self):
         return sum(len(member.watches) for _, member in self._streams)
 
+    @property
+    def watching_streams(self):
+        return sum(bool(member.watches) for _, member in self._streams)
+
     def read(self, request, token):
         latest = {key: revision for revision, key in self._history.log if key == request.key or request.range_end}
         kvs = [{"key": key, "mod_revision": revision, "value": token} for key, revision in sorted(latest.items())]
@@ -108,6 +112,7 @@ async def test_cached_reads_agree_with_the_member_and_leave_no_watches(
             mock_clock.jump(rng.random() / 3)
             await upstream.settle()
             assert upstream.watch_count == len(cached.cache)
+            assert upstream.watching_streams <= most_users
         upstream.racing_key = None
         for token in TOKENS * 2:  # Each user gets a place in the cache once the others' entries have ended.
             upstream.put(b"a")

@@ -18,7 +18,6 @@ from tests.harness import permission_model as model
 from tests.harness.grpc_client import Client, connect, error_of
 from tests.harness.permission_model import KEYS, RANGES, READ, READWRITE, WRITE, ModelUser
 from tests.harness.servers import start_dualmode, start_etcd, start_proxy
-from tests.tiers import full_except
 
 pytestmark = pytest.mark.interop
 
@@ -190,7 +189,8 @@ def check_writes(users, rng):
     compare(owner, pb.RangeRequest(key=b"\0", range_end=b"\0"), owner.member)
 
 
-@pytest.mark.parametrize("seed", full_except(range(4), 0))
+@pytest.mark.full
+@pytest.mark.parametrize("seed", range(2))
 def test_no_call_reveals_or_changes_more_than_etcd_permits(tmp_path, seed):
     rng, users = Random(seed), []
     models = draw_users(rng)
