@@ -128,7 +128,8 @@ def _implied_recipients(destination: Histories, state: PastState, identity: Path
     """Return the public keys of `identity` if the state or its destination is encrypted, and otherwise none."""
     optional = optional_encrypted(destination)
     regular = [entry for entry in destination.entries if entry.backup.name not in optional]
-    if not any(entry.backup.is_encrypted for entry in (state.entry, *regular[-1:])):
+    has_encrypted_changes = any(segment.is_encrypted for segment, _ in state.segments())
+    if not (has_encrypted_changes or any(entry.backup.is_encrypted for entry in (state.entry, *regular[-1:]))):
         return []
     if identity is None:
         raise bad_arguments(

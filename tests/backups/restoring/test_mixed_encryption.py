@@ -1,4 +1,4 @@
-"""An encrypted manual backup in the location of a continuous backup that is not encrypted."""
+"""A manual backup in the location of a continuous backup, when only one of the two is encrypted."""
 
 from __future__ import annotations
 
@@ -8,8 +8,10 @@ pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'")
 
 import pyrage
 
+from dualmode.backups.format.segments import encode
 from dualmode.backups.planning.points import AtRevision
 from dualmode.main import main
+from tests.backups import scripted
 
 RECIPIENTS = [pyrage.x25519.Identity.generate().to_public()]
 
@@ -44,3 +46,15 @@ def test_no_new_plaintext_is_put_into_an_encrypted_location(site, tmp_path):
     file = site.take().rename(tmp_path / "saved")
     site.take(recipients=RECIPIENTS)
     assert "has encrypted backups" in site.run("prepare", "--from", file, status=128)
+
+
+def test_encrypted_changes_stay_encrypted_after_a_plain_manual_backup(site, tmp_path, monkeypatch):
+    identity = pyrage.x25519.Identity.generate()
+    (key := tmp_path / "key").write_text(str(identity))
+    recipients = [identity.to_public()]
+    monkeypatch.setattr(scripted, "encode", lambda segment, contents, *_: encode(segment, contents, recipients))
+    chain = scripted.ScriptedChain(site, site.take(recipients=recipients))
+    site.write("a", chain)
+    site.take()
+    site.write("b", chain)
+    assert ".db.age: 2 keys" in site.run("prepare", "--identity", key)
