@@ -76,3 +76,20 @@ def test_a_file_without_a_hash(site, tmp_path):
     (file := tmp_path / "etcd db").write_bytes(site.cluster.snapshot()[:-32])
     follow(site.run("restore", "--data-dir", tmp_path / "data", source=file, status=1), FILE=tmp_path / "made")
     assert "2 keys" in site.run("prepare", "--from", tmp_path / "made")
+
+
+@pytest.mark.parametrize("result", ["stored", "dry run", "file"])
+def test_the_advice_of_prepare_changes_only_the_point(site, tmp_path, result):
+    own, other, file = site.directory, tmp_path / "Ben's backups", tmp_path / "made"
+    site.write("a")
+    site.take()
+    site.directory = other
+    chain = site.begin_chain()
+    site.write("bc", chain)
+    flip_bit(chain.files[-1])
+    site.directory, before = own, set(other.iterdir())
+    flags = {"stored": [], "dry run": ["--dry-run"], "file": ["--output", file]}[result]
+    follow(site.run("prepare", "--from", other, *flags, status=1))
+    assert set(other.iterdir()) == before
+    assert site.restored() == ("ab" if result == "stored" else "a")
+    assert file.exists() == (result == "file")

@@ -3,20 +3,23 @@
 from __future__ import annotations
 
 import os
+import shlex
 import time
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
 from dualmode.backups.catalogue import read_histories
+from dualmode.backups.errors import AmbiguousBackupsError, DamagedBackupError, UnrestorablePointError
 from dualmode.backups.format import encryption
 from dualmode.backups.format.folded_snapshots import UNKNOWN_TTL_SECONDS
 from dualmode.backups.format.listing import read_listing
 from dualmode.backups.format.names import ENCRYPTED_SUFFIX
 from dualmode.backups.locations.addresses import open_location
 from dualmode.backups.locations.directory import Directory, give_to_owner
-from dualmode.backups.locations.interface import Location
+from dualmode.backups.locations.interface import Location, shell_word
 from dualmode.backups.planning.histories import Histories
 from dualmode.backups.planning.plan_reports import describe_loss, describe_replaced
 from dualmode.backups.planning.points import Point
@@ -71,6 +74,14 @@ def _prepare(
             f"the name of --output must end with {ENCRYPTED_SUFFIX} if and only if --encrypt-for is set"
         )
     recipients = encryption.read_recipients(encrypt_for) if encrypt_for else []
+    given = flags | {
+        "identity": identity,
+        "skip-hash-check": skip_hash_check,
+        "encrypt-for": encrypt_for,
+        "output": output,
+        "reserve-bytes": reserve_bytes,
+        "dry-run": dry_run,
+    }
     # The dry run is meant for a running cluster. The real command may be the way out of a disaster, so by default it
     # can use all the space.
     reserve_bytes = reserve_bytes if dry_run else reserve_bytes or 0
@@ -87,11 +98,16 @@ def _prepare(
         own = None if is_new else stack.enter_context(opened(target))
         others = [stack.enter_context(opened(source)) for source in sources]
         locations = [one.histories for one in (own, *others) if one]
-        with suggesting_candidate():
-            (past, state), lines = choose(own, others, to, candidate)
-        print_warnings(past.warnings(state, to))
+        adapted = partial(_adapt_advice, [one.listing.location for one in locations], target)
+        try:
+            with suggesting_candidate():
+                (past, state), lines = choose(own, others, to, candidate)
+        except (AmbiguousBackupsError, DamagedBackupError, UnrestorablePointError) as error:
+            raise type(error)(adapted(given | {"candidate": candidate}, str(error))) from None
+        print_warnings([adapted(given, warning) for warning in past.warnings(state, to)])
         replaced = [line for one in locations for line in describe_replaced(one, state)]
-        print(*lines, f"Chose {state}.", *describe_loss(past.plan, state), *replaced, sep="\n", flush=True)
+        lines += [f"Chose {state}.", *describe_loss(past.plan, state), *replaced]
+        print(adapted(given, "\n".join(lines)), flush=True)
         if not output:
             locations.insert(0, _destination(own, Path(target), dry_run))
             recipients = recipients or _implied_recipients(locations[0], state, identity)
@@ -99,6 +115,23 @@ def _prepare(
             past, state, recipients, time.time(), output, locations, reserve_bytes=reserve_bytes, is_dry_run=dry_run
         )
     _report(prepared, output, locations[0].listing.location, dry_run)
+
+
+def _adapt_advice(searched: Sequence[Location], target: str, flags: Mapping[str, object], message: str) -> str:
+    """Return `message` with `target` and `flags` in each command that it recommends for another point.
+
+    A plan knows only its own location, so its command would write there, even for --from, --output or --dry-run.
+    """
+    words = [target]
+    for name, value in flags.items():
+        if value is True:
+            words.append(f"--{name}")
+        elif value is not False and value not in (None, ""):
+            words += [f"--{name}", str(value)]
+    command = "`dualmode backup prepare {} --to ".format
+    for location in searched:
+        message = message.replace(command(shell_word(location)), command(shlex.join(words)))
+    return message
 
 
 def _source(text: str) -> str:
