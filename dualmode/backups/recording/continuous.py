@@ -129,7 +129,7 @@ class ContinuousBackup:
         # A later backup whose own chain broke does not count, because a restore may be unable to join it to this one.
         if not self._recorders:
             return False
-        return self._upstream.auth_state() not in (None, self._auth_states[self._recorders[-1]])
+        return self._upstream.auth_state() not in (None, self._auth_states.get(self._recorders[-1]))
 
     def _needs_snapshot(self) -> bool:
         # On a full disk, a snapshot prunes, and allows the current chain to expire in its turn.
@@ -197,6 +197,11 @@ class ContinuousBackup:
         advice = f"`dualmode backup list {shell_word(self._location)}` shows the last stored revision"
         if not self._spool.drain(_DRAIN_SECONDS):
             self._log(f"the last changes could not be stored; {advice}")
+        elif complete and self._has_outdated_users():
+            self._log(
+                f"the keys are stored up to revision {max(complete)}, but users or roles have changed since this job's "
+                "last full backup; take a backup to store them"
+            )
         elif complete:
             self._log(f"every write is stored, up to revision {max(complete)}")
         elif self._started_at:

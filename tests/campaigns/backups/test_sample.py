@@ -177,3 +177,16 @@ def test_a_stopped_job_catches_up_or_says_that_it_could_not(is_reachable):
         assert ("every write is stored" if is_reachable else "may be missing") in world.trace[-1]
 
     play(BUCKET_SEED, script)
+
+
+def test_a_stopped_job_reports_users_that_it_has_not_stored():
+    def script(scenario, world):
+        scenario.sleep(5)
+        scenario.change_users()
+        scenario.job.is_terminated = True
+        with scenario.fault("job"):
+            scenario.sleep(9)
+        assert "users or roles have changed" in world.trace[-1]
+        assert "every write is stored" not in world.trace[-1]
+
+    play(BUCKET_SEED, script)
