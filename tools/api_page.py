@@ -37,7 +37,7 @@ _GROUPS: Final = {
 #: The sections for the methods of `Client`. Those that are not named here come last.
 _CLIENT_GROUPS: Final = {
     "Keys": "put put_if_missing replace get get_prefix get_range scan count delete delete_prefix delete_range",
-    "Transactions and history": "transact run_transaction watch mirror compact",
+    "Transactions and history": "transact run_transaction watch watch_revisions mirror compact",
     "Leases": "lease refresh_lease revoke_lease lease_info leases register",
     "Locks and elections": "lock read_write_lock semaphore campaign lead leader observe",
     "Members": "members add_member promote_member update_member remove_member move_leader",
