@@ -307,8 +307,6 @@ from dualmode.backups.format import verification
 from dualmode.member.offline import restoring
 from dualmode.main import console
 
-pytestmark = pytest.mark.usefixtures("immediate_pruning")
-
 signal.signal({int(signal_number)}, signal.SIG_DFL)  # the tests may run under `nohup`
 
 def end(*_):
