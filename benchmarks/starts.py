@@ -50,9 +50,10 @@ print(json.dumps([start_and_stop(began), start_and_stop(time.perf_counter())]))
 """
 #: The libraries that every member needs. The time includes the interpreter's start, but not its exit.
 _DEPENDENCIES: Final = """
-import gc, os
+import gc, importlib.util, os
 gc.disable()
-import google.protobuf.message_factory, google_crc32c, hpack, rocksdict, structlog, trio
+import google.protobuf.message_factory, google_crc32c, hpack, structlog, trio
+importlib.import_module("rocksdict" if importlib.util.find_spec("rocksdict") else "sqlite3")
 os._exit(0)
 """
 _MEMBER: Final = "`dualmode member`"
