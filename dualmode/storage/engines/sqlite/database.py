@@ -124,9 +124,9 @@ class Database:
     def read_blocks(self, ids: Sequence[int], is_flushing: bool = False) -> dict[int, Block]:
         """Return up to `STATEMENT_BLOCKS` verified blocks by ID. A flush reads them through its own connection."""
         connection = self._writer if is_flushing else self._reader
-        query = f"SELECT group_concat(data, '') FROM blocks WHERE id IN ({_placeholders(len(ids))})"  # noqa: S608
+        query = f"SELECT {_concatenated_blocks(len(ids))}"
         try:
-            found = blocks.decode_intact(connection.execute(query, ids).fetchone()[0] or b"")
+            found = blocks.decode_intact(connection.execute(query, ids).fetchone()[0])
         except sqlite3.Error as error:
             raise self._translate("read", error) from error
         for block_id in ids:
@@ -268,6 +268,17 @@ def _insert(connection: sqlite3.Connection, table: str, rows: Sequence[tuple[Any
 
 def _placeholders(count: int) -> str:
     return ", ".join("?" * count)
+
+
+def _concatenated_blocks(count: int) -> str:
+    """Return an SQL expression for the data of `count` blocks, whose IDs are its parameters.
+
+    In SQLite 3.34, for example, the result of `group_concat` ends at the first zero byte. The expression is balanced,
+    because each `||` copies its operands.
+    """
+    if count <= 1:
+        return "ifnull((SELECT CAST(data AS BLOB) FROM blocks WHERE id = ?), '')"  # Damage can change the type.
+    return f"({_concatenated_blocks(count // 2)}) || ({_concatenated_blocks(count - count // 2)})"
 
 
 def _parse_entries(listed: bytes) -> Iterator[Entry]:

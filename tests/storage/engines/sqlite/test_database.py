@@ -93,6 +93,29 @@ def test_blocks_that_a_view_kept_are_deleted_after_a_restart(file):
     assert read_all(file.parent) == ROWS
 
 
+class TruncatingConcatenation(list):
+    """The aggregate `group_concat(value, separator)` of SQLite 3.34, whose result ends at the first zero byte."""
+
+    def step(self, value, separator):
+        self.append(separator.encode() + value if self else value)
+
+    def finalize(self):
+        return b"".join(self).partition(b"\x00")[0]
+
+
+def test_the_sqlite_of_older_distributions_reads_whole_blocks(file, monkeypatch):
+    def connect(*arguments, **options):
+        connection = sqlite3.Connection(*arguments, **options)
+        connection.create_aggregate("group_concat", 2, TruncatingConcatenation)
+        return connection
+
+    monkeypatch.setattr(sqlite3, "connect", connect)
+    changed = dict.fromkeys(list(ROWS)[::10], b"\x00\xff")
+    with closing(Backend.open(file.parent)) as backend:
+        put_rows(backend, changed)
+    assert read_all(file.parent) == ROWS | changed
+
+
 FLUSHING = """
 import os, sys
 from dualmode.errors import StorageError
