@@ -80,7 +80,8 @@ def serve(command: str, arguments: Sequence[str], environ: Mapping[str, str], ru
     finally:
         log_backlog.drain()
     if code and LOG_STREAMS.isdisjoint(logging.outputs):
-        print(f"dualmode: exited with an error; see {', '.join(logging.outputs)}", file=sys.stderr)
+        with log_backlog.for_standard_streams():
+            print(f"dualmode: exited with an error; see {', '.join(logging.outputs)}", file=sys.stderr)
     return code
 
 

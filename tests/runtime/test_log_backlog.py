@@ -100,6 +100,15 @@ def test_a_crash_prints_the_waiting_lines_and_a_forked_child_does_not_repeat_the
 
 @pytest.mark.slow
 @pytest.mark.full
+def test_a_failed_member_that_logs_to_a_file_exits_although_stderr_is_not_read(full_pipe, tmp_path) -> None:
+    program = "from dualmode import start; exit(start.serve('member', ['--log-outputs=log'], {}, lambda settings: 7))"
+    assert (
+        subprocess.run([sys.executable, "-c", program], stderr=full_pipe[1], cwd=tmp_path, timeout=30).returncode == 7
+    )
+
+
+@pytest.mark.slow
+@pytest.mark.full
 def test_a_member_a_proxy_and_a_backup_job_work_while_their_log_is_not_read(full_pipe, tmp_path) -> None:
     reader, writer = full_pipe
     port, backups = free_port(), tmp_path / "backups"
