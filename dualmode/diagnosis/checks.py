@@ -299,7 +299,7 @@ def _disk(seen: Observation) -> Iterator[Finding]:
             remedy = f"The number of files counts, not their size: see `df -i` and `du --inodes`. {remedy}"
         yield finding(Problem.DISK_FULL, name, f"{evidence} It refuses writes unless a quorum has space.", remedy)
     if seen.is_disk_hung:
-        evidence = f"{name} cannot write its log, so it takes no part in the cluster."
+        evidence = f"{name} cannot write to its disk, so it takes no part in the cluster."
         others = [peer for peer in seen.peers if peer.is_voter]
         if sum(not peer.error for peer in others) > (len(others) + seen.is_voter) // 2:
             repair = f"and the others have a leader, give {name} a new disk and {_replacement(seen, name)}"

@@ -70,6 +70,9 @@ FREE_SPACE_CHECK_SECONDS: Final = 0.2
 STALLED_DISK_ELECTION_TIMEOUTS: Final = 1.5
 #: One election timeout later it reports no leader, as a partitioned member would, so that its clients leave.
 HUNG_DISK_ELECTION_TIMEOUTS: Final = STALLED_DISK_ELECTION_TIMEOUTS + 1
+#: A leader whose store has accepted no write for this many election timeouts falls silent too. Under a heavy load, a
+#: flush takes much longer than a write to the log.
+STALLED_STORE_ELECTION_TIMEOUTS: Final = 10
 
 #: While entries wait to be applied, applying and the other tasks take turns. The others get this many event-loop
 #: iterations, because a forwarded keep-alive takes several on each member, but no further one after this much time.
@@ -163,6 +166,9 @@ class Replica:
         self._slow_apply_seconds = settings.slow_apply_seconds
         self._stalled_ticks = round(STALLED_DISK_ELECTION_TIMEOUTS * node.core.config.election_ticks)
         self._hung_ticks = round(HUNG_DISK_ELECTION_TIMEOUTS * node.core.config.election_ticks)
+        self._stalled_store_ticks = STALLED_STORE_ELECTION_TIMEOUTS * node.core.config.election_ticks
+        #: For how many ticks this member has led other voters while its store accepted no write.
+        self._store_waiting_ticks = 0
         self._late_heartbeats = LateHeartbeats(settings.heartbeat_seconds, counters)
         self._ticks_due = 0
         self._ticked_at = 0.0
@@ -231,6 +237,8 @@ class Replica:
     @property
     def is_cut_off_by_disk(self) -> bool:
         """Whether a hung or full disk has kept this member silent for so long that the others have moved on."""
+        if self._store_waiting_ticks > self._stalled_store_ticks + self.node.core.config.election_ticks:
+            return True
         return self._log_writer.waiting_ticks > self._hung_ticks and not self.has_sole_voter
 
     @property
@@ -309,6 +317,8 @@ class Replica:
 
     @property
     def _is_stalled(self) -> bool:
+        if self._store_waiting_ticks > self._stalled_store_ticks:
+            return True
         # On a full disk, further writes stay out of the log, so that their clients can still withdraw them.
         return self._log_writer.is_disk_full or self._log_writer.waiting_ticks > self._stalled_ticks
 
@@ -399,7 +409,15 @@ class Replica:
             self._ticks_due = max(self._ticks_due, 1)
             self.leadership.tick()
             self._log_writer.tick()
+            self._tick_store()
             self._process_inline()
+
+    def _tick_store(self) -> None:
+        """Time a leader's wait for its store. It may append nothing meanwhile, so its log cannot reveal a hung disk."""
+        if self._is_applying_held and self.is_leader and not self.has_sole_voter and not self.store.backend.can_write:
+            self._store_waiting_ticks += 1
+        else:
+            self._store_waiting_ticks = 0
 
     # --- The write path ----------------------------------------------------------------------------------------
 
@@ -494,7 +512,7 @@ class Replica:
         if entries:
             if self.store.backend.can_write:
                 self._apply(entries)
-            elif self.store.backend.is_flush_behind:  # Unlike a full disk, that is no reason to fall silent.
+            elif self.store.backend.is_flush_behind:  # Unlike a full disk, that is no reason to fall silent yet.
                 node.report_applied(entries, entries[0].index - 1)
                 self._is_applying_held = True
             else:
@@ -612,6 +630,7 @@ class Replica:
 
     def _resume_applying(self) -> None:
         self._is_applying_held = False
+        self._store_waiting_ticks = 0
         self.node.resume_applying()
 
     def _send(self, messages: list[Message], commit_moved: bool, may_delay: bool) -> None:

@@ -11,6 +11,7 @@ import trio
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError, StorageError
+from dualmode.member.directory.open_member import open_member
 from dualmode.member.replica.environment import Environment
 from dualmode.member.replica.log_writer import BACKLOG_BYTES
 from dualmode.member.server import MemberServer
@@ -21,7 +22,8 @@ from dualmode.peer.member import Member
 from dualmode.peer.renewal_batches import NOT_FOUND
 from dualmode.raft import Entry, Message, MessageType
 from dualmode.rpc.local_calls import AwaitableReply
-from tests.member.harness import QUICK_DISK, RecordingPeers, read_round, running_member, submit
+from dualmode.storage.engines.sqlite.engine import SqliteEngine
+from tests.member.harness import BOOTSTRAP, QUICK_DISK, RecordingPeers, read_round, running_member, submit
 from tests.member.threadless_disk import ThreadlessDiskSync
 from tests.storage.wal.disk import FaultyDisk, io_error, no_space_error
 
@@ -331,6 +333,34 @@ async def test_a_member_whose_log_is_full_reports_no_leader(tmp_path: Path, mock
         await wait_four_seconds()
         assert not while_full
         assert not member.replica.is_cut_off_by_disk
+
+
+@pytest.mark.parametrize("is_disk_full", [False, True])
+async def test_a_leader_outlasts_a_slow_flush_of_its_store_but_not_one_that_never_ends(
+    tmp_path: Path, mock_clock: trio.testing.MockClock, is_disk_full: bool
+) -> None:
+    """It appends nothing meanwhile, so no write to its log would reveal that the disk hangs."""
+    peers, member_dir = RecordingPeers(), tmp_path / "member"
+    member_dir.mkdir()
+    open_member(member_dir, member_dir / "wal", BOOTSTRAP, new_engine="sqlite").close()
+
+    async def sends_and_has_leader_after(seconds: int) -> tuple[bool, bool]:
+        for _ in range(seconds * 10):
+            respond()
+            mock_clock.jump(0.101)
+            await trio.testing.wait_all_tasks_blocked()
+        return bool(peers.sent), member.replica.has_leader
+
+    async with running_member(tmp_path, environment=QUICK_DISK, peers=peers) as member:
+        respond, revision = await lead_with_fast_followers(member, peers), member.store.revision
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(SqliteEngine, "can_write", False)
+            await put_and_settle(member)
+            assert await sends_and_has_leader_after(9) == (True, True)
+            patch.setattr(SqliteEngine, "is_flush_behind", not is_disk_full)
+            assert await sends_and_has_leader_after(4) == (False, False)
+        assert await sends_and_has_leader_after(1) == (True, True)
+        assert member.store.revision == revision + 1
 
 
 async def test_a_leader_renews_leases_while_its_disk_is_behind_its_followers(
