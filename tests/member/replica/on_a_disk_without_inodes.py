@@ -2,7 +2,7 @@
 
     unshare --map-root-user --mount python -m tests.member.replica.on_a_disk_without_inodes DIRECTORY
 
-A flush then fails without warning, as it does under a file system quota.
+RocksDB's flush then fails without warning, as it does under a file system quota. SQLite's needs no new file.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ async def main(disk: Path) -> None:
             for number in range(100):
                 (others / str(number)).touch()
         member.replica._space_checked_at = math.inf  # disable the check that would detect the condition later
-        with pytest.raises(NoSpaceError):
+        with pytest.raises(NoSpaceError) if member.store.backend.engine_name == "rocksdb" else contextlib.nullcontext():
             member.store.backend.flush()  # as the log compactor and others do
         await submit(member, put(b"then"))
         assert member.store.get(b"then") is not None
