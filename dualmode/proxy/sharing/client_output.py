@@ -1,7 +1,8 @@
 """The output of one client's watch stream, in which spooled responses take their turn.
 
 Nothing may interrupt a message or the fragments of a response. So while a task sends a spooled response, later output
-waits behind it. That output counts as unsent, so the client's watches are paused if there is too much of it.
+waits behind it. That output counts as unsent, so the client's watches are paused if there is too much of it. They are
+paused sooner if memory is short, because no connection can refuse or drop output that it has not been given yet.
 
 The task sends a part only when the previous one has left, and parts shrink as the pool `responses` fills. Hundreds of
 slow clients therefore leave the pool's reserve to others.
@@ -33,6 +34,8 @@ _LEAST_PART_BYTES: Final = 8 * 1024
 _MOST_PART_BYTES: Final = 256 * 1024
 #: A client with this many spooled responses to read counts as not reading, so it keeps no more of them on disk.
 _QUEUED_RESPONSES: Final = 16
+#: The memory that one entry of `_Turn.held` takes, even if other clients hold the same bytes.
+_ENTRY_BYTES: Final = 352
 
 
 @dataclass(slots=True)
@@ -73,9 +76,18 @@ class ClientOutput:
 
     @property
     def unsent_bytes(self) -> int:
-        if self._turns:
-            return self._held_bytes + len(self._turns) * (limits.WATCH_STREAM_UNSENT_BYTES // _QUEUED_RESPONSES + 1)
-        return self._stream.unsent_bytes
+        if not self._turns:
+            return self._stream.unsent_bytes
+        if self._holds_scarce_memory:
+            return self._held_bytes + limits.WATCH_STREAM_UNSENT_BYTES
+        return self._held_bytes + len(self._turns) * (limits.WATCH_STREAM_UNSENT_BYTES // _QUEUED_RESPONSES + 1)
+
+    @property
+    def _holds_scarce_memory(self) -> bool:
+        pool = self._budget.responses
+        if pool.used_bytes < pool.limit_bytes * 3 // 2:  # The parts alone can fill the pool up to its limit.
+            return False
+        return self._held_bytes + _ENTRY_BYTES * sum(len(turn.held) for turn in self._turns) > pool.allowance_bytes
 
     def send_now(self, message: bytes) -> None:
         if self._turns:
@@ -118,6 +130,7 @@ class ClientOutput:
         self._turns[-1].held.append((data, send))
         self._held_bytes += len(data)
         self._share.pin(data)
+        self._share.change(_ENTRY_BYTES)
 
     def _pop(self) -> _Turn:
         turn = self._turns.popleft()
@@ -126,6 +139,7 @@ class ClientOutput:
         for data, _ in turn.held:
             self._held_bytes -= len(data)
             self._share.unpin(data)
+        self._share.change(-_ENTRY_BYTES * len(turn.held))
         return turn
 
     def _note_drained(self) -> None:
