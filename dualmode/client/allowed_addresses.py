@@ -30,6 +30,8 @@ MARK: Final = b"dualmode-proxy"
 #: the evidence for leaving the endpoint or switching clusters. A balancer that picks one stray backend in four at
 #: random gives it wrongly once in 16 million times.
 OTHER_CLUSTER_DIALS: Final = 12
+#: How many dials in a row must fail for that count to start again. Some backends of a balancer may be down.
+FAILED_DIALS: Final = 4
 
 NO_LEADER: Final = "it has no leader"
 A_LEARNER: Final = "it is a learner"

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from dualmode import errors
-from dualmode.client.allowed_addresses import EndpointInfo, EndpointRule
+from dualmode.client.allowed_addresses import FAILED_DIALS, EndpointInfo, EndpointRule
 from dualmode.client.core.logger import LOGGER
 from dualmode.client.status import CallError
 from dualmode.errors import Code
@@ -36,6 +36,8 @@ class ClusterGuard:
         self.is_active = len(configured) > 1
         #: The endpoints that failed since one of them reported another cluster, or None if none has.
         self._unusable: set[Url] | None = None
+        #: How often all endpoints have failed since an undecided one last reported another cluster.
+        self._failed_rounds = 0
         self._warnings: dict[Url, str] = {}
 
     def learn(self, data: bytes, offset: int) -> int | None:
@@ -56,6 +58,8 @@ class ClusterGuard:
         is_only = self.rule.addresses() == [url]  # No other endpoint could still lead to the cluster.
         if reason and not (is_only and not self.rule.is_undecided(url) and self._adopt_new_cluster()):
             self._unusable = self._unusable or set()
+            if self.rule.is_undecided(url):
+                self._failed_rounds = 0
             if reason != self._warnings.get(url):  # a watch retries without raising, so only the log shows the cause
                 self._warnings[url] = reason
                 LOGGER.warning("not using the endpoint %s: %s", url, reason)
@@ -73,6 +77,10 @@ class ClusterGuard:
         """Move to a restored or replaced cluster, if all `endpoints` failed and most configured ones lead to it."""
         unusable = self._unusable
         if unusable is None or not unusable.issuperset(endpoints):
+            return
+        self._failed_rounds += 1
+        if self._failed_rounds < FAILED_DIALS and any(map(self.rule.is_undecided, self.rule.named)):
+            self._unusable = set()  # A decision would discard the dials that have been counted so far.
             return
         self._unusable = None
         self._adopt_new_cluster()

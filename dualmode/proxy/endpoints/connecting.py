@@ -14,7 +14,7 @@ from typing import Any, Final, Protocol
 
 import trio
 
-from dualmode.client.allowed_addresses import DRAINING, OTHER_CLUSTER_DIALS, EndpointInfo, EndpointRule
+from dualmode.client.allowed_addresses import DRAINING, FAILED_DIALS, OTHER_CLUSTER_DIALS, EndpointInfo, EndpointRule
 from dualmode.client.reasons import Cause, cause_of
 from dualmode.client.upstream.connecting import connect
 from dualmode.client.upstream.connection import SharedRounds, UpstreamConnection
@@ -125,7 +125,7 @@ class EndpointConnector:
     ) -> tuple[ProbedConnection, int]:
         """Dial past other clusters up to `dials` times, and return the connection and the number of unused dials.
 
-        After another cluster has responded, only `DIALS` failed dials in a row end the search. A load balancer with
+        After another cluster has responded, only `FAILED_DIALS` failures in a row end the search. A load balancer with
         a backend that is down could otherwise never confirm a restored cluster.
         """
         failures_left = 1
@@ -136,7 +136,7 @@ class EndpointConnector:
                 dials -= 1
                 if not dials:
                     raise
-                failures_left = DIALS
+                failures_left = FAILED_DIALS
             except PeerError:
                 failures_left -= 1
                 if not failures_left:

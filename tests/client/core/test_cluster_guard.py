@@ -220,3 +220,17 @@ def test_only_a_configured_endpoint_may_withhold_its_cluster_id() -> None:
     """`admit` returns the reason for a refusal, or an empty string. An ID of 0 means that none was reported."""
     guard = ClusterGuard([A, B])
     assert (guard.admit(A, 1), guard.admit(B, 0), guard.admit(C, 0)) == ("", "", "it does not report its cluster ID")
+
+
+@pytest.mark.parametrize("urls", [[A], [A, B]])
+@pytest.mark.parametrize(("failed_dials", "cluster_id"), [(1, 2), (3, 2), (4, 1)])
+def test_backends_that_are_down_do_not_hide_a_replacement(urls: list, failed_dials: int, cluster_id: int) -> None:
+    """Each endpoint is a load balancer. After every dial that reaches cluster 2, the next `failed_dials` fail."""
+    guard = ClusterGuard(urls)
+    assert not guard.admit(A, 1)
+    for dial in range(OTHER_CLUSTER_DIALS * failed_dials):
+        for url in urls:
+            if dial % failed_dials or guard.admit(url, 2):
+                guard.note_unusable(url)
+                guard.follow_replacement(urls)
+    assert guard.rule.cluster_id == cluster_id

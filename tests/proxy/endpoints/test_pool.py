@@ -13,7 +13,7 @@ import trio
 import trio.testing
 
 from dualmode.api import etcdserverpb
-from dualmode.client.allowed_addresses import EndpointRule
+from dualmode.client.allowed_addresses import FAILED_DIALS, EndpointRule
 from dualmode.client.status import CallError
 from dualmode.edge.flusher import Flusher
 from dualmode.edge.mux import MuxBuilder
@@ -26,7 +26,6 @@ from dualmode.proxy.endpoints.http_transports import HttpTransports
 from dualmode.proxy.endpoints.tls import EndpointTls
 from dualmode.proxy.forwarding.grpc_route import GrpcForwardRoute
 from dualmode.proxy.forwarding.http_route import HttpForwardRoute
-from dualmode.proxy.limits import DIALS
 from dualmode.rpc.departed_clients import DepartedClients
 from dualmode.rpc.grpc.framing import frame
 from dualmode.rpc.timeouts import Deadlines
@@ -168,7 +167,7 @@ async def test_a_stray_backend_of_another_cluster_causes_no_switch(transport):
     ("backends", "served"),
     [
         (["new", "down", "old"], "old"),
-        (["new", *["down"] * DIALS, "old"], "old"),
+        (["new", *["down"] * FAILED_DIALS, "old"], "old"),
         (["new", "new", "down"], "new"),
     ],
     ids=["stray", "stray and short outage", "restored"],
