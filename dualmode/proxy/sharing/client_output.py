@@ -36,6 +36,8 @@ _MOST_PART_BYTES: Final = 256 * 1024
 _QUEUED_RESPONSES: Final = 16
 #: The memory that one entry of `_Turn.held` takes, even if other clients hold the same bytes.
 _ENTRY_BYTES: Final = 352
+#: How often to check whether a client has read some of a part. Its connection reports only the end of the part.
+_READ_CHECK_SECONDS: Final = 1.0
 
 
 @dataclass(slots=True)
@@ -202,10 +204,13 @@ class ClientOutput:
         """Wait until the stream's output has left. Raises TooSlowError if the client reads nothing for too long."""
         stream = self._stream
         await trio.lowlevel.checkpoint()
+        read_at = trio.current_time()
         while stream.queued_bytes:
             before = stream.queued_bytes, stream.unsent_bytes
-            with trio.move_on_after(READER_TIMEOUT_SECONDS):
+            with trio.move_on_after(_READ_CHECK_SECONDS):
                 while stream.queued_bytes:
                     await self._changed.wait()
-            if (stream.queued_bytes, stream.unsent_bytes) == before:
+            if (stream.queued_bytes, stream.unsent_bytes) != before:
+                read_at = trio.current_time()
+            elif trio.current_time() - read_at >= READER_TIMEOUT_SECONDS:
                 raise trio.TooSlowError

@@ -297,6 +297,19 @@ async def test_without_a_file_the_slowest_client_sets_the_pace_until_it_has_read
         assert received(other) == [response(events([6] * 30), watch_id=0)]
 
 
+async def test_the_timeout_of_a_stalled_client_counts_from_its_last_read(autojump_clock):
+    async with limited_proxy(file_bytes=AMPLE_BYTES) as proxy:
+        await watch(proxy)
+        proxy.link.queued_bytes = lambda _: 2000
+        await feed(proxy.member, framed(response(events([6] * 30))))
+        await trio.sleep(10)
+        proxy.link.queued_bytes = lambda _: 1000
+        await trio.sleep(READER_TIMEOUT_SECONDS - 2)
+        assert proxy.space.used_bytes
+        await trio.sleep(5)
+        assert not proxy.space.used_bytes
+
+
 @with_any_file
 async def test_a_watch_that_is_cancelled_within_a_response_gets_no_incomplete_message(file_bytes):
     data = framed(response(events([6] * 30)), response(canceled=True))
