@@ -20,6 +20,8 @@ from dualmode.errors import StorageError
 from tests.backups.commands import run_backup
 from tests.backups.listing import list_backups
 
+pytestmark = pytest.mark.usefixtures("immediate_pruning")
+
 
 def backups_in(directory):
     return list_backups(Directory(directory))
