@@ -15,7 +15,8 @@ from tests.harness.processes import free_port, is_listening
 
 
 @pytest.mark.full
-def test_the_commands_that_local_cluster_prints_work_on_a_first_run_and_after_a_restart(tmp_path):
+def test_the_commands_that_local_cluster_prints_work_on_a_first_run_and_after_a_restart(tmp_path, monkeypatch):
+    monkeypatch.setenv("ETCD_WAL_DIR", str(tmp_path / "another member"))
     (tmp_path / "trio.py").write_text("raise ImportError")  # The members must not import this file.
     ports = [free_port() for _ in range(6)]
     command = [sys.executable, "-m", "dualmode", "cluster", "--dir", tmp_path / "a cluster"]
@@ -37,6 +38,7 @@ def test_the_commands_that_local_cluster_prints_work_on_a_first_run_and_after_a_
         wait_until(lambda members=members: not any(map(is_alive, members)), 60, "the members have exited")
         assert not any(map(is_listening, ports))
     assert cluster.returncode == 0
+    assert not (tmp_path / "another member").exists()
 
 
 def is_alive(process):
