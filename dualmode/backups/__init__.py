@@ -16,6 +16,9 @@ Terms:
 `format/` defines the files, and `locations/` stores them. `planning/` makes every decision, from a listing and without
 I/O. `recording/` and `restoring/` carry those decisions out. Only `recording/` prunes.
 
+Pruning follows a backup, or makes space for one. `planning/deletions.py` selects the files, by the rules for backups in
+`planning/retention.py` and for chains in `planning/expiry.py`. `recording/cleanup.py` then deletes them.
+
 When demands conflict, the earlier one of these wins:
 
 1. A restore never silently yields another state than the one that was requested.
