@@ -3,6 +3,7 @@
     0x00, main (8), sub (8), user key, summary: checksum (4), lease (8), size of the value (4), end mark (4)
 
 No KeyValue starts with 0x00. A key's newest record survives every compaction, so a reference never dangles.
+Storing the record once saves disk writes, but reading it by its key takes a second lookup.
 
 The summary is all that a deletion needs to know of the record. Releases up to 0.4.0 write none, and take it for the
 end of the key. That is harmless, because the key in a reference is only a hint (see `key_of`).
