@@ -70,7 +70,7 @@ FREE_SPACE_CHECK_SECONDS: Final = 0.2
 STALLED_DISK_ELECTION_TIMEOUTS: Final = 1.5
 #: One election timeout later it reports no leader, as a partitioned member would, so that its clients leave.
 HUNG_DISK_ELECTION_TIMEOUTS: Final = STALLED_DISK_ELECTION_TIMEOUTS + 1
-#: A leader whose store has accepted no write for this many election timeouts falls silent too. Under a heavy load, a
+#: A member whose store has accepted no write for this many election timeouts falls silent too. Under a heavy load, a
 #: flush takes much longer than a write to the log.
 STALLED_STORE_ELECTION_TIMEOUTS: Final = 10
 
@@ -167,7 +167,7 @@ class Replica:
         self._stalled_ticks = round(STALLED_DISK_ELECTION_TIMEOUTS * node.core.config.election_ticks)
         self._hung_ticks = round(HUNG_DISK_ELECTION_TIMEOUTS * node.core.config.election_ticks)
         self._stalled_store_ticks = STALLED_STORE_ELECTION_TIMEOUTS * node.core.config.election_ticks
-        #: For how many ticks this member has led other voters while its store accepted no write.
+        #: For how many ticks committed entries have waited for the store, unless this member is the only voter.
         self._store_waiting_ticks = 0
         self._late_heartbeats = LateHeartbeats(settings.heartbeat_seconds, counters)
         self._ticks_due = 0
@@ -413,8 +413,8 @@ class Replica:
             self._process_inline()
 
     def _tick_store(self) -> None:
-        """Time a leader's wait for its store. It may append nothing meanwhile, so its log cannot reveal a hung disk."""
-        if self._is_applying_held and self.is_leader and not self.has_sole_voter and not self.store.backend.can_write:
+        """Time the wait for the store. Nothing is appended meanwhile, so the log cannot reveal a hung disk."""
+        if self._is_applying_held and not self.has_sole_voter and not self.store.backend.can_write:
             self._store_waiting_ticks += 1
         else:
             self._store_waiting_ticks = 0

@@ -43,3 +43,18 @@ async def test_heartbeats_continue_while_all_members_wait_for_a_flush(tmp_path, 
                 may_flush.set()
         await group.assert_converged()
         assert leader.store.count(b"0", b"9") == 30
+
+
+@pytest.mark.full
+async def test_a_follower_whose_flush_never_ends_reports_no_leader_so_that_its_clients_leave(tmp_path, monkeypatch):
+    monkeypatch.setattr(choice, "resolve", lambda wanted: choice.SQLITE)
+    async with running_group(tmp_path) as group:
+        leader, follower = await group.leader(), await group.follower()
+        with monkeypatch.context() as patch:
+            hung = follower.store.backend._engine
+            patch.setattr(engine.SqliteEngine, "can_write", property(lambda self: self is not hung))
+            await submit(leader, pb.PutRequest(key=b"key"))
+            await until(lambda: follower.replica.is_cut_off_by_disk, seconds=40)
+            assert not follower.replica.has_leader
+        await until(lambda: follower.replica.has_leader)
+        await group.assert_converged()
