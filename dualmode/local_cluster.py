@@ -112,7 +112,7 @@ def _member_flags(directory: Path, name: str, client_port: int, peer_port: int, 
     """Return the flags of one member. `peer_ports` are those of all members."""
     client_url, peer_url = f"https://{_HOST}:{client_port}", f"https://{_HOST}:{peer_port}"
     flags = [f"--name={name}", f"--data-dir={directory / name}"]
-    flags += [f"--wal-dir={directory / name}/member/wal"]  # An exported ETCD_WAL_DIR belongs to another member.
+    flags += [f"--wal-dir={directory / name / 'member/wal'}"]  # An exported ETCD_WAL_DIR is another member's.
     flags += [f"--cluster-hosts={','.join(f'{_HOST}:{port}' for port in peer_ports)}", f"--cluster-size={_SIZE}"]
     flags += [f"--listen-client-urls={client_url}", f"--advertise-client-urls={client_url}"]
     flags += [f"--listen-peer-urls={peer_url}", f"--initial-advertise-peer-urls={peer_url}"]
