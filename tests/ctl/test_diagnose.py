@@ -68,7 +68,7 @@ def test_what_only_the_command_can_see_is_reported(monkeypatch, capsys, outcomes
     monkeypatch.setattr(diagnose, "diagnose_members", respond)
     monkeypatch.setattr(diagnose, "exhausted_descriptors", find_nothing)
     monkeypatch.setattr(diagnose, "check_dates", find_nothing)
-    main(["diagnose"], lambda: None, "ctl")
+    main(["diagnose", f"--endpoints={','.join(outcomes)}"], lambda: None, "ctl")
     assert text in " ".join(capsys.readouterr().out.split())
 
 
