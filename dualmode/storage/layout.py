@@ -21,3 +21,6 @@ LARGE_RECORD_BYTES: Final = 2 * 1024
 #: A value of at least this size goes to a blob file of RocksDB. Those are read at half the speed of table files,
 #: because the binding computes their checksums in software.
 BLOB_BYTES: Final = 16 * 1024
+
+#: The name of the file in which the SQLite engine keeps the rows.
+SQLITE_FILE: Final = "rows.sqlite"

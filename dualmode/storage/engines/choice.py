@@ -14,13 +14,14 @@ from typing import Final
 from dualmode.errors import StorageError
 from dualmode.storage.engines.interface import Engine
 from dualmode.storage.failures import FailureLatch, corruption
+from dualmode.storage.layout import SQLITE_FILE
 
 AUTO: Final = "auto"
 ROCKSDB: Final = "rocksdb"
 SQLITE: Final = "sqlite"
 NAMES: Final = (AUTO, ROCKSDB, SQLITE)
 #: The file that every complete store of an engine has.
-MAIN_FILES: Final = {ROCKSDB: "CURRENT", SQLITE: "rows.sqlite"}
+MAIN_FILES: Final = {ROCKSDB: "CURRENT", SQLITE: SQLITE_FILE}
 #: The endings of the other files that hold an engine's data.
 _DATA_SUFFIXES: Final = {ROCKSDB: (".sst", ".blob"), SQLITE: (".sqlite-wal",)}
 #: The first release that can read a database in WAL mode without writing to it.

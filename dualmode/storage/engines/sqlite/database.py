@@ -22,11 +22,11 @@ from dualmode.errors import NoSpaceError, StorageError
 from dualmode.runtime import platform
 from dualmode.runtime.directories import sync_directory, unfinished_path
 from dualmode.storage.directory_lock import DirectoryLock
-from dualmode.storage.engines.choice import MAIN_FILES, SQLITE
 from dualmode.storage.engines.sqlite import blocks
 from dualmode.storage.engines.sqlite.blocks import Block
 from dualmode.storage.engines.sqlite.table import Entry, Index, checksum_of
 from dualmode.storage.failures import FailureLatch
+from dualmode.storage.layout import SQLITE_FILE
 
 #: `entries` is the index. It also lists the retired blocks, without a `low`, so that a restart can delete them.
 _SCHEMA: Final = (
@@ -66,7 +66,7 @@ class Database:
 
     def __init__(self, directory: Path, read_only: bool, failures: FailureLatch) -> None:
         """Open the database in `directory`, or create it. This can also raise `OSError`."""
-        self._path = directory / MAIN_FILES[SQLITE]
+        self._path = directory / SQLITE_FILE
         self._failures = failures
         with ExitStack() as resources, self._translating("open"):
             if not read_only:
