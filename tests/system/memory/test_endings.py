@@ -121,7 +121,7 @@ def without_collector():
 
 
 def open_views():
-    return sum(type(one) is View and one._main is not None for one in gc.get_objects())
+    return sum(type(one) is View and one._snapshot is not None for one in gc.get_objects())
 
 
 def buffer_bytes():
