@@ -425,6 +425,7 @@ class ConnectionSession:
                 cluster_id = inquiry.conclude(call.messages[0] if call.messages else None, call.error)
             except CallError as error:
                 self._inquiry = Inquiry()
+                self._is_leaving = error.is_from_intermediary  # A new connection may reach a member.
                 self._fail_held(error.message, error)
                 return
             if cluster_id is not None:
