@@ -14,7 +14,13 @@ from dualmode.ctl.command_line.flags import boolean, number, text
 from dualmode.ctl.commands.key_ranges import RANGE_FLAGS, interval
 from dualmode.ctl.errors import CommandError, Exit, bad_arguments
 from dualmode.ctl.invocation.session import BLOCKING_LINK, Session, command
-from dualmode.runtime.varints import read_varint, varint
+from dualmode.runtime.varints import varint
+from dualmode.runtime.wire_format import (
+    LENGTH_DELIMITED,
+    VARINT,
+    field_at,
+    tag_of,
+)
 
 #: The request's field names in order of field number, starting at 1.
 _REQUEST_FIELDS: Final = (
@@ -32,10 +38,8 @@ _REQUEST_FIELDS: Final = (
     "min_create_revision",
     "max_create_revision",
 )
-#: The field numbers of `RangeResponse.kvs`, `KeyValue.key` and `KeyValue.value`.
-_KVS, _KEY, _VALUE = 2, 1, 5
-#: Protobuf wire types.
-_VARINT, _BYTES = 0, 2
+#: The tags of `RangeResponse.kvs`, `KeyValue.key` and `KeyValue.value`.
+_KVS, _KEY, _VALUE = (tag_of(field_number, LENGTH_DELIMITED) for field_number in (2, 1, 5))
 
 _RANGE: Final = "/etcdserverpb.KV/Range"
 _ORDERS: Final = {"": 0, "ASCEND": 1, "DESCEND": 2}
@@ -48,31 +52,28 @@ def encode_request(fields: Mapping[str, bytes | int]) -> bytes:
     for field_number, name in enumerate(_REQUEST_FIELDS, 1):
         value = fields[name]
         if isinstance(value, bytes) and value:
-            parts += [varint(field_number << 3 | _BYTES), varint(len(value)), value]
+            parts += [varint(tag_of(field_number, LENGTH_DELIMITED)), varint(len(value)), value]
         elif not isinstance(value, bytes) and value:
-            parts += [varint(field_number << 3 | _VARINT), varint(value)]
+            parts += [varint(tag_of(field_number, VARINT)), varint(value)]
     return b"".join(parts)
 
 
 def format_response(response: bytes, value_only: bool) -> bytes:
     """Format the keys and values of a serialized RangeResponse, one per line."""
     lines = []
-    for field_number, kv in _length_delimited_fields(response):
-        if field_number == _KVS:
-            pair = dict(_length_delimited_fields(kv))
+    for tag, kv in _fields(response):
+        if tag == _KVS:
+            pair = dict(_fields(kv))
             lines += [pair.get(_VALUE, b"")] if value_only else [pair.get(_KEY, b""), pair.get(_VALUE, b"")]
     return b"".join(line + b"\n" for line in lines)
 
 
-def _length_delimited_fields(message: bytes) -> Iterator[tuple[int, bytes]]:
-    """Yield the number and contents of each length-delimited field in `message`."""
+def _fields(message: bytes) -> Iterator[tuple[int, bytes]]:
+    """Yield the tag and the content of each field in `message`."""
     position = 0
     while position < len(message):
-        tag, position = read_varint(message, position)
-        size, position = read_varint(message, position)  # for a varint field, this is its value
-        if tag & 7 == _BYTES:
-            yield tag >> 3, message[position : position + size]
-            position += size
+        tag, start, position = field_at(message, position)
+        yield tag, message[start:position]
 
 
 def range_fields(words: Sequence[str], **flags: Any) -> dict[str, Any]:

@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Final
 
 from google.protobuf.message import DecodeError
 
-from dualmode.runtime.varints import read_varint, varint
-
-#: The wire type of length-delimited fields: strings, bytes and messages.
-WITH_LENGTH: Final = 2
-_VARINT: Final = 0
-_GROUP_START: Final = 3
-_GROUP_END: Final = 4
-_FIXED_BYTES: Final = {1: 8, 5: 4}
+from dualmode.runtime.varints import varint
+from dualmode.runtime.wire_format import (
+    FIXED32,
+    GROUP_END,
+    GROUP_START,
+    LENGTH_DELIMITED,
+    field_at,
+    split_tag,
+    tag_of,
+)
 
 #: The field number, the wire type, and the content without tag or length.
 Field = tuple[int, int, bytes]
@@ -28,35 +29,22 @@ def read(data: bytes) -> Iterator[Field]:
     at = depth = 0
     try:
         while at < len(data):
-            tag, at = read_varint(data, at)
-            kind = tag & 7
-            if not tag >> 3:
+            tag, start, at = field_at(data, at)
+            number, kind = split_tag(tag)
+            if kind in (GROUP_START, GROUP_END):
+                depth += 1 if kind == GROUP_START else -1
+            if not number or kind > FIXED32 or depth < 0 or at > len(data):
                 raise IndexError
-            if kind in (_GROUP_START, _GROUP_END):
-                depth += 1 if kind == _GROUP_START else -1
-                if depth < 0:
-                    raise IndexError
-                continue
-            if kind == WITH_LENGTH:
-                size, at = read_varint(data, at)
-                end = at + size
-            elif kind == _VARINT:
-                end = read_varint(data, at)[1]
-            else:
-                end = at + _FIXED_BYTES[kind]
-            if end > len(data):
-                raise IndexError
-            if not depth:
-                yield tag >> 3, kind, data[at:end]
-            at = end
+            if not depth and kind != GROUP_END:
+                yield number, kind, data[start:at]
         if depth:
             raise IndexError
-    except (IndexError, KeyError):
+    except IndexError:
         raise DecodeError("the protobuf message is truncated or malformed") from None
 
 
 def write(field: Field) -> bytes:
     """Serialize one field."""
     number, kind, content = field
-    tag = varint(number << 3 | kind)
-    return tag + varint(len(content)) + content if kind == WITH_LENGTH else tag + content
+    tag = varint(tag_of(number, kind))
+    return tag + varint(len(content)) + content if kind == LENGTH_DELIMITED else tag + content

@@ -13,6 +13,12 @@ from typing import Final, TypeAlias
 from dualmode.errors import Code, RpcError, StorageError
 from dualmode.proxy.namespace.key_space import OUTSIDE, KeySpace
 from dualmode.runtime.varints import read_varint, varint
+from dualmode.runtime.wire_format import (
+    LENGTH_DELIMITED,
+    VARINT,
+    field_at,
+    split_tag,
+)
 
 #: The number of fields and bytes per step, which takes at most about 0.5 ms.
 STEP_FIELDS: Final = 256
@@ -31,9 +37,6 @@ TXN: Final[Shape] = {0x0A: _KEPT, 0x10: _KEPT, 0x1A: _OPERATION}
 _OPERATION[0x22] = TXN
 
 _KEY: Final = 0x0A
-_WIRE_TYPE: Final = 7
-_VARINT: Final = 0
-_LENGTH_DELIMITED: Final = 2
 #: The maximum size of a tag and a length, which are two varints.
 _HEAD_BYTES: Final = 20
 #: A field's tag, and the offsets of its start, its content and its end.
@@ -67,7 +70,7 @@ class PrefixedResponse:
 
     def _measured(self, shape: Shape, at: int, end: int) -> Generator[None, None, int]:
         size_bytes, left_fields = 0, STEP_FIELDS
-        for tag, begin, start, after in self._fields(at, end):
+        for tag, begin, start, after in self._fields(shape, at, end):
             what = shape.get(tag)
             if what is _RECORD:
                 head, rest = self._record_head(tag, start, after)
@@ -87,7 +90,7 @@ class PrefixedResponse:
         data = self._data
         parts: list[bytes | bytearray] = []
         left_bytes = STEP_BYTES
-        for tag, begin, start, after in self._fields(at, end):
+        for tag, begin, start, after in self._fields(shape, at, end):
             what = shape.get(tag)
             if what is _RECORD:
                 head, rest = self._record_head(tag, start, after)
@@ -105,16 +108,12 @@ class PrefixedResponse:
                 parts, left_bytes = [], STEP_BYTES
         yield b"".join(parts)
 
-    def _fields(self, at: int, end: int) -> Iterator[_Field]:
+    def _fields(self, shape: Shape, at: int, end: int) -> Iterator[_Field]:
         data = self._data
         while at < end:
-            head = bytes(data[at : at + _HEAD_BYTES])
-            tag, tag_end = read_varint(head, 0)
-            number, number_end = read_varint(head, tag_end)
-            start, after = at + tag_end, at + number_end
-            if tag & _WIRE_TYPE == _LENGTH_DELIMITED:
-                start, after = after, after + number
-            elif tag & _WIRE_TYPE != _VARINT:
+            tag, start, after = field_at(bytes(data[at : at + _HEAD_BYTES]), 0)
+            start, after = at + start, at + after
+            if tag not in shape and split_tag(tag)[1] not in (VARINT, LENGTH_DELIMITED):
                 raise StorageError(f"a field with tag {tag:#x}")
             if after > end:
                 raise StorageError(f"it ends inside a field with tag {tag:#x}")

@@ -33,7 +33,9 @@ from dualmode.proxy.sharing.spooled_response import STEP_BYTES, SpooledResponse,
 from dualmode.rpc.grpc.framing import PREFIX_BYTES
 from dualmode.runtime.memory_budget import Account
 from dualmode.runtime.size_classes import UNLIMITED
-from dualmode.runtime.varints import read_varint
+from dualmode.runtime.wire_format import (
+    field_at,
+)
 
 #: The parts of the memory limit that a gathered response and a single event may take. Parsing needs several times that.
 GATHERED_DIVISOR: Final = 32
@@ -43,7 +45,6 @@ SMALL_BYTES: Final = READ_AHEAD_BYTES
 
 #: The most that a field's tag and its length or number take.
 _FIELD_START_BYTES: Final = 11
-_LENGTH_DELIMITED: Final = 2
 _EVENT_TAG: Final = 0x5A
 
 
@@ -236,7 +237,6 @@ def _split(fragment: ParsedResponse) -> tuple[etcdserverpb.WatchResponse, Step]:
 def _end_of_field(data: bytes, position: int) -> int:
     """Return the offset after the field at `position`, or UNLIMITED if `data` does not tell."""
     try:
-        number, after = read_varint(data, position + 1)
+        return field_at(data, position)[2]
     except IndexError:
         return UNLIMITED
-    return after + number if data[position] & 7 == _LENGTH_DELIMITED else after

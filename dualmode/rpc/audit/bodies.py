@@ -27,6 +27,14 @@ from dualmode.rpc.audit.transactions import describe_txn
 from dualmode.rpc.gateway import json_decode
 from dualmode.rpc.grpc.framing import PREFIX_BYTES, only_message
 from dualmode.runtime.varints import read_varint, varint
+from dualmode.runtime.wire_format import (
+    FIXED32,
+    FIXED64,
+    LENGTH_DELIMITED,
+    VARINT,
+    field_at,
+    split_tag,
+)
 
 #: The limits on the fields, and on the levels of nested messages, that are read from a malformed message.
 _SALVAGED_FIELDS: Final = 4096
@@ -38,11 +46,6 @@ _POSSIBLY_APPLIED_OPERATIONS: Final = limits.MAX_TXN_OPERATIONS * limits.NESTED_
 #: Captures the base64 of a "key" field, up to just over the 1,024 bytes that a record keeps. The second alternative
 #: ends the search at a "value" that is an object or a list: a "key" inside it is part of a value, and is never logged.
 _JSON_KEY: Final = re.compile(rb'"key"\s*:\s*"((?:[\w+/-]{4}){0,342}+(?:[\w+/=-]{2,4})?)|"value"\s*:\s*[\[{]')
-
-#: Protobuf's wire types, which are the low 3 bits of a field's tag. The other bits are the field's number.
-_VARINT: Final = 0
-_WITH_LENGTH: Final = 2
-_FIXED_BYTES: Final = {1: 8, 5: 4}
 
 
 class RequestOutcome(NamedTuple):
@@ -107,24 +110,22 @@ def _salvage(message: Any, data: bytes, steps: Iterator[int], levels: int) -> No
     Each field consumes one of `steps`, which all levels share, so that the total work is bounded.
     """
     position = 0
-    with suppress(IndexError, KeyError):  # the end of the data, or an unknown wire type
+    with suppress(IndexError):  # the end of the data
         for _ in steps:
-            tag, start = read_varint(data, position)
-            if tag & 7 == _WITH_LENGTH:
-                size, start = read_varint(data, start)
-                position = start + size
+            tag, start, position = field_at(data, position)
+            _, wire_type = split_tag(tag)
+            if wire_type == LENGTH_DELIMITED:
                 _salvage_field(message, tag, data[start:position], steps, levels)
-            elif tag & 7 == _VARINT:
-                number, position = read_varint(data, start)
+            elif wire_type == VARINT:
                 with suppress(DecodeError):
-                    message.MergeFromString(varint(tag) + varint(number))
-            else:
-                position = start + _FIXED_BYTES[tag & 7]
+                    message.MergeFromString(varint(tag) + varint(read_varint(data, start)[0]))
+            elif wire_type not in (FIXED32, FIXED64):  # The fields inside a group are not this message's.
+                return
 
 
 def _salvage_field(message: Any, tag: int, content: bytes, steps: Iterator[int], levels: int) -> None:
     """Merge one length-delimited field. If it is a malformed message, salvage that, for at most `levels` levels."""
-    field = message.DESCRIPTOR.fields_by_number.get(tag >> 3)
+    field = message.DESCRIPTOR.fields_by_number.get(split_tag(tag)[0])
     if field is None:
         return
     if field.message_type is None:

@@ -12,14 +12,13 @@ from google.protobuf.message_factory import GetMessageClass
 
 from dualmode.rpc.gateway.json_encode import encode_fields
 from dualmode.rpc.gateway.json_fields import JsonField, Shape, by_number
-from dualmode.runtime.varints import read_varint
+from dualmode.runtime.wire_format import (
+    field_at,
+    split_tag,
+)
 
 #: A nested message is opened if it is larger than this and itself contains messages.
 OPENED_BYTES: Final = 64 * 1024
-
-_WIRE_TYPE_BITS: Final = 3
-_WIRE_TYPE: Final = 7
-_LENGTH_DELIMITED: Final = 2
 
 
 class _Open:
@@ -33,6 +32,10 @@ class _Open:
         self.is_empty = True
         #: The prefix of the repeated field whose array is still open, or "".
         self.open_list = ""
+
+    def field(self, tag: int) -> JsonField:
+        """Return the description of the message's field that has `tag`."""
+        return by_number(self.descriptor)[split_tag(tag)[0]]
 
 
 class JsonChunks:
@@ -69,10 +72,10 @@ class JsonChunks:
         end = min(len(data), position + message.left_bytes)
         while position < end:
             try:
-                number, start, after = _field_at(data, position)
+                tag, start, after = field_at(data, position)
             except IndexError:
                 break
-            if after > end or (after - start > self._opened_bytes and self._is_opened(message, number)):
+            if after > end or (after - start > self._opened_bytes and self._is_opened(message, tag)):
                 break
             position = after
         return position
@@ -80,19 +83,19 @@ class JsonChunks:
     def _enter(self, message: _Open, data: bytes, position: int) -> int:
         """Open a large nested message and return the offset of its first field. Otherwise return `position`."""
         try:
-            number, start, after = _field_at(data, position)
+            tag, start, after = field_at(data, position)
         except IndexError:
             return position
-        if after - start <= self._opened_bytes or not self._is_opened(message, number):
+        if after - start <= self._opened_bytes or not self._is_opened(message, tag):
             return position
-        field = by_number(message.descriptor)[number]
+        field = message.field(tag)
         self._write_field(message, field.prefix, field.is_repeated, "{")
         message.left_bytes -= after - position
         self._open.append(_Open(field.message, after - start))
         return start
 
-    def _is_opened(self, message: _Open, number: int) -> bool:
-        field = by_number(message.descriptor)[number]
+    def _is_opened(self, message: _Open, tag: int) -> bool:
+        field = message.field(tag)
         return field.shape is Shape.MESSAGE and any(map(_is_message, by_number(field.message).values()))
 
     def _write(self, message: _Open, fields: bytes) -> None:
@@ -121,13 +124,3 @@ class JsonChunks:
 
 def _is_message(field: JsonField) -> bool:
     return field.shape is Shape.MESSAGE
-
-
-def _field_at(data: bytes, position: int) -> tuple[int, int, int]:
-    """Return a field's number and the start and end of its value. Raises IndexError if its header is incomplete."""
-    tag, start = read_varint(data, position)
-    if tag & _WIRE_TYPE == _LENGTH_DELIMITED:
-        length, start = read_varint(data, start)
-        return tag >> _WIRE_TYPE_BITS, start, start + length
-    # All numeric fields in etcd's messages are varints.
-    return tag >> _WIRE_TYPE_BITS, start, read_varint(data, start)[1]
