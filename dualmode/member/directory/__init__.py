@@ -17,4 +17,5 @@ A restart after a crash takes these steps:
 5. `raft_node.raft_storage` gives Raft the entries after the log snapshot, and the replica applies the missing ones.
 
 Read `open_member.py`, `start_checks.py` and `store_directories.py`, then `data_dir_record.py` and `epoch_record.py`.
+All records have the form that `record_files.py` describes.
 """

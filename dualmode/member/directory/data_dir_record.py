@@ -7,14 +7,13 @@ from __future__ import annotations
 
 import json
 import secrets
-import zlib
 from collections.abc import Mapping
 from dataclasses import field
 from pathlib import Path
 from typing import Any, Final
 
+from dualmode.member.directory import record_files
 from dualmode.peer.data_dir_identity import REPLACE, DataDir
-from dualmode.runtime.directories import write_durably
 from dualmode.runtime.frozen import frozen
 from dualmode.storage.failures import classify, corruption
 
@@ -36,20 +35,6 @@ class DataDirRecord:
     is_fresh: bool = False
 
 
-def with_checksum(fields: dict[str, Any]) -> str:
-    """Return the text of a JSON file that has `fields` and their checksum."""
-    return json.dumps({"checksum": _checksum(fields), **fields}) + "\n"
-
-
-def has_valid_checksum(fields: dict[str, Any]) -> bool:
-    """Return whether `fields`, read from the result of `with_checksum`, are unchanged."""
-    return bool(fields.get("checksum") == _checksum({name: one for name, one in fields.items() if name != "checksum"}))
-
-
-def _checksum(fields: dict[str, Any]) -> str:
-    return f"{zlib.crc32(json.dumps(fields, sort_keys=True).encode()):08x}"
-
-
 def new_record(begun_at: int | None, is_fresh: bool = False) -> DataDirRecord:
     """Return the record for a new data directory, with a random ID. `DataDir` explains `begun_at`."""
     return DataDirRecord(DataDir(secrets.token_hex(_ID_BYTES), begun_at), is_fresh=is_fresh)
@@ -60,8 +45,8 @@ def read_record(member_dir: Path) -> DataDirRecord | None:
     path = member_dir / NAME
     try:
         fields: dict[str, Any] = json.loads(path.read_bytes())
-        if "checksum" in fields and not has_valid_checksum(fields):  # Earlier releases write no checksum.
-            raise ValueError
+        if "checksum" in fields:  # Earlier releases write no checksum.
+            record_files.verify(fields)
         return DataDirRecord(
             DataDir(str(fields["id"]), fields["begunAt"]),
             {int(member_id, 16): str(one) for member_id, one in fields["peers"].items()},
@@ -72,7 +57,7 @@ def read_record(member_dir: Path) -> DataDirRecord | None:
         return None
     except OSError as error:
         raise classify("read", path, error) from error
-    except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
+    except record_files.MALFORMED:
         remedy = f"restore the file from a copy, or {REPLACE}; the only member of a cluster can simply delete the file"
         raise corruption(path, "the file is not a valid record", remedy) from None
 
@@ -86,7 +71,4 @@ def write_record(member_dir: Path, record: DataDirRecord) -> None:
         "forcedNewCluster": record.forced_new_cluster,
         "isFresh": record.is_fresh,
     }
-    try:
-        write_durably(member_dir / NAME, with_checksum(fields))
-    except OSError as error:
-        raise classify("write", member_dir / NAME, error) from error
+    record_files.write(member_dir / NAME, fields)

@@ -12,15 +12,12 @@ from typing import Final
 
 from dualmode.config.option import Mode
 from dualmode.datadir import claim
-from dualmode.member.directory.data_dir_record import has_valid_checksum, with_checksum
+from dualmode.member.directory import record_files
 from dualmode.peer.member import Member
-from dualmode.runtime import log
-from dualmode.runtime.directories import sync_directory, write_durably
+from dualmode.runtime.directories import sync_directory
 from dualmode.storage.failures import classify
 
 NAME: Final = "replacing.json"
-
-_log = log.get("member")
 
 
 class ReplacementRecord:
@@ -32,24 +29,17 @@ class ReplacementRecord:
 
     def read(self, cluster_id: int) -> Member | None:
         """Return the member that is being replaced in that cluster. A damaged record proves nothing, and has none."""
-        try:
+        with record_files.ignored_if_unreadable(self._path):
             fields = json.loads(self._path.read_bytes())
-            if not has_valid_checksum(fields):
-                raise ValueError("it is damaged")
-            return Member.from_json(fields["lost"]) if fields["clusterID"] == cluster_id else None
-        except FileNotFoundError:
-            return None
-        except (OSError, ValueError, LookupError, TypeError, AttributeError, OverflowError, RecursionError) as error:
-            _log.warning("ignoring an unreadable file", path=str(self._path), error=str(error))
-            return None
+            record_files.verify(fields)
+            if fields["clusterID"] == cluster_id:
+                return Member.from_json(fields["lost"])
+        return None
 
     def write(self, cluster_id: int, lost: Member) -> None:
         """Record durably that `lost` is about to be replaced."""
         claim(self._data_dir, Mode.MEMBER)
-        try:
-            write_durably(self._path, with_checksum({"clusterID": cluster_id, "lost": lost.to_json()}))
-        except OSError as error:
-            raise classify("write", self._path, error) from error
+        record_files.write(self._path, {"clusterID": cluster_id, "lost": lost.to_json()})
 
     def delete(self) -> None:
         """Delete the record durably, if there is one."""

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 import trio
 
-from dualmode.member.directory.data_dir_record import has_valid_checksum, with_checksum
+from dualmode.member.directory import record_files
 from dualmode.member.startup.reports import Report, State
 from dualmode.member.startup.survey import Survey
 from dualmode.peer.epoch import Epoch
@@ -37,19 +37,16 @@ class ProgressRecord:
         #: The highest term that a successor has had, which clients may have seen. It outlasts `successors`.
         self.successor_term = 0
         self._saved = ""
-        try:
+        with record_files.ignored_if_unreadable(self._path):
             self._saved = self._path.read_bytes().decode()
             self._load(json.loads(self._saved))
-        except FileNotFoundError:
-            pass
-        except (OSError, ValueError, LookupError, TypeError, AttributeError, OverflowError, RecursionError) as error:
-            _log.warning("ignoring an unreadable file", path=str(self._path), error=str(error))
 
     def _load(self, fields: dict[str, Any]) -> None:
         if "owner" not in fields:  # An earlier release wrote it, and it cannot be verified.
             return
-        if not has_valid_checksum(fields) or fields["owner"] != self._owner:
-            raise ValueError("it is damaged, or belongs to another data directory")
+        record_files.verify(fields)
+        if fields["owner"] != self._owner:
+            raise ValueError("it belongs to another data directory")
         self._reached = {int(member_id, 16): int(index) for member_id, index in fields["reached"].items()}
         self.successors = frozenset(fields.get("successors", ()))
         self.successor_term = int(fields.get("successorTerm", 0))
@@ -83,7 +80,7 @@ class ProgressRecord:
         if self.successor_term:
             fields["successorTerm"] = self.successor_term
         # Release 0.3.0 needs these two after a downgrade.
-        text = with_checksum({**fields, "pair": None, "forcing": epoch and epoch.to_json()})
+        text = record_files.with_checksum({**fields, "pair": None, "forcing": epoch and epoch.to_json()})
         if text == self._saved:
             return False
         self._saved = text

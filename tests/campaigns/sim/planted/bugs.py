@@ -592,7 +592,7 @@ FORMER_BUGS: Final = (
     Bug(
         "flipped-progress-bit-replaces-healthy-member",
         "member/unattended/progress_record.py",
-        "not has_valid_checksum(fields) or ",
+        "        record_files.verify(fields)\n",
         "",
         mode="program",
     ),
