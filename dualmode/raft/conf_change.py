@@ -14,6 +14,11 @@ from dualmode.raft.errors import ChangeDecodeError
 from dualmode.raft.types import Entry, EntryType
 from dualmode.runtime.varints import read_varint, varint
 
+#: The tags of a ConfChange, a ConfChangeV2 and a ConfChangeSingle.
+_ID, _TYPE, _NODE_ID, _CONTEXT = b"\x08", b"\x10", b"\x18", 0x22
+_V2_TRANSITION, _V2_CHANGES, _V2_CONTEXT = b"\x08", 0x12, 0x1A
+_SINGLE_TYPE, _SINGLE_NODE_ID = b"\x08", b"\x10"
+
 
 class ConfChangeType(IntEnum):
     """The values of `raftpb.ConfChangeType`."""
@@ -58,12 +63,13 @@ class ConfChangeV2:
         return Entry(EntryType.CONF_CHANGE_V2, data=self.encode())
 
     def encode(self) -> bytes:
-        parts = [b"\x08", varint(self.transition)]
+        parts = [_V2_TRANSITION, varint(self.transition)]
         parts += [
-            _field(0x12, b"\x08" + varint(change.type) + b"\x10" + varint(change.node_id)) for change in self.changes
+            _field(_V2_CHANGES, _SINGLE_TYPE + varint(change.type) + _SINGLE_NODE_ID + varint(change.node_id))
+            for change in self.changes
         ]
         if self.context:
-            parts.append(_field(0x1A, self.context))
+            parts.append(_field(_V2_CONTEXT, self.context))
         return b"".join(parts)
 
     @staticmethod
@@ -100,8 +106,8 @@ class ConfChange:
         return Entry(EntryType.CONF_CHANGE, data=self.encode())
 
     def encode(self) -> bytes:
-        head = b"\x08" + varint(self.id) + b"\x10" + varint(self.type) + b"\x18" + varint(self.node_id)
-        return head + _field(0x22, self.context) if self.context else head
+        head = _ID + varint(self.id) + _TYPE + varint(self.type) + _NODE_ID + varint(self.node_id)
+        return head + _field(_CONTEXT, self.context) if self.context else head
 
     @staticmethod
     def decode(data: bytes) -> ConfChange:

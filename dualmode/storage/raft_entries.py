@@ -9,9 +9,16 @@ received. They duplicate the entry's data, so `drop_cached_encodings` drops them
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
 
 from dualmode.runtime.varints import varint
+
+#: The tags of an entry.
+_TYPE: Final = b"\x08"
+_TERM: Final = b"\x10"
+_INDEX: Final = b"\x18"
+ENTRY_DATA: Final = b"\x22"
+_NORMAL_TYPE: Final = _TYPE + b"\x00"
 
 
 class EntryLike(Protocol):
@@ -33,8 +40,8 @@ class EntryLike(Protocol):
 def encode_entry(entry: EntryLike) -> bytes:
     """Serialize one entry of any type."""
     data = entry.data
-    head = b"\x08%b\x10%b\x18%b" % (varint(int(entry.type)), varint(entry.term), varint(entry.index))
-    return b'%b"%b%b' % (head, varint(len(data)), data) if data else head
+    head = b"".join((_TYPE, varint(int(entry.type)), _TERM, varint(entry.term), _INDEX, varint(entry.index)))
+    return b"".join((head, ENTRY_DATA, varint(len(data)), data)) if data else head
 
 
 def encode_entries(entries: Sequence[EntryLike], keeps: bool = True) -> list[bytes]:
@@ -54,8 +61,8 @@ def encode_entries(entries: Sequence[EntryLike], keeps: bool = True) -> list[byt
             else:
                 if entry.term != term_of:
                     term_of = entry.term
-                    head = b"\x08\x00\x10%b\x18" % varint(term_of)
-                encoded = b"".join((head, varint(entry.index), b'"', varint(len(data)), data))
+                    head = _NORMAL_TYPE + _TERM + varint(term_of) + _INDEX
+                encoded = b"".join((head, varint(entry.index), ENTRY_DATA, varint(len(data)), data))
             if keeps:
                 entry.encoded = encoded
         found.append(encoded)

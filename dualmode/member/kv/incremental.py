@@ -25,9 +25,10 @@ from dualmode.member.kv.range_limit import RangeLimit
 from dualmode.member.state.kv import ranges, transaction_run
 from dualmode.member.state.kv.deferred_ranges import DeferredRange, DeferredRanges, Overlay
 from dualmode.member.state.kv.keys_only import without_values
-from dualmode.member.state.kv.ranges import SortOrder
+from dualmode.member.state.kv.ranges import MORE, SortOrder
 from dualmode.member.state.kv.transaction import RANGE, Compare, Operation, Transaction
 from dualmode.member.state.kv.transaction_run import DELETE_RESPONSE, RANGE_RESPONSE, TXN_RESPONSE
+from dualmode.member.state.kv.writes import PREV_KVS_TAG
 from dualmode.runtime.varints import varint
 from dualmode.storage.mvcc import history, keyvalue, large_records, rows
 from dualmode.storage.mvcc.head_cache import head_rows
@@ -197,7 +198,6 @@ _PLACE_BYTES: Final = 136
 #: Looking up one sorted record costs as much as scanning this many adjacent ones.
 LOOK_UP_KEYS: Final = 8
 
-_MORE: Final = b"\x18\x01"
 _UNSORTED: Final = 0
 
 #: A value for `total` that makes the range count its keys itself, by scanning the whole interval.
@@ -328,7 +328,7 @@ class IncrementalRange:
 
     def ending(self) -> bytes:
         """Return the `more` and `count` fields. They are only valid once `records` is exhausted."""
-        more = _MORE if 0 < self._limit < self._found else b""
+        more = MORE if 0 < self._limit < self._found else b""
         return more + ranges.count_field(max(self._total, self._count))
 
     def _read(self) -> Iterator[bytes]:
@@ -413,7 +413,7 @@ class IncrementalDeletion(IncrementalRange):
         super().__init__(view, deferred.request, 0, fields, 0, _unlimited, bounds, 0, overlay, parts, footprint)
 
     def _field_of(self, kvs: list[bytes]) -> bytes:
-        return b"".join([b"\x1a" + varint(len(kv)) + kv for kv in kvs])
+        return b"".join([PREV_KVS_TAG + varint(len(kv)) + kv for kv in kvs])
 
     def ending(self) -> bytes:
         """Return nothing, because no field follows."""

@@ -17,6 +17,8 @@ from dualmode.member.kv.incremental import IncrementalRange
 from dualmode.member.state.kv import ranges
 from dualmode.runtime.varints import varint
 
+_RANGE_RESPONSE_TAG: Final = b"\x0a"
+
 _SORTED: Final = fixed_error(Code.UNIMPLEMENTED, "RangeStream does not support custom sort orders")
 _FILTERED: Final = fixed_error(Code.UNIMPLEMENTED, "RangeStream does not support revision filters")
 _NONE, _ASCEND = 0, 1
@@ -37,7 +39,7 @@ def check(request: etcdserverpb.RangeRequest) -> None:
 
 def message_of(part: bytes) -> bytes:
     """Wrap a serialized RangeResponse, or a part of one, in a RangeStreamResponse."""
-    return b"\x0a" + varint(len(part)) + part
+    return _RANGE_RESPONSE_TAG + varint(len(part)) + part
 
 
 def messages_of(response: IncrementalRange) -> Iterator[bytes]:

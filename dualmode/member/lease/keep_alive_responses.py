@@ -13,6 +13,10 @@ from dualmode.rpc.decode import decode
 from dualmode.rpc.grpc.framing import prefix
 from dualmode.runtime.varints import varint
 
+#: The tags of a LeaseKeepAliveResponse.
+_ID: Final = b"\x10"
+_TTL: Final = b"\x18"
+
 #: Maximum number of cached requests. Each entry takes about 300 bytes.
 CACHED_KEEP_ALIVES: Final = 16_384
 #: A tag and the longest varint. Longer requests contain unknown fields and are not cached.
@@ -26,7 +30,7 @@ class KeepAliveResponse:
 
     def __init__(self, lease_id: int) -> None:
         self.lease_id = lease_id
-        self._id_field = b"\x10" + varint(lease_id) if lease_id else b""
+        self._id_field = _ID + varint(lease_id) if lease_id else b""
         self._ttl_seconds = -1
         self._header_field = b""
         self._frame = b""
@@ -34,7 +38,7 @@ class KeepAliveResponse:
     def frame(self, header_field: bytes, ttl_seconds: int) -> bytes:
         """Return the response with this header (field 1, including tag and length) and TTL as a gRPC frame."""
         if ttl_seconds != self._ttl_seconds or header_field is not self._header_field:
-            message = header_field + self._id_field + (b"\x18" + varint(ttl_seconds) if ttl_seconds else b"")
+            message = header_field + self._id_field + (_TTL + varint(ttl_seconds) if ttl_seconds else b"")
             self._header_field, self._ttl_seconds = header_field, ttl_seconds
             self._frame = prefix(len(message)) + message
         return self._frame

@@ -34,6 +34,10 @@ from dualmode.storage.bbolt.writer import PAGE_BYTES, SNAPSHOT_WRITE_BYTES, Misc
 from dualmode.storage.mvcc import rows
 from dualmode.storage.view import View
 
+#: The tags of a SnapshotResponse.
+_REMAINING_BYTES_TAG: Final = b"\x10"
+_BLOB_TAG: Final = b"\x1a"
+
 #: The payload of one stream message, as in etcd.
 SNAPSHOT_BLOB_BYTES: Final = 32 * 1024
 #: A chunk is held as rows, as pages and as messages.
@@ -203,6 +207,6 @@ def _next_frames(chunks: SnapshotChunks, version: bytes) -> tuple[bytes, int]:
     for start in range(0, len(chunk), SNAPSHOT_BLOB_BYTES):
         blob = chunk[start : start + SNAPSHOT_BLOB_BYTES]
         left_bytes -= len(blob)
-        head = (b"\x10" + varint(left_bytes) if left_bytes else b"") + b"\x1a" + varint(len(blob))
+        head = (_REMAINING_BYTES_TAG + varint(left_bytes) if left_bytes else b"") + _BLOB_TAG + varint(len(blob))
         parts += (framing.prefix(len(head) + len(blob) + len(version)), head, blob, version)
     return b"".join(parts), len(parts) // 4

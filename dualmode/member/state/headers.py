@@ -6,7 +6,16 @@ encoded again.
 
 from __future__ import annotations
 
+from typing import Final
+
 from dualmode.runtime.varints import varint
+
+#: The tag of every response's header, and the tags inside it.
+HEADER_TAG: Final = b"\x0a"
+_CLUSTER_ID_TAG: Final = b"\x08"
+_MEMBER_ID_TAG: Final = b"\x10"
+REVISION_TAG: Final = b"\x18"
+_RAFT_TERM_TAG: Final = b"\x20"
 
 
 class ResponseHeaders:
@@ -17,7 +26,7 @@ class ResponseHeaders:
     def __init__(self, cluster_id: int, member_id: int) -> None:
         self.cluster_id = cluster_id
         self.member_id = member_id
-        self._ids = b"\x08" + varint(cluster_id) + b"\x10" + varint(member_id)
+        self._ids = _CLUSTER_ID_TAG + varint(cluster_id) + _MEMBER_ID_TAG + varint(member_id)
         self._term = 0
         self._tail = b""
         #: The bytes that precede the revision, by the length of its varint.
@@ -33,7 +42,7 @@ class ResponseHeaders:
     @term.setter
     def term(self, term: int) -> None:
         self._term = term
-        self._tail = b"\x20" + varint(term) if term else b""
+        self._tail = _RAFT_TERM_TAG + varint(term) if term else b""
         self._leads = {}
         self._revision = -1
 
@@ -49,11 +58,11 @@ class ResponseHeaders:
 
     def _make(self, revision: int) -> bytes:
         if not revision:
-            return b"\x0a" + bytes((len(self._ids) + len(self._tail),)) + self._ids + self._tail
+            return HEADER_TAG + bytes((len(self._ids) + len(self._tail),)) + self._ids + self._tail
         number = varint(revision)
         lead = self._leads.get(len(number))
         if lead is None:
             # A header has at most 44 bytes, so its length fits into one byte.
             length = len(self._ids) + 1 + len(number) + len(self._tail)
-            lead = self._leads[len(number)] = b"\x0a" + bytes((length,)) + self._ids + b"\x18"
+            lead = self._leads[len(number)] = HEADER_TAG + bytes((length,)) + self._ids + REVISION_TAG
         return lead + number + self._tail

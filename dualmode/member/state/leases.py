@@ -13,6 +13,10 @@ from dualmode import errors
 from dualmode.api import etcdserverpb
 from dualmode.runtime.varints import varint
 
+#: The tags of a LeaseGrantResponse.
+_ID: Final = b"\x10"
+_TTL: Final = b"\x18"
+
 #: etcd's limit, which keeps a TTL within the range of a Go duration.
 MAX_LEASE_TTL_SECONDS: Final = 9_000_000_000
 
@@ -75,7 +79,7 @@ def apply_grant(
         raise errors.LEASE_EXISTS
     ttl_seconds = book.grant(lease_id, request.TTL)
     rows.save(lease_id, ttl_seconds)
-    return header_field() + b"\x10" + varint(lease_id) + b"\x18" + varint(ttl_seconds)
+    return header_field() + _ID + varint(lease_id) + _TTL + varint(ttl_seconds)
 
 
 def apply_revoke(

@@ -17,6 +17,10 @@ from google.protobuf.message import DecodeError
 from dualmode.api import etcdserverpb, membershippb
 from dualmode.runtime.varints import read_varint
 
+#: The tags of a v2 request's first two fields.
+_ID_TAG: Final = b"\x08"
+_METHOD_TAG: Final = 0x12
+
 _METHODS: Final = (b"PUT", b"POST", b"DELETE", b"QGET", b"GET", b"SYNC")
 _MEMBERS: Final = "/0/members/"
 _ATTRIBUTES: Final = "/attributes"
@@ -25,11 +29,11 @@ _VERSION: Final = "/0/version"
 
 def is_legacy(data: bytes) -> bool:
     """Return whether an entry's data is a v2 request."""
-    if data[:1] != b"\x08":
+    if data[:1] != _ID_TAG:
         return False
     try:
         _, position = read_varint(data, 1)
-        if data[position] != 0x12:
+        if data[position] != _METHOD_TAG:
             return False
         length, position = read_varint(data, position + 1)
     except IndexError:

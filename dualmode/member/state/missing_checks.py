@@ -46,6 +46,7 @@ _ROW: Final = b"uncheckedByMembers"
 
 #: An empty InternalRaftRequest.lease_checkpoint, which no member proposes for leases, and the header's tag.
 _LEAD: Final = b"\x5a\x00\xa2\x06"
+_REQUEST_ID_TAG: Final = b"\x08"
 #: A field number from the range that protobuf reserves for private use.
 FIELD: Final = 50_000
 _TAG: Final = varint(FIELD << 3)
@@ -81,7 +82,7 @@ class MissingChecks:
 
 def encode(checks: int, request_id: int) -> bytes:
     """Return the data of an entry that sets the disabled checks."""
-    header = b"\x08" + varint(request_id)
+    header = _REQUEST_ID_TAG + varint(request_id)
     return _LEAD + varint(len(header)) + header + _TAG + varint(checks)
 
 
@@ -92,7 +93,7 @@ def read(data: bytes) -> tuple[int, int] | None:
     try:
         length, start = read_varint(data, 4)
         request_id, end = read_varint(data, start + 1)
-        if data[start] != 0x08 or end != start + length or data[end : end + len(_TAG)] != _TAG:
+        if data[start] != _REQUEST_ID_TAG[0] or end != start + length or data[end : end + len(_TAG)] != _TAG:
             return None
         checks, end = read_varint(data, end + len(_TAG))
     except IndexError:

@@ -25,6 +25,11 @@ from dualmode.member.state.kv.transaction import (
 )
 from dualmode.runtime.varints import LOW_BITS, read_varint, varint
 
+#: The tags of a RequestHeader.
+_ID_TAG: Final = b"\x08"
+_USERNAME_TAG: Final = b"\x12"
+_AUTH_REVISION_TAG: Final = b"\x18"
+
 PUT: Final = 4
 DELETE_RANGE: Final = 5
 TXN: Final = 6
@@ -153,7 +158,7 @@ class _Ids:
         """Cache the encoding of new high bits."""
         self.high = high
         self.high_varint = varint(high)
-        self.lead = _HEADER_TAG + bytes((3 + len(self.high_varint),)) + b"\x08"
+        self.lead = _HEADER_TAG + bytes((3 + len(self.high_varint),)) + _ID_TAG
 
 
 _ids: Final = _Ids()
@@ -167,10 +172,12 @@ def encode(kind: int, message: bytes, request_id: int, caller: Caller = ANONYMOU
     low = LOW_BITS[request_id & 0x3FFF]
     if caller is ANONYMOUS and kind < _HEADER:  # the common case without authentication
         return b"".join((_TAGS[kind], varint(len(message)), message, ids.lead, low, ids.high_varint))
-    header = b"\x08%b%b" % (low, ids.high_varint)
+    header = _ID_TAG + low + ids.high_varint
     if caller is not ANONYMOUS:
         username = names.encode(caller.username)
-        header = b"%b\x12%b%b\x18%b" % (header, varint(len(username)), username, varint(caller.auth_revision))
+        header = b"".join(
+            (header, _USERNAME_TAG, varint(len(username)), username, _AUTH_REVISION_TAG, varint(caller.auth_revision))
+        )
     if kind < _HEADER:
         return b"".join((_TAGS[kind], varint(len(message)), message, _HEADER_TAG, varint(len(header)), header))
     return b"".join((_HEADER_TAG, varint(len(header)), header, _TAGS[kind], varint(len(message)), message))
@@ -257,7 +264,7 @@ def _read_header(data: bytes, position: int) -> tuple[int, Caller]:
     `IndexError` or `DecodeError` for a header that needs the general decoder.
     """
     low, middle, tail = data[position + 1], data[position + 2], data[position + 3 :]
-    has_low_bits = data[position] == 0x08 and low > 0x7F and middle > 0x7F
+    has_low_bits = data[position] == _ID_TAG[0] and low > 0x7F and middle > 0x7F
     known = _header_tails.get(tail) if has_low_bits else None
     if known is not None:
         return known[0] | (middle & 0x7F) << 7 | low & 0x7F, known[1]

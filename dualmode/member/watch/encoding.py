@@ -30,6 +30,7 @@ NO_WATCH: Final = -1
 CREATED: Final = b"\x18\x01"
 CANCELED: Final = b"\x20\x01"
 FRAGMENT: Final = b"\x38\x01"
+_WATCH_ID: Final = b"\x10"
 _COMPACT_REVISION: Final = b"\x28"
 _CANCEL_REASON: Final = b"\x32"
 _EVENTS: Final = b"\x5a"
@@ -176,7 +177,7 @@ def fragments(head: bytes, events: list[bytes], fragment_bytes: int) -> list[byt
 
 def watch_id_field(watch_id: int) -> bytes:
     """Return field 2 of a response, which proto3 omits for the ID 0."""
-    return b"\x10" + varint(watch_id) if watch_id else b""
+    return _WATCH_ID + varint(watch_id) if watch_id else b""
 
 
 def refused(header_field: bytes, reason: str) -> bytes:

@@ -29,12 +29,18 @@ _KEPT: Final = "kept"
 _RECORD: Final = "record"
 Shape: TypeAlias = "Mapping[int, str | Shape]"
 
-RANGE: Final[Shape] = {0x0A: _KEPT, 0x12: _RECORD, 0x18: _KEPT, 0x20: _KEPT}
-DELETE_RANGE: Final[Shape] = {0x0A: _KEPT, 0x10: _KEPT, 0x1A: _RECORD}
-_PUT: Final[Shape] = {0x0A: _KEPT, 0x12: _RECORD}
-_OPERATION: Final[dict[int, str | Shape]] = {0x0A: RANGE, 0x12: _PUT, 0x1A: DELETE_RANGE}
-TXN: Final[Shape] = {0x0A: _KEPT, 0x10: _KEPT, 0x1A: _OPERATION}
-_OPERATION[0x22] = TXN
+#: The tags of the responses' fields, and of the alternatives in a ResponseOp.
+_HEADER, _KVS, _MORE, _COUNT = 0x0A, 0x12, 0x18, 0x20
+_DELETED, _PREV_KV, _PREV_KVS = 0x10, 0x12, 0x1A
+_SUCCEEDED, _RESPONSES = 0x10, 0x1A
+_RANGE_OP, _PUT_OP, _DELETE_RANGE_OP, _TXN_OP = 0x0A, 0x12, 0x1A, 0x22
+
+RANGE: Final[Shape] = {_HEADER: _KEPT, _KVS: _RECORD, _MORE: _KEPT, _COUNT: _KEPT}
+DELETE_RANGE: Final[Shape] = {_HEADER: _KEPT, _DELETED: _KEPT, _PREV_KVS: _RECORD}
+_PUT: Final[Shape] = {_HEADER: _KEPT, _PREV_KV: _RECORD}
+_OPERATION: Final[dict[int, str | Shape]] = {_RANGE_OP: RANGE, _PUT_OP: _PUT, _DELETE_RANGE_OP: DELETE_RANGE}
+TXN: Final[Shape] = {_HEADER: _KEPT, _SUCCEEDED: _KEPT, _RESPONSES: _OPERATION}
+_OPERATION[_TXN_OP] = TXN
 
 _KEY: Final = 0x0A
 #: The maximum size of a tag and a length, which are two varints.
@@ -129,5 +135,5 @@ class PrefixedResponse:
         key_start = start + head_bytes
         rest = key_start + key_bytes
         key = self._space.key_for_client(bytes(data[key_start:rest]))
-        key_field = b"\x0a%b%b" % (varint(len(key)), key) if key else b""
+        key_field = b"%c%b%b" % (_KEY, varint(len(key)), key) if key else b""
         return b"%b%b%b" % (varint(tag), varint(len(key_field) + after - rest), key_field), rest

@@ -12,6 +12,11 @@ from dualmode.api import etcdserverpb
 from dualmode.rpc.grpc.framing import SharedMessage
 from dualmode.runtime.varints import varint
 
+#: The tags of a WatchResponse.
+_HEADER: Final = b"\x0a"
+_WATCH_ID: Final = b"\x10"
+_CANCEL_REASON: Final = b"\x32"
+
 CREATED: Final = b"\x18\x01"
 CANCELED: Final = b"\x20\x01"
 #: The `watch_id` of a response that belongs to no watch.
@@ -32,7 +37,7 @@ class ParsedResponse:
         self.oldest = min(revisions, default=0)
         self.newest = max(revisions, default=0)
         header = message.header.SerializeToString()
-        self._head: bytes = b"\x0a" + varint(len(header)) + header
+        self._head: bytes = _HEADER + varint(len(header)) + header
         # The parsed message is not kept, because it takes several times the memory that is charged for it.
         watch_id = message.watch_id
         message.ClearField("header")
@@ -73,10 +78,10 @@ class ParsedResponse:
 
 def id_field(watch_id: int) -> bytes:
     """Return the serialized `watch_id` field, which is empty for 0."""
-    return b"\x10" + varint(watch_id) if watch_id else b""
+    return _WATCH_ID + varint(watch_id) if watch_id else b""
 
 
 def refused(head: bytes, reason: str) -> bytes:
     """Return a serialized response that refuses the creation of a watch for `reason`."""
     text = reason.encode()
-    return head + id_field(NO_WATCH) + CREATED + CANCELED + b"\x32" + varint(len(text)) + text
+    return head + id_field(NO_WATCH) + CREATED + CANCELED + _CANCEL_REASON + varint(len(text)) + text

@@ -24,6 +24,14 @@ VERSION_TAG: Final = 0x20
 VALUE_TAG: Final = 0x2A
 LEASE_TAG: Final = 0x30
 
+_KEY: Final = bytes((KEY_TAG,))
+_CREATE_REVISION: Final = bytes((CREATE_REVISION_TAG,))
+_MOD_REVISION: Final = bytes((MOD_REVISION_TAG,))
+_VERSION: Final = bytes((VERSION_TAG,))
+_VALUE: Final = bytes((VALUE_TAG,))
+_LEASE: Final = bytes((LEASE_TAG,))
+_FIRST_VERSION: Final = _VERSION + b"\x01"
+
 
 class KeyValueFields(NamedTuple):
     """The decoded fields of a KeyValue."""
@@ -40,23 +48,32 @@ def encode(key: bytes, create_revision: int, mod_revision: int, version: int, va
     """Serialize a KeyValue."""
     parts: list[bytes] = []
     if key:
-        parts += (b"\x0a", varint(len(key)), key)
+        parts += (_KEY, varint(len(key)), key)
     if create_revision:
-        parts += (b"\x10", varint(create_revision))
+        parts += (_CREATE_REVISION, varint(create_revision))
     if mod_revision:
-        parts += (b"\x18", varint(mod_revision))
+        parts += (_MOD_REVISION, varint(mod_revision))
     if version:
-        parts += (b"\x20", varint(version))
+        parts += (_VERSION, varint(version))
     if value:
-        parts += (b"\x2a", varint(len(value)), value)
+        parts += (_VALUE, varint(len(value)), value)
     if lease:
-        parts += (b"\x30", varint(lease))
+        parts += (_LEASE, varint(lease))
     return b"".join(parts)
 
 
 def encode_first(key: bytes, revision_varint: bytes, value: bytes, lease: int) -> bytes:
     """Serialize version 1 of a key that is created at this revision. `key` must not be empty."""
-    parts = [b"\x0a", varint(len(key)), key, b"\x10", revision_varint, b"\x18", revision_varint, b"\x20\x01"]
+    parts = [
+        _KEY,
+        varint(len(key)),
+        key,
+        _CREATE_REVISION,
+        revision_varint,
+        _MOD_REVISION,
+        revision_varint,
+        _FIRST_VERSION,
+    ]
     return _joined(parts, value, lease)
 
 
@@ -78,16 +95,16 @@ def encode_next(previous: bytes, key: bytes, revision_varint: bytes, value: byte
     position += 1
     if version > 0x7F:
         version, position = read_varint(previous, position - 1)
-    parts = [previous[:create_end], b"\x18", revision_varint, b"\x20", varint(version + 1)]
+    parts = [previous[:create_end], _MOD_REVISION, revision_varint, _VERSION, varint(version + 1)]
     return _joined(parts, value, lease), _lease_from(previous, position)
 
 
 def _joined(parts: list[bytes], value: bytes, lease: int) -> bytes:
     """Complete a KeyValue from the parts before its value, copying the possibly large value only once."""
     if value:
-        parts += (b"\x2a", varint(len(value)), value)
+        parts += (_VALUE, varint(len(value)), value)
     if lease:
-        parts += (b"\x30", varint(lease))
+        parts += (_LEASE, varint(lease))
     return b"".join(parts)
 
 
@@ -105,23 +122,23 @@ def _lease_from(kv: bytes, position: int) -> int:
 
 def encode_tombstone(key: bytes) -> bytes:
     """Serialize what etcd stores for a deletion: a KeyValue with only the key."""
-    return b"\x0a" + varint(len(key)) + key
+    return _KEY + varint(len(key)) + key
 
 
 def encode_tombstones(keys: list[bytes]) -> list[bytes]:
     """Return `encode_tombstone` of each key, with less work for each."""
-    starts = {length: b"\x0a" + varint(length) for length in set(map(len, keys))}
+    starts = {length: _KEY + varint(length) for length in set(map(len, keys))}
     return [starts[len(key)] + key for key in keys]
 
 
 def encode_deleted(key: bytes, revision_varint: bytes) -> bytes:
     """Serialize what a watcher receives for a deletion: the key, with the deletion's revision as mod_revision."""
-    return b"\x0a" + varint(len(key)) + key + b"\x18" + revision_varint
+    return _KEY + varint(len(key)) + key + _MOD_REVISION + revision_varint
 
 
 def mod_revision_field(revision_varint: bytes) -> bytes:
     """Return what `encode_deleted` adds to `encode_tombstone`."""
-    return b"\x18" + revision_varint
+    return _MOD_REVISION + revision_varint
 
 
 def key_of(kv: bytes) -> bytes:

@@ -29,6 +29,21 @@ STATE: Final = 3
 CRC: Final = 4
 SNAPSHOT: Final = 5
 
+#: The tags of a record.
+TYPE_TAG: Final = 0x08
+CRC_TAG: Final = 0x10
+DATA_TAG: Final = 0x1A
+_DATA: Final = bytes((DATA_TAG,))
+#: The first bytes of an entry's record, up to its checksum.
+ENTRY_START: Final = bytes((TYPE_TAG, ENTRY, CRC_TAG))
+#: The tags of a hard state and of a snapshot.
+_STATE_TERM: Final = b"\x08"
+_STATE_VOTE: Final = b"\x10"
+_STATE_COMMIT: Final = b"\x18"
+_SNAPSHOT_INDEX: Final = b"\x08"
+_SNAPSHOT_TERM: Final = b"\x10"
+SNAPSHOT_CONF_STATE: Final = b"\x1a"
+
 #: Extends a CRC-32C by more data.
 extend_crc: Final[Callable[[int, bytes], int]] = google_crc32c.extend
 
@@ -72,20 +87,20 @@ def encode_hard_state(state: HardState) -> bytes:
 
 @lru_cache(maxsize=4)  # these change only with elections, the commit index with every write
 def _term_and_vote(term: int, vote: int) -> bytes:
-    return b"\x08" + varint(term) + b"\x10" + varint(vote) + b"\x18"
+    return _STATE_TERM + varint(term) + _STATE_VOTE + varint(vote) + _STATE_COMMIT
 
 
 def encode_snapshot(index: int, term: int, conf_state: bytes | None) -> bytes:
     """Serialize `walpb.Snapshot { index = 1, term = 2, conf_state = 3 }`. etcd 3.4 has no conf_state."""
-    encoded = b"\x08" + varint(index) + b"\x10" + varint(term)
-    return encoded if conf_state is None else encoded + b"\x1a" + varint(len(conf_state)) + conf_state
+    encoded = _SNAPSHOT_INDEX + varint(index) + _SNAPSHOT_TERM + varint(term)
+    return encoded if conf_state is None else encoded + SNAPSHOT_CONF_STATE + varint(len(conf_state)) + conf_state
 
 
 def frame(record_type: int, crc: int, data: bytes | None) -> bytes:
     """Return the frame for one record. `crc` must already cover `data`."""
-    record = bytes((0x08, record_type, 0x10)) + varint(crc)
+    record = bytes((TYPE_TAG, record_type, CRC_TAG)) + varint(crc)
     if data is not None:
-        record += b"\x1a" + varint(len(data)) + data
+        record += _DATA + varint(len(data)) + data
     size = len(record)
     return length_field(size) + record + _PADDING[-size & 7]
 
@@ -112,9 +127,9 @@ class Encoder:
             length = len(body)
             if crc >= 0x1000_0000 and length < 0x4000:  # the usual case: varints of 5 and at most 2 bytes
                 low, middle, high = LOW_BITS[crc & 0x3FFF], LOW_BITS[crc >> 14 & 0x3FFF], SMALL[crc >> 28]
-                head = b"\x08\x02\x10%b%b%b\x1a%b" % (low, middle, high, SMALL[length])
+                head = b"%b%b%b%b%b%b" % (ENTRY_START, low, middle, high, _DATA, SMALL[length])
             else:
-                head = b"\x08\x02\x10%b\x1a%b" % (varint(crc), varint(length))
+                head = ENTRY_START + varint(crc) + _DATA + varint(length)
             size = len(head) + length
             chunks += (lengths[size] if size < _SHORT_BYTES else length_field(size), head, body, _PADDING[-size & 7])
         self.crc = crc

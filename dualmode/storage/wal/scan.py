@@ -9,7 +9,19 @@ from google_crc32c import extend as extend_crc
 
 from dualmode.errors import StorageError
 from dualmode.runtime.varints import read_varint
-from dualmode.storage.wal.records import CRC, LENGTH_FIELD, METADATA, SNAPSHOT, HardState, LogEntry
+from dualmode.storage.raft_entries import ENTRY_DATA
+from dualmode.storage.wal.records import (
+    CRC,
+    CRC_TAG,
+    DATA_TAG,
+    LENGTH_FIELD,
+    METADATA,
+    SNAPSHOT,
+    SNAPSHOT_CONF_STATE,
+    TYPE_TAG,
+    HardState,
+    LogEntry,
+)
 
 #: No real term or index is this large, so a larger one indicates a flipped bit.
 _PLAUSIBLE: Final = 1 << 56
@@ -84,13 +96,13 @@ def is_zero(segment: bytes | bytearray, start: int, end: int) -> bool:
 def parse_record(record: bytes, offset: int, end: int) -> tuple[int, int, bytes | None]:
     """Return the type, checksum and data of a `walpb.Record`. Raises `Damage`. etcd 3.7 omits zero fields."""
     size = len(record)
-    if size < 2 or record[0] != 0x08 or not METADATA <= record[1] <= SNAPSHOT:
+    if size < 2 or record[0] != TYPE_TAG or not METADATA <= record[1] <= SNAPSHOT:
         raise Damage(offset, "unreadable record", end)
     try:
-        crc, position = read_varint(record, 3) if record[2:3] == b"\x10" else (0, 2)
+        crc, position = read_varint(record, 3) if size > 2 and record[2] == CRC_TAG else (0, 2)
         if position == size:
             return record[1], crc, None
-        if record[position] != 0x1A:
+        if record[position] != DATA_TAG:
             raise Damage(offset, "unreadable record", end)
         length, position = read_varint(record, position + 1)
     except (StorageError, IndexError):
@@ -124,7 +136,7 @@ def decode_entry(record: ScannedRecord) -> LogEntry:
     data = record.data
     payload = b""
     if position != len(data):
-        if data[position] != 0x22:
+        if data[position] != ENTRY_DATA[0]:
             raise Damage(record.offset, "unreadable entry", record.end)
         try:
             length, position = read_varint(data, position + 1)
@@ -152,7 +164,7 @@ def decode_snapshot(record: ScannedRecord) -> tuple[int, int]:
     """Decode a record of type SNAPSHOT into index and term. Raises `Damage`."""
     assert record.data is not None
     (index, term), position = _numbers(record, 2)
-    if position != len(record.data) and record.data[position] != 0x1A:
+    if position != len(record.data) and record.data[position] != SNAPSHOT_CONF_STATE[0]:
         raise Damage(record.offset, "impossible snapshot record", record.end)
     if index >= _PLAUSIBLE or term >= _PLAUSIBLE:
         raise Damage(record.offset, "impossible snapshot record", record.end)

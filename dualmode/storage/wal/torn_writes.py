@@ -12,17 +12,22 @@ extends past the end of the file. Three more rules protect acknowledged entries:
 
 from __future__ import annotations
 
-from typing import Final
-
 from google_crc32c import extend as extend_crc
 
 from dualmode.errors import StorageError
 from dualmode.runtime.varints import read_varint
-from dualmode.storage.wal.records import CRC, ENTRY, LENGTH_FIELD, SECTOR_BYTES, STATE
+from dualmode.storage.wal.records import (
+    CRC,
+    CRC_TAG,
+    DATA_TAG,
+    ENTRY,
+    ENTRY_START,
+    LENGTH_FIELD,
+    SECTOR_BYTES,
+    STATE,
+    TYPE_TAG,
+)
 from dualmode.storage.wal.scan import Damage, chained_crc, decode_entry, is_zero, read_frame
-
-#: The first bytes of an entry record, which follow its length field.
-_ENTRY_START: Final = bytes((0x08, ENTRY, 0x10))
 
 
 def is_torn(segment: bytes, damage: Damage, running_crc: int, committed: int = 0) -> bool:
@@ -35,14 +40,14 @@ def is_torn(segment: bytes, damage: Damage, running_crc: int, committed: int = 0
 
 def _has_later_sync(segment: bytes, damage: Damage, committed: int) -> bool:
     """Return whether intact records after the damage prove that it had been synced."""
-    position = segment.find(_ENTRY_START, damage.record_end or damage.offset + 8)
+    position = segment.find(ENTRY_START, damage.record_end or damage.offset + 8)
     while position >= 0:
         if position % 8 == 0:
             is_proof, end = _follow_chain(segment, position - 8, committed)
             if is_proof:
                 return True
             position = max(position, end)
-        position = segment.find(_ENTRY_START, position + 1)
+        position = segment.find(ENTRY_START, position + 1)
     return False
 
 
@@ -99,13 +104,13 @@ def _has_zero_sector(segment: bytes, start: int, end: int) -> bool:
 def _is_intact_record(segment: bytes, start: int, running_crc: int) -> bool:
     """Return whether a record with a valid checksum starts at `start`, whatever its length field says."""
     window = segment[start : start + 32]
-    if len(window) < 4 or window[0] != 0x08 or window[2] != 0x10:
+    if len(window) < 4 or window[0] != TYPE_TAG or window[2] != CRC_TAG:
         return False
     try:
         crc, position = read_varint(window, 3)
         if window[1] == CRC:
             return crc == running_crc
-        if window[position] != 0x1A:
+        if window[position] != DATA_TAG:
             return False
         length, position = read_varint(window, position + 1)
     except (StorageError, IndexError):

@@ -9,7 +9,7 @@ from __future__ import annotations
 import base64
 import binascii
 from collections.abc import Callable
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
 
 from dualmode import errors
 from dualmode.api import authpb, etcdserverpb
@@ -18,6 +18,8 @@ from dualmode.member.state.auth.accounts import Accounts
 from dualmode.member.state.auth.caller import ROOT, Caller
 from dualmode.member.state.auth.user_permissions import is_permission_range
 from dualmode.runtime.varints import varint
+
+_TOKEN_TAG: Final = b"\x12"
 
 #: A function that returns the bcrypt hash of a password.
 HashPassword = Callable[[str], bytes]
@@ -245,4 +247,4 @@ def check_grant(request: etcdserverpb.AuthRoleGrantPermissionRequest, allows_emp
 def token_field(token: str) -> bytes:
     """Return the serialized `token` field of an AuthenticateResponse."""
     text = token.encode()
-    return b"\x12" + varint(len(text)) + text if text else b""
+    return _TOKEN_TAG + varint(len(text)) + text if text else b""

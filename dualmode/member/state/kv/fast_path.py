@@ -229,7 +229,7 @@ def parse_gets(data: bytes, maximum: int) -> list[bytes] | None:
 def gets_response(found: list[bytes | None], revision: int, header_field: bytes) -> bytes:
     """Return the serialized TxnResponse for `parse_gets`. `found` has each key's KeyValue, or None if it is absent."""
     header = transaction_run.inner_header(revision)
-    parts = [header_field, b"\x10\x01"]
+    parts = [header_field, transaction_run.SUCCEEDED]
     for kv in found:
-        parts += transaction_run.response(b"\x0a", ranges.one_key(kv, header))
+        parts += transaction_run.response(transaction_run.RANGE_RESPONSE, ranges.one_key(kv, header))
     return b"".join(parts)

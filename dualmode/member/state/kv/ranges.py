@@ -17,12 +17,18 @@ from dualmode.runtime.varints import varint
 from dualmode.storage.mvcc import keyvalue
 from dualmode.storage.mvcc.interval import interval
 
+#: Fragments of a RangeResponse: two tags, `more = true` and `count = 1`.
+_KVS_TAG: Final = b"\x12"
+_COUNT_TAG: Final = b"\x20"
+MORE: Final = b"\x18\x01"
+_COUNT_OF_ONE: Final = b"\x20\x01"
+
 #: Records that a keys-only range reads at a time, which limits how many values are in memory.
 KEYS_ONLY_CHUNK: Final = 512
 
 #: Precomputed tag and length of a `kvs` element (field 2) for common record sizes.
 _KNOWN_LENGTHS: Final = 4096
-_KV_PREFIXES: Final = tuple(b"\x12" + varint(length) for length in range(_KNOWN_LENGTHS))
+_KV_PREFIXES: Final = tuple(_KVS_TAG + varint(length) for length in range(_KNOWN_LENGTHS))
 
 _NONE, _ASCEND, _DESCEND = 0, 1, 2
 _BY_KEY: Final = 0
@@ -151,7 +157,7 @@ def execute(
     parts = elements(kvs)
     parts = [header_field, without_values(parts)] if request.keys_only else [header_field, *parts]
     if more:
-        parts.append(b"\x18\x01")
+        parts.append(MORE)
     parts.append(count_field(count))
     return b"".join(parts)
 
@@ -163,7 +169,7 @@ def _page(cache: CachedRanges, view: ReadView, request: etcdserverpb.RangeReques
     if rest is not None:
         count = counting.total(view, key, range_end, revision)
         counting.note_page(rest, range_end, revision, count - limit)
-        found.append(b"\x18\x01")
+        found.append(MORE)
     found.append(count_field(count))
     return b"".join(found)
 
@@ -188,7 +194,7 @@ def asks_for_first(request: etcdserverpb.RangeRequest) -> bool:
 
 def ranked_fields(ranked: Ranked) -> bytes:
     """Return the `kvs`, `more` and `count` fields of a RangeResponse."""
-    more = b"\x18\x01" if ranked.has_more else b""
+    more = MORE if ranked.has_more else b""
     return b"".join(ranked.elements) + more + count_field(ranked.total)
 
 
@@ -200,7 +206,7 @@ def elements(kvs: list[bytes]) -> list[bytes]:
     try:
         parts[::2] = [_KV_PREFIXES[length] for length in lengths]
     except IndexError:
-        parts[::2] = [b"\x12" + varint(length) for length in lengths]
+        parts[::2] = [_KVS_TAG + varint(length) for length in lengths]
     return parts
 
 
@@ -228,18 +234,18 @@ def _all_keys(view: ReadView, request: etcdserverpb.RangeRequest, chunk_keys: in
 
 def one_key(kv: bytes | None, header_field: bytes) -> bytes:
     """Return the serialized RangeResponse for a single key, where None means that the key does not exist."""
-    return header_field if kv is None else header_field + field(kv) + b"\x20\x01"
+    return header_field if kv is None else header_field + field(kv) + _COUNT_OF_ONE
 
 
 def field(kv: bytes) -> bytes:
     """Frame a record as field 2, which is `kvs` in a RangeResponse and `prev_kv` in a PutResponse."""
     length = len(kv)
-    return (_KV_PREFIXES[length] if length < _KNOWN_LENGTHS else b"\x12" + varint(length)) + kv
+    return (_KV_PREFIXES[length] if length < _KNOWN_LENGTHS else _KVS_TAG + varint(length)) + kv
 
 
 def count_field(count: int) -> bytes:
     """Return the serialized `count` field of a RangeResponse."""
-    return b"\x20" + varint(count) if count else b""
+    return _COUNT_TAG + varint(count) if count else b""
 
 
 def is_filtered(request: etcdserverpb.RangeRequest) -> bool:

@@ -14,6 +14,7 @@ from collections.abc import Callable
 from typing import Any, Final, Protocol
 
 from dualmode import errors
+from dualmode.member.state.headers import HEADER_TAG, REVISION_TAG
 from dualmode.member.state.kv import ranges, writes
 from dualmode.member.state.kv.transaction import (
     DELETE_RANGE,
@@ -49,6 +50,10 @@ RANGE_RESPONSE: Final = b"\x0a"
 PUT_RESPONSE: Final = b"\x12"
 DELETE_RESPONSE: Final = b"\x1a"
 TXN_RESPONSE: Final = b"\x22"
+#: The tag of `TxnResponse.responses`.
+_RESPONSES: Final = b"\x1a"
+#: One such element for a Put without `prev_kv`, with places for three lengths and the revision.
+_EMPTY_PUT_RESPONSE: Final = _RESPONSES + b"%c" + PUT_RESPONSE + b"%c" + HEADER_TAG + b"%c" + REVISION_TAG + b"%b"
 
 #: Whether the comparisons held, for each transaction that is executed, in depth-first order.
 Path = list[bool]
@@ -229,19 +234,19 @@ def _execute(
 def response_start(tag: bytes, size_bytes: int) -> bytes:
     """Return the tags and lengths that precede an operation's response of `size_bytes` in a TxnResponse."""
     size = varint(size_bytes)
-    return b"\x1a" + varint(1 + len(size) + size_bytes) + tag + size
+    return _RESPONSES + varint(1 + len(size) + size_bytes) + tag + size
 
 
 def response(tag: bytes, response: bytes) -> tuple[bytes, ...]:
     """Return the chunks of a TxnResponse's `responses` element for one operation's serialized response."""
     size = varint(len(response))
-    return b"\x1a", varint(1 + len(size) + len(response)), tag, size, response
+    return _RESPONSES, varint(1 + len(size) + len(response)), tag, size, response
 
 
 def inner_header(revision: int) -> bytes:
     """Return the header field of a response inside a transaction, which has only the revision."""
-    header = b"\x18" + varint(revision)
-    return b"\x0a" + varint(len(header)) + header
+    header = REVISION_TAG + varint(revision)
+    return HEADER_TAG + varint(len(header)) + header
 
 
 def _inner_header(store: writes.WriteView) -> bytes:
@@ -256,4 +261,4 @@ def puts_response(revision: int, count: int) -> bytes:
     """
     number = varint(revision)
     size = len(number)
-    return b"\x10\x01" + b"\x1a%c\x12%c\x0a%c\x18%b" % (size + 5, size + 3, size + 1, number) * count
+    return SUCCEEDED + _EMPTY_PUT_RESPONSE % (size + 5, size + 3, size + 1, number) * count

@@ -12,6 +12,10 @@ from dualmode.member.state.kv.transaction import Deletion
 from dualmode.runtime.varints import varint
 from dualmode.storage.mvcc import keyvalue
 
+#: The tags of a DeleteRangeResponse.
+_DELETED_TAG: Final = b"\x10"
+PREV_KVS_TAG: Final = b"\x1a"
+
 _NOTHING: Final = (b"", 0, 0, 0, b"", 0)
 
 
@@ -91,8 +95,8 @@ def delete_range_response(header: bytes, count: int, previous: list[bytes]) -> b
     """
     parts = [header]
     if count:
-        parts.append(b"\x10" + varint(count))
+        parts.append(_DELETED_TAG + varint(count))
     for kv in previous:
-        parts.append(b"\x1a" + varint(len(kv)))
+        parts.append(PREV_KVS_TAG + varint(len(kv)))
         parts.append(kv)
     return b"".join(parts)
