@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import heapq
 import math
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final, Protocol
 
@@ -110,8 +111,9 @@ class Lessor:
         #: A heap of (time, lease ID) for this epoch. An entry is live if it matches the lease's `queued_for`.
         self._expiries: list[tuple[float, int]] = []
         self._dead_expiries = 0
-        self._checkpoints: list[tuple[float, int]] = []
-        #: Leases that existed at the last promotion and are not in the heaps yet.
+        #: The time of the next checkpoint of each long lease, soonest first. Only `due_checkpoints` adds a lease again.
+        self._checkpoints: deque[tuple[float, Lease]] = deque()
+        #: Leases that existed at the last promotion and are not queued yet.
         self._unqueued: Iterator[int] = iter(())
         self.is_primary = False
         # Counters for the metrics.
@@ -171,7 +173,7 @@ class Lessor:
         if lease is not None:
             lease.renewable_by = None
 
-    def checkpoint(self, lease_id: int, remaining_seconds: int, now: float) -> Lease | None:
+    def checkpoint(self, lease_id: int, remaining_seconds: int) -> Lease | None:
         """Record a lease's remaining TTL, where 0 clears the checkpoint. Return the lease, or None if it is unknown."""
         lease = self._leases.get(lease_id)
         if lease is None:
@@ -180,8 +182,6 @@ class Lessor:
             self._enter_epoch(lease)  # Its expiry time would otherwise move with the checkpoint.
         lease.remaining_seconds = remaining_seconds
         lease.is_checkpoint_pending = False
-        if self.is_primary:
-            self._schedule_checkpoint(lease, now)
         return lease
 
     def by_expiry(self) -> list[Lease]:
@@ -219,7 +219,7 @@ class Lessor:
         """Stop being primary, so that no lease expires on this member."""
         self.is_primary = False
         self._promoted_until = _NEVER
-        self._expiries, self._checkpoints, self._dead_expiries = [], [], 0
+        self._expiries, self._checkpoints, self._dead_expiries = [], deque(), 0
         self._unqueued = iter(())
 
     def renew(self, lease_id: int, now: float) -> int:
@@ -262,7 +262,7 @@ class Lessor:
         return max(0, math.trunc(lease.promised_expiry - now))
 
     def enqueue(self, count: int, now: float) -> bool:
-        """Add up to `count` leases to the heaps after a promotion, and return whether all have been added.
+        """Queue up to `count` leases after a promotion, and return whether all have been queued.
 
         No expiry is missed in the meantime, because every lease lasts at least the minimum TTL.
         """
@@ -306,20 +306,19 @@ class Lessor:
     def due_checkpoints(self, now: float, count: int) -> list[tuple[int, int]]:
         """Return (lease ID, remaining TTL in seconds) for up to `count` leases whose checkpoint is due."""
         found: list[tuple[int, int]] = []
-        heap = self._checkpoints
-        while len(found) < count and heap and heap[0][0] <= now:
-            lease = self._leases.get(heapq.heappop(heap)[1])
-            if lease is None:
+        queue = self._checkpoints
+        while len(found) < count and queue and queue[0][0] <= now:
+            _, lease = queue.popleft()
+            if self._leases.get(lease.lease_id) is not lease:  # It was revoked, and its ID may be in use again.
                 continue
+            self._schedule_checkpoint(lease, now)
             remaining = math.ceil(self.expiry(lease) - now)
-            if remaining >= lease.ttl_seconds:
-                self._schedule_checkpoint(lease, now)
-            elif remaining > 0:
+            if 0 < remaining < lease.ttl_seconds:
                 lease.is_checkpoint_pending = True
                 found.append((lease.lease_id, remaining))
         return found
 
-    # --- Heaps -------------------------------------------------------------------------------------------------
+    # --- Queues ------------------------------------------------------------------------------------------------
 
     def _queue(self, lease: Lease, time: float) -> None:
         lease.queued_for, lease.queued_in_epoch = time, self._epoch
@@ -337,8 +336,8 @@ class Lessor:
 
     def _schedule_checkpoint(self, lease: Lease, now: float) -> None:
         interval = self._checkpoint_interval_seconds
-        if interval is not None and lease.span_seconds > interval:
-            heapq.heappush(self._checkpoints, (now + interval, lease.lease_id))
+        if interval is not None and lease.ttl_seconds > interval:
+            self._checkpoints.append((now + interval, lease))
 
 
 class AppliedLeases:
@@ -359,5 +358,5 @@ class AppliedLeases:
         self._lessor.revoke(lease_id)
 
     def checkpoint(self, lease_id: int, remaining_seconds: int) -> int | None:
-        lease = self._lessor.checkpoint(lease_id, remaining_seconds, self._now())
+        lease = self._lessor.checkpoint(lease_id, remaining_seconds)
         return None if lease is None else lease.ttl_seconds

@@ -160,7 +160,7 @@ def test_leases_are_restored_after_a_restart() -> None:
     lessor.load([Row(1, 10), Row(2, 100, 30), Row(3, 1)])
     lessor.promote(0.0, 1.0)  # elected at time 0, which adds an election timeout of 1 s
     assert [(lease.lease_id, lessor.expiry(lease)) for lease in lessor.by_expiry()] == [(3, 6.0), (1, 11.0), (2, 31.0)]
-    lessor.checkpoint(2, 0, 1.0)  # a remaining TTL of 0 clears the checkpoint
+    lessor.checkpoint(2, 0)  # a remaining TTL of 0 clears the checkpoint
     assert lessor.renew(2, 1.0) == 100
 
 
@@ -210,17 +210,17 @@ def test_a_checkpoint_records_the_remaining_ttl_for_the_next_leader() -> None:
     assert lessor.due_checkpoints(299.0, 10) == []  # now, limit; returns (ID, remaining TTL) pairs
     lessor.renew(3, 300.0)
     assert lessor.due_checkpoints(300.0, 10) == [(2, 700)], "short and recently renewed leases are skipped"
-    assert lessor.checkpoint(2, 700, 300.5) is long  # ID, remaining TTL, now
+    assert lessor.checkpoint(2, 700) is long  # ID, remaining TTL
     assert lessor.expiry(long) == 1000.0, "a checkpoint does not change the expiry on the current leader"
-    assert lessor.due_checkpoints(600.5, 10) == [(3, 700), (2, 400)]
+    assert lessor.due_checkpoints(600.5, 10) == [(2, 400), (3, 700)]
     lessor.promote(700.0, 1.0)  # elected at time 700, which adds an election timeout of 1 s
     assert lessor.expiry(long) == 1401.0
     assert lessor.expiry(short) == 1001.0
-    lessor.checkpoint(2, 0, 701.0)  # clears the checkpoint
+    lessor.checkpoint(2, 0)  # clears the checkpoint
     assert lessor.expiry(long) == 1401.0
     lessor.promote(702.0, 0.0)
     assert lessor.expiry(long) == 1702.0
-    assert lessor.checkpoint(99, 5, 0.0) is None
+    assert lessor.checkpoint(99, 5) is None
 
 
 def test_renew_returns_0_until_an_in_flight_checkpoint_is_cleared() -> None:
@@ -230,7 +230,7 @@ def test_renew_returns_0_until_an_in_flight_checkpoint_is_cleared() -> None:
     assert lessor.renew(1, 1.0) == 1000
     assert lessor.due_checkpoints(301.0, 10) == [(1, 700)]
     assert lessor.renew(1, 302.0) == 0
-    lessor.checkpoint(1, 0, 303.0)  # a remaining TTL of 0 clears the checkpoint
+    lessor.checkpoint(1, 0)  # a remaining TTL of 0 clears the checkpoint
     assert lessor.renew(1, 304.0) == 1000
 
 
@@ -241,3 +241,46 @@ def test_checkpoints_are_returned_in_bounded_batches() -> None:
         lessor.grant(number, 1000, 0.0)
     lessor.revoke(2)
     assert [len(lessor.due_checkpoints(300.0, 3)) for _ in range(3)] == [3, 1, 0]
+
+
+@pytest.mark.parametrize("is_granted_again", [False, True])
+def test_a_lease_gets_one_checkpoint_per_interval_however_often_it_is_renewed(is_granted_again: bool) -> None:
+    """The lease is renewed, or revoked and granted again, every 210 s for 100 intervals of 300 s."""
+    lessor, checkpoints = primary_lessor(300.0), 0
+    lease = lessor.grant(1, 600, 0.0)
+    for now in range(10, 30_000, 10):
+        for lease_id, remaining_seconds in lessor.due_checkpoints(now, 1000):
+            lessor.checkpoint(lease_id, remaining_seconds)
+            checkpoints += 1
+        if now % 210:
+            continue
+        if is_granted_again:
+            lessor.revoke(1)
+            lessor.grant(1, 600, now)
+        else:
+            if lease.has_checkpoint:
+                lessor.checkpoint(1, 0)
+            assert lessor.renew(1, now) == 600
+    assert checkpoints == (0 if is_granted_again else 99)
+
+
+def test_checkpoints_continue_after_a_lost_proposal_until_the_lease_expires() -> None:
+    lessor = primary_lessor(300.0)
+    lessor.grant(1, 900, 0.0)
+    lessor.grant(2, 901, 0.0)
+    assert [lessor.due_checkpoints(now, 10) for now in (300, 600, 900, 1200)] == [
+        [(1, 600), (2, 601)],
+        [(1, 300), (2, 301)],
+        [(2, 1)],
+        [],
+    ]
+
+
+def test_checkpoints_resume_for_a_lease_that_a_new_leader_found_nearly_expired() -> None:
+    lessor = Lessor(2, 300.0)
+    lessor.load([Row(1, 1000, 100)])
+    lessor.promote(0.0, 1.0)
+    lessor.enqueue(10, 0.0)
+    lessor.checkpoint(1, 0)
+    assert lessor.renew(1, 0.0) == 1000
+    assert lessor.due_checkpoints(300.0, 10) == [(1, 700)]

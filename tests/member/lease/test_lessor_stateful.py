@@ -68,7 +68,7 @@ class LessorMachine(RuleBasedStateMachine):
 
     @rule(lease_id=IDS, remaining=st.integers(0, 5))
     def checkpoint(self, lease_id: int, remaining: int) -> None:
-        lease = self.lessor.checkpoint(lease_id, remaining, self.now)
+        lease = self.lessor.checkpoint(lease_id, remaining)
         assert (lease is not None) == (lease_id in self.model)
         if lease is not None:
             self.model[lease_id][1] = remaining

@@ -224,7 +224,7 @@ async def test_keep_alive_clears_a_checkpoint_before_responding(autojump_clock: 
     """A checkpoint records a remaining TTL for the next leader, so a renewal must reset it to 0 through the log."""
     leases = LeaseHarness(applies_immediately=False)
     leases.lessor.grant(9, 1000, trio.current_time())
-    leases.lessor.checkpoint(9, 600, trio.current_time())  # ID, remaining TTL, now
+    leases.lessor.checkpoint(9, 600)  # ID, remaining TTL
     responses: list[tuple[int, int]] = []
 
     async def renew() -> None:
@@ -268,7 +268,7 @@ async def test_keep_alive_fails_when_the_checkpoint_cannot_be_cleared(autojump_c
     """
     leases = LeaseHarness(applies_immediately=False)
     leases.lessor.grant(9, 1000, trio.current_time())
-    leases.lessor.checkpoint(9, 600, trio.current_time())
+    leases.lessor.checkpoint(9, 600)
 
     async def fail_proposal() -> None:
         await trio.testing.wait_all_tasks_blocked()
