@@ -74,8 +74,8 @@ class ModelUpstream:
     def count_keys(self, revision):
         return len(state_at(self._current().records, revision))
 
-    def lease_seconds(self, lease_ids):
-        return [(0, -1)] * len(lease_ids)
+    def granted_ttls(self, lease_ids):
+        return {}
 
     def epoch_id(self):
         return ""

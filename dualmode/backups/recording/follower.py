@@ -43,7 +43,6 @@ from dualmode.storage.mvcc.keyvalue import key_of
 #: The number of recent writes that are compared at each connection. One is not enough: two pasts can end alike.
 _COMPARED_WRITES: Final = 32
 _MISSING: Final = sha256().digest()
-_MAX_CACHED_LEASES: Final = 100_000
 _MAX_POSTPONEMENTS: Final = 3
 #: A smaller step back of the clock only costs a few marks.
 _MAX_CLOCK_STEP_SECONDS: Final = 2.0
@@ -75,8 +74,8 @@ class Upstream(Protocol):
     def count_keys(self, revision: int) -> int | None:
         """Return the number of keys at `revision`, or None after any failure."""
 
-    def lease_seconds(self, lease_ids: Sequence[int]) -> list[tuple[int, int]]:
-        """Return the granted and the remaining TTL of each lease. The first is 0 if it has ended."""
+    def granted_ttls(self, lease_ids: Sequence[int]) -> dict[int, int]:
+        """Return the granted TTL in seconds of each lease that has not ended."""
 
     def epoch_id(self) -> str:
         """Return the cluster's epoch, or "" if it was never forced or restored, or the member does not say."""
@@ -146,25 +145,6 @@ class _PendingMarks:
         return taken
 
 
-class _LeaseCache:
-    """The granted TTLs of leases, which events do not carry."""
-
-    def __init__(self, upstream: Upstream) -> None:
-        self._upstream = upstream
-        #: The TTL of each lease, and the Unix time from which its ID could belong to another lease.
-        self._known: dict[int, tuple[int, float]] = {}
-
-    def ttls(self, lease_ids: set[int], now: float) -> dict[int, int]:
-        """Return the TTL in seconds of each lease that has not ended."""
-        if len(self._known) >= _MAX_CACHED_LEASES:
-            self._known.clear()
-        unknown = [one for one in lease_ids if one not in self._known or self._known[one][1] <= now]
-        found = self._upstream.lease_seconds(unknown)
-        for lease_id, (granted_seconds, remaining_seconds) in zip(unknown, found, strict=True):
-            self._known[lease_id] = granted_seconds, now + remaining_seconds
-        return {one: self._known[one][0] for one in lease_ids if self._known[one][0]}
-
-
 @dataclass(slots=True)
 class _Unconfirmed:
     """What the current watch has delivered after the confirmed revision, without a gap, up to `revision`."""
@@ -231,7 +211,6 @@ class Follower:
         #: How many confirmations in a row have waited for the events up to a compacted revision.
         self._postponements = 0
         self._marks = _PendingMarks()
-        self._leases = _LeaseCache(upstream)
 
     @property
     def revision(self) -> int:
@@ -302,7 +281,8 @@ class Follower:
         self._check_epoch(reading)
         self._cluster_revision = reading.revision
         now = int(self._clock() * 1000) / 1000
-        ttls = self._leases.ttls(self._unconfirmed.lease_ids, now)
+        # Events carry no TTL, and do not show that a lease was revoked and granted again, so every write needs this.
+        ttls = self._upstream.granted_ttls(sorted(self._unconfirmed.lease_ids))
         self._marks.add(Mark(now, reading.revision))
         self._accept(ttls)
         return reading.revision

@@ -90,10 +90,12 @@ class ClusterUpstream:
             return int(self._call("KV/Range", request, pb.RangeResponse).count)
         return None
 
-    def lease_seconds(self, lease_ids: Sequence[int]) -> list[tuple[int, int]]:
+    def granted_ttls(self, lease_ids: Sequence[int]) -> dict[int, int]:
         requests = [pb.LeaseTimeToLiveRequest(ID=lease_id) for lease_id in lease_ids]
         responses = self._call_all("Lease/LeaseTimeToLive", requests, pb.LeaseTimeToLiveResponse)
-        return [(max(0, response.grantedTTL), response.TTL) for response in responses]
+        return {
+            lease_id: one.grantedTTL for lease_id, one in zip(lease_ids, responses, strict=True) if one.grantedTTL > 0
+        }
 
     def epoch_id(self) -> str:
         request = pb.StatusRequest.FromString(EPOCH_REQUEST)

@@ -139,7 +139,9 @@ def test_history_is_left_out_so_that_a_restore_fits_the_quota(world):
 
 @pytest.mark.parametrize(("granted_seconds", "restored_seconds"), [(900, 900), (0, 60)])
 def test_a_key_is_restored_with_its_lease(world, monkeypatch, granted_seconds, restored_seconds):
-    monkeypatch.setattr(ModelUpstream, "lease_seconds", lambda _, ids: [(granted_seconds, 5)] * len(ids))
+    monkeypatch.setattr(
+        ModelUpstream, "granted_ttls", lambda _, ids: dict.fromkeys(ids, granted_seconds) if granted_seconds else {}
+    )
     world.clusters[0].write(b"lock", 1)
     world.clusters[0].records[-1][1].lease = -5
     world.follow(delay_chance=0)

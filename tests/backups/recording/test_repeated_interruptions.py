@@ -63,9 +63,9 @@ def test_a_chain_ends_if_compacted_events_never_arrive(cluster, follower):
         follower.confirm()
 
 
-def test_a_lease_id_that_is_granted_again_after_its_expiry_is_recorded_with_its_new_ttl(cluster, follower, monkeypatch):
+def test_a_lease_id_that_is_granted_again_is_recorded_with_its_new_ttl(cluster, follower, monkeypatch):
     for ttl_seconds in (30, 900, 5):
-        monkeypatch.setattr(ModelUpstream, "lease_seconds", lambda _, ids, ttl=ttl_seconds: [(ttl, 1)] * len(ids))
+        monkeypatch.setattr(ModelUpstream, "granted_ttls", lambda _, ids, ttl=ttl_seconds: dict.fromkeys(ids, ttl))
         cluster.write(b"lock", 1)
         cluster.records[-1][1].lease = 9
         follower.receive(0)
