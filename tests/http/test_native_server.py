@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from random import Random
+
+import hpack
 import pytest
 
 from dualmode import limits
@@ -242,6 +245,22 @@ def test_the_header_cache_is_invalidated_when_the_table_changes() -> None:
     wire.feed(request(15, indexed))
     users = [event.head.get(b"user") for event in wire.events_of(RequestReceived)]
     assert users == [b"alice", b"alice", b"alice", b"bob", b"bob", None, b"eve", b"eve"]
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_every_request_keeps_its_own_token_through_the_header_caches(seed: int) -> None:
+    """An indexing encoder repeats its blocks within and across connections, while its table evicts and is resized."""
+    rng = Random(seed)
+    for _ in range(5):
+        wire, encoder, base = Wire(), hpack.Encoder(), block(*PSEUDO)
+        tokens = rng.choices([b"alice", b"bob", b"eve", b"x" * 200], weights=(4, 4, 2, 1), k=60)
+        for number, token in enumerate(tokens):
+            if rng.random() < 0.1:
+                encoder.header_table_size = rng.choice(sorted({0, 50, 100, 4096} - {encoder.header_table_size}))
+            resizing = encoder.encode([])
+            encoded = resizing + base + encoder.encode([(b"token", token)], huffman=rng.random() < 0.5)
+            wire.feed(frame(HEADERS, END_HEADERS | END_STREAM, 1 + 2 * number, encoded))
+        assert [event.head.get(b"token") for event in wire.events_of(RequestReceived)] == tokens
 
 
 def test_the_header_cache_is_bounded() -> None:

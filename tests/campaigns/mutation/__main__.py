@@ -55,7 +55,7 @@ def prepare(area: Area, directory: Path) -> None:
         "process_isolation": "forkserver",
         "use_git_change_detection": "false",
         "timeout_multiplier": "4",
-        "timeout_constant": "10",
+        "timeout_constant": "2",
     }
     with (directory / "setup.cfg").open("w") as file:
         config.write(file)

@@ -24,6 +24,10 @@ AREAS = {
         drops_arguments=True,
     ),
     "head-cache": Area("storage/mvcc/head_cache.py", "storage/mvcc/test_head_cache.py storage/mvcc/test_store.py"),
+    "small-caches": Area(
+        "storage/mvcc/survivors.py http/h1/head_cache.py proxy/identity/logins.py",
+        "storage/mvcc/test_survivors.py http/test_h1_cached_heads.py proxy/identity",
+    ),
     "proxy-cache": Area("proxy/cache/*.py", "proxy/cache"),
     "accounts": Area(
         "member/state/auth/accounts.py member/state/auth/management.py member/auth/*_tokens.py",
@@ -38,5 +42,7 @@ AREAS = {
         "member/lease/test_lessor*.py member/lease/test_expiry.py member/lease/test_renewals.py "
         "member/lease/test_service.py member/state/test_leases.py",
     ),
-    "log-compaction": Area("member/replica/log_compaction.py", "member/replica/test_log_compaction.py"),
+    "log-compaction": Area(
+        "member/replica/log_compaction.py", "member/replica/test_log_compaction.py member/replica/test_log_retention.py"
+    ),
 }

@@ -254,16 +254,16 @@ async def test_a_check_that_missed_a_member_is_retried_with_backoff_before_the_n
             await trio.sleep(seconds)
             return
         delays.append(seconds)
-        cluster.peers.unreachable = {cluster.follower} if len(delays) < 3 else set()
-        if len(delays) == 4:
+        cluster.peers.unreachable = {cluster.follower} if len(delays) % 3 else set()
+        if len(delays) == 7:
             await trio.sleep_forever()
 
     monkeypatch.setattr(corruption, "trio", SimpleNamespace(**vars(trio) | {"sleep": sleep}))
     async with trio.open_nursery() as nursery:
         nursery.start_soon(cluster.checks_of(cluster.leader, interval_seconds=3600).run)
-        await until(lambda: len(delays) == 4)
+        await until(lambda: len(delays) == 7)
         nursery.cancel_scope.cancel()
-    assert delays == [3600, 60, 120, 3600]
+    assert delays == [3600, 60, 120, 3600, 60, 120, 3600]
 
 
 @pytest.mark.slow

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
+from itertools import pairwise
+from types import SimpleNamespace
 
 import trio.testing
 
+from dualmode.errors import PeerError
 from dualmode.http.native import ClientConnection
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.endpoints.load_balancing import POLICIES, LoadBalancer
@@ -111,3 +114,21 @@ async def test_balancing_follows_membership_changes() -> None:
         upstreams.set_targets([*remaining, removed.target])
         await until(lambda: len(upstreams.connections()) == 3)
         assert {await responder_name(channel, PUT) for _ in range(6)} == {member.name for member in members}
+
+
+async def test_a_member_that_fails_again_is_redialled_as_promptly_as_the_first_time(autojump_clock, nursery) -> None:
+    """Every fifth dial succeeds, and its connection is lost at once. Jitter shortens a delay by up to half."""
+    dialled_at, is_lost = [], trio.Event()
+    is_lost.set()
+
+    async def connect(target):
+        dialled_at.append(trio.current_time())
+        if len(dialled_at) % 5 != 1:
+            raise PeerError("connection refused")
+        connection = SimpleNamespace(target=target, leaving=is_lost, reason="closed")
+        return SimpleNamespace(connection=connection, info=SimpleNamespace(problem="", is_leader=False))
+
+    LoadBalancer(POLICIES["round-robin"]).keep([parse_address("http://127.0.0.1:1")], None, nursery, connect)
+    await trio.sleep(100)
+    for (before, after), seconds in zip(pairwise(dialled_at[:16]), [1, 2, 4, 8, 15] * 3, strict=True):
+        assert seconds / 2 <= after - before <= seconds

@@ -5,11 +5,15 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+import pytest
 import trio
 from trio.testing import MockClock
 
+from dualmode import errors
 from dualmode.api import etcdserverpb as pb
-from dualmode.proxy.identity.logins import PROXY_CREDENTIALS_CHECK_SECONDS, Logins
+from dualmode.client.status import CallError
+from dualmode.errors import Code, RpcError
+from dualmode.proxy.identity.logins import PROXY_CREDENTIALS_CHECK_SECONDS, PROXY_LOGIN_FAILURE_SECONDS, Logins
 from dualmode.proxy.sharing.token_users import TokenUsers
 from tests.proxy.fake_upstreams import FakeUpstreams
 
@@ -42,3 +46,40 @@ async def test_a_changed_password_drops_only_that_users_token(tmp_path: Path, au
         await trio.sleep(2 * PROXY_CREDENTIALS_CHECK_SECONDS)
         assert [await logins.valid_token(user) for user in ("alice", "bob")] == ["changed.3", "same.2"]
         nursery.cancel_scope.cancel()
+
+
+class RestartingMember(AcceptingMember):
+    """A member that accepts only the tokens in `valid`, and no call while it `is_down`."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.valid, self.is_down = set(), False
+
+    async def unary(self, path, message, metadata=(), timeout=None):
+        if self.is_down:
+            raise CallError(Code.UNAVAILABLE, "connection refused")
+        if metadata and dict(metadata)["token"] not in self.valid:
+            raise CallError(Code.UNAUTHENTICATED, errors.INVALID_AUTH_TOKEN().message)
+        response = await super().unary(path, message)
+        self.valid.add(pb.AuthenticateResponse.FromString(response).token)
+        return response
+
+
+@pytest.mark.parametrize("has_outage", [False, True])
+async def test_each_lost_token_is_replaced_by_one_login(tmp_path, autojump_clock, nursery, has_outage) -> None:
+    (file := tmp_path / "users").write_text("alice:secret\n")
+    member = RestartingMember()
+    logins = Logins(member, file, TokenUsers(FakeUpstreams()))
+    await nursery.start(logins.run)
+    for number in range(1, 5):
+        assert await logins.valid_token("alice") == f"secret.{number}"
+        logins.forget("alice", f"secret.{number - 1}")  # a late refusal of the previous token
+        assert await logins.valid_token("alice") == f"secret.{number}"
+        member.valid.clear()
+        if has_outage:
+            logins.forget_all()
+            member.is_down = True
+            with pytest.raises(RpcError, match="connection refused"):
+                await logins.valid_token("alice")
+            member.is_down = False
+            await trio.sleep(PROXY_LOGIN_FAILURE_SECONDS)

@@ -106,3 +106,17 @@ async def test_shutting_down_without_an_endpoint_is_not_an_error(autojump_clock:
         cluster.problem = UNAVAILABLE
         await announcer.withdraw()
         await announcer.withdraw()
+
+
+async def test_each_outage_is_retried_as_promptly_as_the_first(autojump_clock: trio.testing.MockClock) -> None:
+    cluster, attempts = FakeCluster(), []
+    async with announcing(cluster) as announcer:
+        for _ in range(3):
+            cluster.calls.clear()
+            cluster.problem = UNAVAILABLE
+            await trio.sleep(TTL_SECONDS + 10)
+            attempts.append(cluster.calls.count("LeaseGrant"))
+            cluster.problem = None
+            await trio.sleep(30)
+            assert announcer.is_registered
+    assert attempts == [4, 4, 4]  # after 0, 1, 3 and 7 s

@@ -1,5 +1,9 @@
 """The compaction's cache of surviving versions, and its eviction order."""
 
+from random import Random
+
+import pytest
+
 from dualmode.storage.mvcc.survivors import ENTRY_OVERHEAD_BYTES, UNKNOWN, Survivor, Survivors
 
 VERSION = Survivor(b"R1", 10)
@@ -27,3 +31,19 @@ def test_old_entries_are_evicted_and_newer_ones_take_precedence() -> None:
     survivors.remember({b"d": VERSION})
     assert survivors.get(b"b") is UNKNOWN
     assert survivors.get(b"a") is None
+
+
+@pytest.mark.parametrize("capacity", [2, 6, 100])
+def test_a_key_has_its_latest_version_or_is_unknown(capacity: int) -> None:
+    rng, survivors, latest = Random(0), Survivors(capacity * (ENTRY_OVERHEAD_BYTES + 1)), {}
+    keys = [b"%d" % number for number in range(10)]
+    for number in range(1000):
+        if rng.random() < 0.05:
+            survivors.clear()
+            latest.clear()
+        walked = {key: rng.choice((None, Survivor(key, number))) for key in rng.sample(keys, rng.randint(1, 4))}
+        survivors.remember(walked)
+        latest |= walked
+        cached = {key: version for key in keys if (version := survivors.get(key)) is not UNKNOWN}
+        assert cached.items() <= latest.items()
+        assert min(len(latest), capacity // 2) <= len(cached) <= capacity
