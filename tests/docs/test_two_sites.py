@@ -1,32 +1,32 @@
 """The page for two sites works as written."""
 
-import re
-
 import pytest
 
-from tests.campaigns.runbooks.page import ROOT
 from tests.docs.reader import open_reader
 
-PUT = """until dualmode ctl --endpoints http://127.0.0.1:12379 endpoint health; do sleep 1; done
+#: The page starts each process in the background, so `$!` is the last one that it has started.
+WRITE_AT_THE_FIRST_SITE = """first=$!
+until dualmode ctl --endpoints http://127.0.0.1:12379 endpoint health; do sleep 1; done
 dualmode ctl --endpoints http://127.0.0.1:12379 put hello first"""
-LOSE_THE_FIRST_SITE = """learner=$!
+WRITE_TO_BOTH_COPIES = """learner=$!
 dualmode ctl --endpoints http://127.0.0.1:12379 put hello last
 until dualmode ctl --endpoints http://127.0.0.1:22379 get hello --consistency s | grep last; do sleep 1; done
-until dualmode backup check backups | grep 'reach revision 3'; do sleep 1; done
-kill -9 $first; wait $first || true
-dualmode backup prepare backups; dualmode backup restore backups --data-dir second.etcd
+until dualmode backup check backups | grep 'reach revision 3'; do sleep 1; done"""
+KILL_THE_FIRST_SITE = "kill -9 $first; wait $first || true"
+#: The page leaves these steps to the restore procedure.
+RESTORE_THE_BACKUP = """dualmode backup prepare backups; dualmode backup restore backups --data-dir second.etcd
 dualmode member --data-dir second.etcd &
 until dualmode ctl endpoint health; do sleep 1; done"""
+STOP_THE_LEARNER = "kill $learner; wait $learner || true"
 
 
 @pytest.mark.slow
 def test_either_copy_takes_over_with_the_last_write(tmp_path):
-    page = (ROOT / "docs" / "two-sites.md").read_text(encoding="utf-8")
-    first = re.search(r"^    dualmode member --name first.*?&$", page, re.MULTILINE | re.DOTALL)[0]
+    """The first site serves at port 12379, the learner at 22379, and the restored backup at 2379."""
     before = {
-        "Continuous backup to the second site": f"{first}\nfirst=$!\n{PUT}",
-        "Activating the backup": LOSE_THE_FIRST_SITE,
-        "Activating the learner": "kill $learner; wait $learner || true",
+        "Continuous backup to the second site": WRITE_AT_THE_FIRST_SITE,
+        "Activating the backup": f"{WRITE_TO_BOTH_COPIES}\n{KILL_THE_FIRST_SITE}\n{RESTORE_THE_BACKUP}",
+        "Activating the learner": STOP_THE_LEARNER,
     }
     with open_reader(tmp_path) as reader:
         reader.follow("two-sites", before)
