@@ -16,6 +16,7 @@ from dualmode.config.settings import AuthSettings
 from dualmode.errors import RpcError
 from dualmode.member.lease.cluster_leader import ClusterLeader
 from dualmode.member.server import MemberServer
+from dualmode.member.state.kv.transaction import parse_transaction
 from dualmode.peer.renewal_lane import RenewalLane
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.rpc.metadata import CallMetadata
@@ -84,7 +85,8 @@ async def test_a_lease_applied_after_an_election_gets_the_new_leaders_ttl_extens
 
 async def submit_as_root(member: MemberServer, request: Any) -> None:
     reply = AwaitableReply()
-    member.replica.pending.propose(request.SerializeToString(), request, reply, member.access.root())
+    parsed = parse_transaction(request) if isinstance(request, pb.TxnRequest) else request
+    member.replica.pending.propose(request.SerializeToString(), parsed, reply, member.access.root())
     await reply.result()
 
 
@@ -129,6 +131,12 @@ async def test_keep_alive_authorization_is_cached_until_attached_keys_or_permiss
         await submit_as_root(member, pb.PutRequest(key=b"b", lease=7))
         assert await renew_as(member, "alice") == errors.PERMISSION_DENIED
         await submit_as_root(member, pb.DeleteRangeRequest(key=b"b"))
+        assert await renew_as(member, "alice") == 600
+        # A transaction of many keys is applied in steps, and attaches them by another path.
+        puts = [{"request_put": {"key": b"b%d" % number, "lease": 7}} for number in range(600)]
+        await submit_as_root(member, pb.TxnRequest(success=puts))
+        assert await renew_as(member, "alice") == errors.PERMISSION_DENIED
+        await submit_as_root(member, pb.DeleteRangeRequest(key=b"b", range_end=b"c"))
         assert await renew_as(member, "alice") == 600
         revoke = pb.AuthRoleRevokePermissionRequest(role="alice", key=b"a")
         await submit_as_root(member, revoke)

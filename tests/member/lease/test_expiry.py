@@ -179,3 +179,15 @@ async def test_a_new_leader_extends_leases_that_its_predecessor_may_still_have_r
     assert leases.lessor.renew(1, 0.25) == 5  # lease ID, now; returns the TTL
     assert (leases.lessor.expiry(lease), leases.lessor.remaining_seconds(lease, 0.25)) == (expiry_seconds, 5)
     assert leases.lessor.remaining_seconds(lease, expiry_seconds - 0.1) == 0
+
+
+async def test_any_number_of_rejected_revocations_leaves_the_same_room_for_later_ones(autojump_clock: Any) -> None:
+    leases = LeaseHarness(applies_immediately=False)
+    for number in range(1, 2 * LEASE_REVOKES_IN_FLIGHT):
+        leases.lessor.grant(number, 5, trio.current_time())
+    leases.propose_error = errors.TOO_MANY_REQUESTS
+    async with running_expiry(leases):
+        await trio.sleep(30)
+        leases.propose_error = None
+        await trio.sleep(10)
+        assert len(leases.proposed) == LEASE_REVOKES_IN_FLIGHT

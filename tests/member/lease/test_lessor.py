@@ -284,3 +284,9 @@ def test_checkpoints_resume_for_a_lease_that_a_new_leader_found_nearly_expired()
     lessor.checkpoint(1, 0)
     assert lessor.renew(1, 0.0) == 1000
     assert lessor.due_checkpoints(300.0, 10) == [(1, 700)]
+
+
+def test_an_overdue_lease_reports_how_long_ago_it_expired() -> None:
+    lessor = primary_lessor()
+    lease = lessor.grant(1, 10, 100.0)
+    assert [lessor.remaining_seconds(lease, now) for now in (108.5, 110.0, 112.5)] == [1, 0, -2]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from functools import partial
+from random import Random
 from typing import Any
 
 import pytest
@@ -250,3 +251,23 @@ async def test_waiting_ttl_queries_are_limited_without_locking_out_other_clients
     assert calls[-1].message is not None, "another client is not limited"
     assert [call.error for call in calls if call.message is None] == [errors.TOO_MANY_REQUESTS] * 19
     assert trio.current_time() == pytest.approx(math.ceil(82 / CONCURRENT_TTL_QUERIES) * 0.1)
+
+
+@pytest.mark.parametrize("limit", [1, 5, 100])
+async def test_renewals_that_the_leader_postpones_are_all_answered_within_the_limit(autojump_clock: Any, limit) -> None:
+    """Overlapping batches fail in part, many times over. `unfinished` has the leases that await a TTL."""
+    rng, leases, unfinished = Random(0), follower_harness(max_member_renewals=limit), set()
+
+    async def renew(lease_ids):
+        unfinished.update(lease_ids)
+        assert len(unfinished) <= limit
+        await trio.sleep(rng.random() / 20)
+        renewed = {lease_id for lease_id in lease_ids if rng.random() < 0.5}
+        unfinished.difference_update(renewed)
+        return [60 if lease_id in renewed else RETRY for lease_id in lease_ids]
+
+    leases.leader.renew = renew
+    streams = [FakeStream(*range(first, first + 50)) for first in (1, 51, 101)]
+    with trio.fail_after(60):
+        await leases.serve(*streams)
+    assert [item for stream in streams for item in received_ttls(stream)] == [(item, 60) for item in range(1, 151)]

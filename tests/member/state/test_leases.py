@@ -84,6 +84,11 @@ def test_a_granted_lease_survives_a_restart(state: LeaseStore) -> None:
     assert sorted(found) == [(-6, 100, 40), (5, 2, 0)]
 
 
+def test_the_longest_ttl_that_etcd_accepts_is_granted(state: LeaseStore) -> None:
+    state.apply(pb.LeaseGrantRequest(ID=5, TTL=9_000_000_000))
+    assert [row.ttl_seconds for row in state.store.leases.all()] == [9_000_000_000]
+
+
 def test_refused_grants_write_nothing(state: LeaseStore) -> None:
     """`apply` returns the response or error, and the list of revisions that the request committed."""
     state.apply(pb.LeaseGrantRequest(ID=5, TTL=60))
