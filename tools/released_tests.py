@@ -3,7 +3,8 @@
     python -m tools.released_tests [--commit COMMIT] [PYTEST ARGUMENTS]
 
 The tests come from the git history and run in `build/released/COMMIT`, next to a copy of the current package. At a
-release, add its commit to `RELEASES`. A test that several releases or the current suite have unchanged runs once.
+release, add its commit to `RELEASES`. A test that several releases or the current suite have unchanged runs once,
+and the examples of a release run only if one of them is in no later manual.
 """
 
 from __future__ import annotations
@@ -156,12 +157,16 @@ _MOVED_MODULES: Final = {
 #: A call of a private class in the releases' tests -> its present form. An endpoint counts only after 12 dials.
 _CHANGED_CALLS: Final = {"or guard.admit(url, reported):": "or all(guard.admit(url, reported) for _ in range(12)):"}
 
+#: A helper that the releases define beside their tests -> its name in the module to which it has moved unchanged.
+_MOVED_HELPERS: Final = {"_run_pytest": "run_pytest"}
+
 #: The files that come from the release, and those that come from this checkout.
 _RELEASED_PATHS: Final = ("tests", "tools", "docs", "examples", "conf", "README.md")
 _CURRENT_PATHS: Final = ("dualmode", "requirements", "pyproject.toml", "hatch_build.py", "hatch_readme.py", "LICENSE")
 _TIER_MARKER: Final = re.compile(r"^@pytest\.mark\.(slow|full)\n", re.MULTILINE)
-#: These files test the release's documents, so they must run even if the same file is in this checkout.
-_TESTS_OF_EXAMPLES: Final = ("test_examples.py", "test_projects.py")
+#: The pages whose Python blocks `test_examples.py` runs.
+_PAGES: Final = ("README.md", "docs/python.md")
+_EXAMPLE: Final = re.compile(r"^```python\n(.*?)^```", re.DOTALL | re.MULTILINE)
 _PRIVATE_IMPORT: Final = re.compile(r"^from dualmode\.[\w.]+ import [^(\n]+$", re.MULTILINE)
 
 
@@ -199,6 +204,8 @@ def fingerprints(source: str) -> dict[str, str]:
 
     Comments, layout, the test's tier and the modules from which private names and helpers come make no difference.
     """
+    for old, new in _MOVED_HELPERS.items():
+        source = source.replace(old, new)
     definitions: dict[str, ast.stmt] = {}
     for node in ast.parse(_TIER_MARKER.sub("", source)).body:
         match node:
@@ -210,7 +217,7 @@ def fingerprints(source: str) -> dict[str, str]:
                         definitions[target.id] = node
             case ast.ImportFrom("dualmode" | "dualmode.testing" as module, aliases):
                 definitions |= {one.asname or one.name: ast.ImportFrom(module, [one], 0) for one in aliases}
-    code = {name: ast.unparse(node) for name, node in definitions.items()}
+    code = {name: ast.unparse(node) for name, node in definitions.items() if name not in _MOVED_HELPERS.values()}
 
     def with_definitions(name: str) -> str:
         used = [name]
@@ -221,9 +228,18 @@ def fingerprints(source: str) -> dict[str, str]:
     return {name: with_definitions(name) for name in code if name.startswith(("test_", "Test"))}
 
 
-def _select(release: Release, directory: Path, covered: set[str]) -> list[str]:
+def examples(root: Path) -> set[str]:
+    """Return the code of the Python examples in the manual at `root`, without comments and layout."""
+    pages = [(root / page).read_text(encoding="utf-8") for page in _PAGES if (root / page).exists()]
+    return {ast.unparse(ast.parse(code)) for page in pages for code in _EXAMPLE.findall(page)}
+
+
+def _select(release: Release, directory: Path, covered: set[str], has_projects: bool) -> list[str]:
     """Return the release's tests that are neither `covered` nor in the current suite, and add them to `covered`."""
     tests, selected = directory / "tests", []
+    # These files test the release's documents, so their own code does not tell whether they must run.
+    must_run = {"test_examples.py": not examples(directory) <= covered, "test_projects.py": has_projects}
+    covered.update(examples(directory))
     for pattern in release.files.split():
         if not (files := sorted(tests.glob(pattern))):
             raise SystemExit(f"{directory.name} has no tests/{pattern}; correct RELEASES")
@@ -234,17 +250,17 @@ def _select(release: Release, directory: Path, covered: set[str]) -> list[str]:
             for test, code in fingerprints(file.read_text(encoding="utf-8")).items():
                 if f"{name}::{test}".startswith(tuple(release.excluded)):
                     continue
-                if code not in covered or file.name in _TESTS_OF_EXAMPLES:
+                if must_run.get(file.name, code not in covered):
                     covered.add(code)
                     selected.append(f"tests/{name}::{test}")
     return selected
 
 
-def prepare(commit: str, covered: set[str]) -> list[str]:
+def prepare(commit: str, covered: set[str], has_projects: bool) -> list[str]:
     """Unpack the tests of one release, and return those that are not yet `covered`."""
     directory = _BUILD / commit
     _extract(commit, directory)
-    selection = _select(RELEASES[commit], directory, covered)
+    selection = _select(RELEASES[commit], directory, covered, has_projects)
     for file in (directory / "tests").rglob("*.py"):
         source = file.read_text(encoding="utf-8")
         for old, new in (RELEASES[commit].replaced | _MOVED_MODULES | _CHANGED_CALLS).items():
@@ -267,6 +283,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0], allow_abbrev=False)
     parser.add_argument("--commit", action="append", choices=list(RELEASES), help="test only this release")
     parser.add_argument("--skip-without-history", action="store_true", help="succeed if git lacks the commits")
+    parser.add_argument("--no-projects", action="store_true", help="leave out the projects in examples/")
     options, pytest_arguments = parser.parse_known_args()
     commits = options.commit or list(RELEASES)
     if missing := missing_commits(commits):
@@ -276,11 +293,11 @@ def main() -> None:
             file=sys.stderr,
         )
         raise SystemExit(0 if options.skip_without_history else 1)
-    covered: set[str] = set()
+    covered = examples(ROOT)
     passed = {}
     with ThreadPoolExecutor(2) as pool:  # Most releases have too few tests of their own to keep the cores busy.
         for commit in reversed(commits):
-            if selection := prepare(commit, covered):
+            if selection := prepare(commit, covered, not options.no_projects):
                 passed[commit] = pool.submit(run, commit, selection, pytest_arguments)
     if failed := [commit for commit in passed if not passed[commit].result()]:
         raise SystemExit(f"tests of {', '.join(failed)} failed, so programs written for those releases may break")

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from dualmode.client.core.link import finish
-from tools.released_tests import fingerprints, missing_commits, tolerate_private_imports
+from tools.released_tests import examples, fingerprints, missing_commits, tolerate_private_imports
 
 
 def test_private_imports_that_fail_are_left_undefined() -> None:
@@ -54,3 +54,11 @@ def test_other(): wait(2)
 )
 def test_a_released_test_runs_again_if_anything_that_it_uses_has_changed(old, new, is_same):
     assert (fingerprints(MODULE)["test_one"] == fingerprints(MODULE.replace(old, new))["test_one"]) == is_same
+
+
+@pytest.mark.parametrize(("code", "is_same"), [("etcd.get('a')  # None", True), ('etcd.read("a")', False)])
+def test_a_released_example_runs_again_if_its_code_has_changed(tmp_path, code, is_same):
+    (tmp_path / "README.md").write_text('```python\netcd.get("a")\n```\n')
+    released = examples(tmp_path)
+    (tmp_path / "README.md").write_text(f"Other words.\n\n```python\n{code}\n```\n")
+    assert (released <= examples(tmp_path)) == is_same
