@@ -31,16 +31,27 @@ AREAS = {
     "proxy-cache": Area("proxy/cache/*.py", "proxy/cache"),
     "accounts": Area(
         "member/state/auth/accounts.py member/state/auth/management.py member/auth/*_tokens.py",
-        "member/state/auth member/auth/test_*_tokens.py member/auth/test_call_access.py",
+        "member/state/auth member/auth/test_*_tokens.py member/auth/test_call_access.py "
+        "member/auth/test_pending_logins.py",
     ),
     "range-cache": Area(
         "member/kv/range_cache.py member/kv/segment.py member/kv/undo_log.py member/kv/read_caches.py",
-        "member/kv/test_*cache*.py member/kv/test_staged_changes.py",
+        "member/kv/test_*cache*.py member/kv/test_staged_changes.py member/kv/test_undo_log.py",
+    ),
+    "key-counts": Area(
+        "member/state/kv/counts.py member/kv/pinned_views.py",
+        "member/state/kv/test_count*.py member/kv/test_pinned_views.py member/kv/test_cache_model.py "
+        "member/kv/test_staged_changes.py",
     ),
     "leases": Area(
         "member/lease/lessor.py member/lease/expiry.py member/lease/renewals.py member/state/leases.py",
         "member/lease/test_lessor*.py member/lease/test_expiry.py member/lease/test_renewals.py "
         "member/lease/test_service.py member/state/test_leases.py",
+    ),
+    "lease-service": Area(
+        "member/lease/service.py",
+        "member/lease/test_service.py member/lease/test_renewals.py member/lease/test_listing.py "
+        "member/lease/test_cluster_leader.py",
     ),
     "log-compaction": Area(
         "member/replica/log_compaction.py", "member/replica/test_log_compaction.py member/replica/test_log_retention.py"

@@ -13,7 +13,7 @@ from dualmode.member.auth.call_access import Access
 from dualmode.member.state import requests
 from dualmode.member.state.auth.caller import ANONYMOUS, Caller
 from dualmode.member.state.kv.transaction import parse_transaction
-from dualmode.runtime.conditions import Conditions
+from dualmode.runtime.conditions import Conditions, Problem
 from tests.member.auth.calls import make_access, make_call
 from tests.member.auth.harness import READ, WRITE, AuthHarness, permission
 from tests.member.state.harness import ApplierHarness
@@ -205,4 +205,4 @@ def test_denied_reads_are_reported_without_their_key_unless_they_are_probes(auth
     assert [("peer" in one.evidence, "secret" in one.evidence) for one in conditions.current()] == [
         (True, False)
     ] * is_reported
-    assert all("ctl user get" in one.remedy for one in conditions.current())
+    assert all(one.problem is Problem.REJECTED_CALLS and "ctl user get" in one.remedy for one in conditions.current())

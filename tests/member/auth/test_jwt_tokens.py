@@ -7,6 +7,7 @@ import json
 import time
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import jwt
 import pytest
@@ -250,3 +251,11 @@ def test_the_fingerprint_depends_only_on_the_verifying_key(key_dir: Path, method
         )
     )
     assert signer == verifier != other
+
+
+def test_the_signature_of_a_token_in_use_is_verified_only_once(key_dir: Path) -> None:
+    tokens = make_tokens(token_options(key_dir, "RS256"))
+    token = tokens.sign("alice", 7)
+    with mock.patch.object(jwt.PyJWT, "decode", autospec=True, side_effect=jwt.PyJWT.decode) as decode:
+        assert [tokens.caller_of(token, 7) for _ in range(4)] == [Caller("alice", 7)] * 4
+    assert decode.call_count == 1

@@ -111,6 +111,8 @@ class CachedStore:
             store.compact(revision)
             store.end_batch(store.applied_index + 1, 1)
             store.compaction_step(20)
+            for cache in (self.caches.records, self.caches.keys):
+                assert list(filter(cache.has, range(store.revision + 3))) == [0, *range(revision, store.revision + 1)]
 
     def install_snapshot(self):
         """Write past the caches, and then hand the store its backend as a later state."""
@@ -128,7 +130,7 @@ class CachedStore:
         if request.limit and rng.random() < 0.4:
             request.sort_target = rng.randrange(len(SORT_FIELDS))
             request.sort_order = rng.choice((request.ASCEND, request.DESCEND))
-            if request.limit == 1 and request.sort_target:
+            if request.limit == 1:
                 for name in rng.sample(FILTERS, rng.randrange(3)):
                     setattr(request, name, rng.choice(recent))
         return request

@@ -77,3 +77,10 @@ def test_caches_that_are_scaled_down_give_their_memory_back_and_grow_again(store
         for cache in (caches.records, caches.keys):
             assert read_mod_revisions(cache, 0) == {KEYS[0]: store.revision}
             assert (cache.size_bytes > 0) == (fraction == 1)
+
+
+def test_only_the_cache_of_records_returns_values(store, caches):
+    put(store, KEYS[0], b"value")
+    for cache, value in ((caches.records, b"value"), (caches.keys, b"")):
+        chunks, _, _ = cache.read(b"0", b"9")
+        assert [kv.value for kv in pb.RangeResponse.FromString(b"".join(chunks)).kvs] == [value]

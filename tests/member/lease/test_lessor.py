@@ -290,3 +290,12 @@ def test_an_overdue_lease_reports_how_long_ago_it_expired() -> None:
     lessor = primary_lessor()
     lease = lessor.grant(1, 10, 100.0)
     assert [lessor.remaining_seconds(lease, now) for now in (108.5, 110.0, 112.5)] == [1, 0, -2]
+
+
+def test_the_metrics_count_each_grant_and_revocation() -> None:
+    lessor = primary_lessor()
+    for lease_id in (1, 2, 3):
+        lessor.grant(lease_id, 10, 0.0)
+    lessor.revoke(1)
+    lessor.revoke(2)
+    assert (lessor.granted, lessor.revoked) == (3, 2)

@@ -4,6 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 import trio
+from structlog.testing import capture_logs
 from trio.testing import wait_all_tasks_blocked
 
 from dualmode import limits
@@ -156,9 +157,11 @@ async def test_each_full_disk_delays_the_snapshot_while_memory_stays_bounded(aut
     replica = Replica(nursery, snapshot_bytes=1000, replicated_index=lambda: 0)
     for number in range(3):
         replica.is_full = True
-        for _ in range(50):
-            replica.apply(1, 100)
-            await trio.sleep(1)
+        with capture_logs() as lines:
+            for _ in range(50):
+                replica.apply(1, 100)
+                await trio.sleep(1)
+        assert ["full disk" in line["event"] for line in lines] == [True]
         assert (len(replica.marks), len(replica.releases)) == (number, number)
         assert 10 <= replica.entries_in_memory <= 13
         replica.is_full = False
@@ -192,3 +195,13 @@ async def test_a_snapshot_from_the_leader_supersedes_a_pending_one(autojump_cloc
         replica.install_snapshot(500)
     await replica.apply_and_wait(100)
     assert (LogSnapshot.read(replica).index, replica.releases[-1]) == (600, (500, 5))
+
+
+@pytest.mark.parametrize("kept", [1, 10])
+async def test_a_snapshot_can_be_requested_after_any_entry(autojump_clock, nursery, kept):
+    replica = Replica(nursery, snapshot_catch_up_entries=kept)
+    for index in range(1, 30):
+        replica.apply(1)
+        replica.compactor.shorten()
+        await replica.apply_and_wait(0)
+        assert (LogSnapshot.read(replica).index, replica.entries_in_memory) == (index, min(index, kept))

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import tracemalloc
+from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
@@ -10,10 +12,11 @@ from trio.testing import MockClock, wait_all_tasks_blocked
 
 from dualmode import limits
 from dualmode.api import etcdserverpb as pb
+from dualmode.errors import Code
 from dualmode.http.interface import Fields, RequestHead
 from dualmode.http.routing import Link
 from dualmode.proxy.cache.ranges import PROXY_CACHED_RESPONSE_BYTES
-from dualmode.proxy.cache.route import RANGE, CachedRangeRoute
+from dualmode.proxy.cache.route import RANGE, CachedRangeRoute, ResponseCapturingLink
 from dualmode.proxy.sharing.identities import identity_of
 from dualmode.proxy.sharing.token_users import TokenUsers
 from dualmode.proxy.sharing.watch_service import SharedWatchService
@@ -123,6 +126,40 @@ async def test_a_failed_or_invalid_response_is_not_cached(member: FakeMember) ->
     link = await request_twice(member)
     assert member.calls == 2
     assert link.response(1).body == link.response(3).body == b"".join(member.chunks)
+
+
+@pytest.mark.parametrize("serializable", [False, True])
+@pytest.mark.parametrize("revision", [0, 5])
+@pytest.mark.parametrize("key", [b"a", pb.RangeRequest(serializable=True).SerializeToString()], ids=["a", "lookalike"])
+async def test_only_a_serializable_read_of_the_latest_revision_is_cached(serializable, revision, key) -> None:
+    member, request = FakeMember([RESPONSE]), pb.RangeRequest(key=key, serializable=serializable, revision=revision)
+    await request_twice(member, frame(request.SerializeToString()))
+    assert member.calls == (1 if serializable and not revision else 2)
+
+
+def test_the_cache_accepts_as_large_a_request_as_a_member_and_refuses_a_larger_one() -> None:
+    link, route = FakeLink(), CachedRangeRoute(None, None, limits.MIB, max_request_bytes=1000)
+    assert route.body_limit == 1000 + limits.GRPC_OVERHEAD_BYTES
+    route.refuse_body(link, 1, grpc_head(RANGE), frame(bytes(limits.MIB))[:100])
+    assert (link.response(1).grpc_status[0], link.response(1).body) == (Code.RESOURCE_EXHAUSTED, b"")
+
+
+def test_a_response_that_is_too_large_to_cache_is_not_held_in_memory() -> None:
+    link = ResponseCapturingLink(SimpleNamespace(peer=None, send_data=lambda *_: None), 100_000, pytest.fail)
+    tracemalloc.start()
+    try:
+        for _ in range(1000):
+            link.send_data(1, bytes(16_000))
+        assert tracemalloc.get_traced_memory()[1] < 4_000_000
+    finally:
+        tracemalloc.stop()
+
+
+async def test_a_response_is_delivered_but_not_cached_if_no_member_can_watch_it() -> None:
+    member, link = FakeMember([RESPONSE]), FakeLink()
+    route = CachedRangeRoute(BufferedRoute(member.respond), SimpleNamespace(shared_now=lambda _: None), limits.MIB)
+    route.serve(link, 1, grpc_head(RANGE), REQUEST)
+    assert (link.response(1).body, len(route.cache)) == (RESPONSE, 0)
 
 
 async def test_a_large_request_is_not_cached_because_its_watch_could_end_the_shared_stream() -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -45,6 +46,9 @@ async def test_a_changed_password_drops_only_that_users_token(tmp_path: Path, au
         file.write_text("alice:changed\nbob:same\n")
         await trio.sleep(2 * PROXY_CREDENTIALS_CHECK_SECONDS)
         assert [await logins.valid_token(user) for user in ("alice", "bob")] == ["changed.3", "same.2"]
+        file.write_text("alice:changed\nbob:changed too\n")
+        await trio.sleep(2 * PROXY_CREDENTIALS_CHECK_SECONDS)
+        assert [await logins.valid_token(user) for user in ("alice", "bob")] == ["changed.3", "changed too.4"]
         nursery.cancel_scope.cancel()
 
 
@@ -58,7 +62,7 @@ class RestartingMember(AcceptingMember):
     async def unary(self, path, message, metadata=(), timeout=None):
         if self.is_down:
             raise CallError(Code.UNAVAILABLE, "connection refused")
-        if metadata and dict(metadata)["token"] not in self.valid:
+        if path == "/etcdserverpb.KV/Range" and dict(metadata)["token"] not in self.valid:
             raise CallError(Code.UNAUTHENTICATED, errors.INVALID_AUTH_TOKEN().message)
         response = await super().unary(path, message)
         self.valid.add(pb.AuthenticateResponse.FromString(response).token)
@@ -83,3 +87,29 @@ async def test_each_lost_token_is_replaced_by_one_login(tmp_path, autojump_clock
                 await logins.valid_token("alice")
             member.is_down = False
             await trio.sleep(PROXY_LOGIN_FAILURE_SECONDS)
+
+
+async def test_concurrent_calls_of_a_user_share_one_login(tmp_path, nursery) -> None:
+    (file := tmp_path / "users").write_text("alice:secret\n")
+    logins, results = Logins(AcceptingMember(), file, TokenUsers(FakeUpstreams())), []
+    await nursery.start(logins.run)
+    assert (logins.knows("alice"), logins.knows("bob")) == (True, False)
+    for _ in range(3):
+        logins.with_login("alice", results.append)
+    await logins.valid_token("alice")
+    assert [login.token for login in results] == ["secret.1"] * 3
+
+
+@pytest.mark.parametrize(
+    ("code", "reported"), [(Code.INVALID_ARGUMENT, Code.PERMISSION_DENIED), (Code.DEADLINE_EXCEEDED, Code.UNAVAILABLE)]
+)
+async def test_a_client_may_retry_a_failed_login_unless_the_password_is_wrong(tmp_path, nursery, code, reported):
+    async def refuse(*arguments, **options):
+        raise CallError(code, "refused")
+
+    (file := tmp_path / "users").write_text("alice:secret\n")
+    logins = Logins(SimpleNamespace(unary=refuse), file, TokenUsers(FakeUpstreams()))
+    await nursery.start(logins.run)
+    with pytest.raises(RpcError) as caught:
+        await logins.valid_token("alice")
+    assert caught.value.code is reported

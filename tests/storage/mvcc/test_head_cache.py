@@ -8,7 +8,7 @@ import pytest
 from dualmode.storage.backend import Backend
 from dualmode.storage.layout import LARGE_RECORD_BYTES
 from dualmode.storage.mvcc import keyvalue, rows
-from dualmode.storage.mvcc.head_cache import ENTRY_OVERHEAD_BYTES, HeadCache
+from dualmode.storage.mvcc.head_cache import ENTRY_OVERHEAD_BYTES, HeadCache, head_row_of
 from dualmode.storage.mvcc.store import Store
 
 KEYS = [b"%d" % number for number in range(8)]
@@ -78,3 +78,13 @@ def test_values_that_grow_and_shrink_stay_within_the_budget() -> None:
         cache.remember(rng.choice(KEYS), bytes(rng.choice([0, 0, 1000, 4000])))
         # Each read gets a copy, because it may evict other entries.
         assert sum(len(deepcopy(cache).get(key) or b"") for key in KEYS) <= 10_000
+
+
+@pytest.mark.parametrize("value_bytes", [1, LARGE_RECORD_BYTES])
+def test_a_stored_head_names_its_own_row(backend: Backend, value_bytes: int) -> None:
+    """A range would otherwise be read a second time, because its end could not be confirmed."""
+    store = Store(backend)
+    store.begin_batch()
+    store.put(b"key", bytes(value_bytes))
+    store.end_batch(1, 1)
+    assert head_row_of(backend.get(rows.HEAD + b"key")) == rows.HEAD + b"key"

@@ -14,6 +14,7 @@ from dualmode.errors import RpcError
 from dualmode.member.state import requests
 from dualmode.member.state.auth.accounts import Accounts
 from dualmode.member.state.auth.caller import Caller
+from dualmode.member.state.auth.management import check_grant, token_field
 from tests.member.auth.harness import READ, READWRITE, WRITE, AuthHarness, password_hash, permission
 from tests.member.state.harness import ApplierHarness
 
@@ -254,3 +255,28 @@ def test_account_changes_invalidate_tokens(auth: AuthHarness, kind: int, fields:
     auth.must_change(kind, **fields)
     assert tokens.caller_of(token, 9) is None
     assert (tokens.caller_of(root_token, 9) is None) is (kind == DISABLE)
+
+
+@pytest.mark.parametrize(("user", "role"), [("alice", "root"), ("root", "reader")])
+def test_any_role_but_that_of_root_itself_can_be_revoked(auth: AuthHarness, user: str, role: str) -> None:
+    auth.add_user()
+    auth.enable()
+    auth.must_change(GRANT_ROLE, user=user, role=role)
+    auth.must_change(REVOKE_ROLE, name=user, role=role)
+    assert role not in auth.accounts.user(user).roles
+
+
+def test_an_entry_without_a_password_or_a_hash_stores_no_password(auth: AuthHarness) -> None:
+    """The hash of an empty password would let anybody log in, and its salt would differ between the members."""
+    auth.must_change(USER_ADD, name="alice")
+    assert auth.accounts.user("alice").password == b""
+
+
+def test_a_grant_of_an_empty_range_is_refused_before_it_is_proposed() -> None:
+    with pytest.raises(errors.INVALID_AUTH_MANAGEMENT):
+        check_grant(pb.AuthRoleGrantPermissionRequest(perm=permission(READ, b"b", b"a")))
+
+
+@pytest.mark.parametrize("token", ["", "x" * 200], ids=["empty", "long"])
+def test_a_token_is_serialized_as_by_protobuf(token: str) -> None:
+    assert token_field(token) == pb.AuthenticateResponse(token=token).SerializeToString()
