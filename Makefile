@@ -94,7 +94,7 @@ test-slow: $(READY_DEV) ## run the slow tests of CI's first tier
 	$(BIN)/python $(PYTEST) $(NAMED_PLUGINS) -m "slow and not full" $(ARGS)
 
 test-incidents: $(READY_DEV) ## run only the simulated incidents among them, on one core
-	$(BIN)/python -m pytest -q $(NAMED_PLUGINS) tests/campaigns/sim/program/test_incidents.py
+	$(BIN)/python -m pytest -q $(NAMED_PLUGINS) -m "not full" tests/campaigns/sim/program/test_incidents.py
 
 # These keep a core busy each, and more of them at a time would starve their members.
 test-full: JOBS = $(CORES)

@@ -46,7 +46,7 @@ def member_ids(reader):
     return {name: int(id_) for id_, name in re.findall(r'"ID":"(\d+)","name":"(\w+)"', reader.run("members 1"))}
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.skipif(curl.PROGRAM is None, reason="needs the Debian package curl")
 def test_three_rolling_restarts_turn_on_tls(tmp_path):
     section = (ROOT / "docs" / "tls.md").read_text().partition("## Turning on TLS")[2].partition("\n## ")[0]

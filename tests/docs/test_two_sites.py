@@ -20,7 +20,7 @@ until dualmode ctl endpoint health; do sleep 1; done"""
 STOP_THE_LEARNER = "kill $learner; wait $learner || true"
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_either_copy_takes_over_with_the_last_write(tmp_path):
     """The first site serves at port 12379, the learner at 22379, and the restored backup at 2379."""
     before = {

@@ -8,6 +8,7 @@ from tests.campaigns.sim.__main__ import describe_failure
 from tests.campaigns.sim.program import run_seed
 from tests.campaigns.sim.program.plan import INCIDENTS, MANUAL_INCIDENTS, OUTAGES
 from tests.campaigns.sim.program.short_plan import SHORT
+from tests.tiers import full_except
 
 pytestmark = pytest.mark.slow
 
@@ -22,9 +23,20 @@ _IDLE = SHORT | {
     "apply_budget_keys": 1024,
 }
 _NEEDS = {"restart_in_minority": {"size": 5}, "roll_back_under_faults": {"faults": OUTAGES}}
+#: Two incidents of each kind: outages, forcing, old copies of a directory, and wrong options.
+_FIRST_TIER = (
+    "blackout",
+    "fork_log",
+    "force_wrong_member",
+    "force_beside_quorum",
+    "reattach_original",
+    "roll_back_under_faults",
+    "restore_with_leftover_flag",
+    "list_wrong_host",
+)
 
 
-@pytest.mark.parametrize("incident", INCIDENTS)
+@pytest.mark.parametrize("incident", full_except(INCIDENTS, *_FIRST_TIER))
 def test_a_cluster_recovers_from_an_incident(incident: str) -> None:
     plan = {"incident": incident, "is_unattended": incident not in MANUAL_INCIDENTS} | _NEEDS.get(incident, {})
     outcome = run_seed(_SEED, **_IDLE | plan)

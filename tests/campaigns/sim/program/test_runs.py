@@ -10,11 +10,15 @@ import pytest
 from tests.campaigns.sim.__main__ import describe_failure
 from tests.campaigns.sim.program import run_seed
 from tests.campaigns.sim.program.short_plan import SHORT
+from tests.tiers import full_except
 
 pytestmark = pytest.mark.slow
 
+#: These take more than half of the time of all 27.
+_LONG_SEEDS = {2, 4, 12, 13, 17, 18, 19, 22, 24}
 
-@pytest.mark.parametrize("seed", range(27))
+
+@pytest.mark.parametrize("seed", full_except(range(27), *set(range(27)) - _LONG_SEEDS))
 def test_a_seed_of_each_focus_violates_no_invariant(seed: int) -> None:
     outcome = run_seed(seed)
     assert outcome.violation is None, describe_failure(outcome, "program")
