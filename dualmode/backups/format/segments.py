@@ -23,10 +23,11 @@ from typing import Any, Final, NamedTuple
 from dualmode.api import mvccpb
 from dualmode.backups.errors import DamagedBackupError, MissingKeyError
 from dualmode.backups.format.encryption import decrypt_bytes, encrypt_bytes
-from dualmode.backups.format.folded_snapshots import Row, sub_revision_in
+from dualmode.backups.format.folded_snapshots import Row, is_deletion, revision_in, sub_revision_in
 from dualmode.backups.format.lineage import sample_of
 from dualmode.backups.format.names import ENCRYPTED_SUFFIX, Sample, parse_stem
 from dualmode.backups.locations.interface import CHANGES_FOLDER
+from dualmode.storage.mvcc.keyvalue import lease_of
 
 _NAME: Final = re.compile(
     r"([^_]+)_([0-9a-f]+)_([0-9]+)_([0-9]+)-([0-9]+)_([0-9]+)_(?:([0-9a-f]+)\.([0-9a-f]+)_)?([0-9a-f]{16})"
@@ -42,14 +43,41 @@ class Mark(NamedTuple):
     revision: int
 
 
+class FormerTtl(NamedTuple):
+    """The TTL of a lease whose ID later rows of the same segment use with another TTL."""
+
+    lease_id: int
+    #: The TTL applies to the rows up to this revision.
+    revision: int
+    #: It is 0 if the lease had ended before it was looked up.
+    ttl_seconds: int
+
+
 class Contents(NamedTuple):
     """What a segment holds."""
 
     rows: list[Row]
     #: Oldest first, beginning with the last one of the previous segment. None is beyond the segment's last revision.
     marks: list[Mark]
-    #: The TTL in seconds of each lease that the rows use, unless it had ended before it was looked up.
+    #: The last TTL in seconds of each lease that the rows use, unless it had ended before it was looked up.
     ttls: dict[int, int]
+    #: Oldest first.
+    former_ttls: Sequence[FormerTtl] = ()
+
+    def ttls_at(self, revision: int) -> dict[int, int]:
+        """Return `ttls` as if the segment had ended at `revision`, after which a lease ID may be granted again."""
+        if not self.rows or revision_in(self.rows[-1][0]) <= revision:
+            return self.ttls
+        used_at = {
+            lease_of(value): revision_in(name)
+            for name, value in self.rows
+            if revision_in(name) <= revision and not is_deletion(name)
+        }
+        ttls = {lease_id: self.ttls.get(lease_id, 0) for lease_id in used_at}
+        for former in reversed(self.former_ttls):
+            if former.lease_id in used_at and used_at[former.lease_id] <= former.revision:
+                ttls[former.lease_id] = former.ttl_seconds
+        return {lease_id: ttl_seconds for lease_id, ttl_seconds in ttls.items() if ttl_seconds}
 
 
 class Segment(NamedTuple):
@@ -105,7 +133,10 @@ def _digest(segment: Segment, data: bytes) -> str:
 
 def encode(segment: Segment, contents: Contents, recipients: Sequence[Any]) -> tuple[Segment, bytes]:
     """Return the complete name and the bytes to store, encrypted if there are `recipients`."""
-    parts = [json.dumps({"marks": contents.marks, "ttls": list(contents.ttls.items())}).encode(), b"\n"]
+    header: dict[str, object] = {"marks": contents.marks, "ttls": list(contents.ttls.items())}
+    if contents.former_ttls:
+        header["formerTtls"] = contents.former_ttls
+    parts = [json.dumps(header).encode(), b"\n"]
     for name, value in contents.rows:
         parts += _LENGTHS.pack(len(name), len(value)), name, value
     data = encrypt_bytes(b"".join(parts), recipients) if recipients else b"".join(parts)
@@ -138,4 +169,5 @@ def decode(segment: Segment, data: bytes, identity: Path | None, address: str) -
         start = position + _LENGTHS.size + name_bytes
         position = start + value_bytes
         rows.append((data[start - name_bytes : start], data[start:position]))
-    return Contents(rows, [Mark(*mark) for mark in header["marks"]], dict(header["ttls"]))
+    former_ttls = tuple(FormerTtl(*former) for former in header.get("formerTtls", ()))
+    return Contents(rows, [Mark(*mark) for mark in header["marks"]], dict(header["ttls"]), former_ttls)

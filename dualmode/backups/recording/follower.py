@@ -35,7 +35,7 @@ from dualmode.api import mvccpb
 from dualmode.backups.errors import BrokenChainError, CompactedReadError
 from dualmode.backups.format.folded_snapshots import Row, is_deletion, row_name
 from dualmode.backups.format.names import Coverage
-from dualmode.backups.format.segments import Contents, Mark, Segment
+from dualmode.backups.format.segments import Contents, FormerTtl, Mark, Segment
 from dualmode.storage.bbolt.files import open_mapped
 from dualmode.storage.bbolt.leaf_reader import read_leaf
 from dualmode.storage.mvcc.keyvalue import key_of
@@ -202,6 +202,9 @@ class Follower:
         #: Every write up to this revision is in a sealed segment or in `_contents`.
         self._confirmed = first.last
         self._contents = Contents([], [], {})
+        #: The leases that the rows in `_contents` use, and the TTLs that later grants have replaced there.
+        self._lease_ids: set[int] = set()
+        self._former_ttls: list[FormerTtl] = []
         self._confirmed_bytes = 0
         #: They end at `_confirmed`.
         self._recent = _RecentWrites({}).after(rows)
@@ -313,6 +316,10 @@ class Follower:
         """Move the unconfirmed rows, and the marks that they reach, into the next segment. This cannot fail."""
         accepted = self._unconfirmed
         self._contents.rows.extend(accepted.rows)
+        for lease_id, ttl_seconds in ttls.items():
+            if lease_id in self._lease_ids and (former_seconds := self._contents.ttls.get(lease_id, 0)) != ttl_seconds:
+                self._former_ttls.append(FormerTtl(lease_id, self._confirmed, former_seconds))
+        self._lease_ids |= accepted.lease_ids
         self._contents.ttls.update(ttls)
         self._contents.marks.extend(self._marks.take_up_to(accepted.revision))
         self._recent = self._recent.after(accepted.rows)
@@ -334,9 +341,10 @@ class Follower:
 
     def seal(self) -> tuple[Segment, Contents]:
         """Return the next segment, which has everything that has been confirmed since the previous one."""
-        previous, contents = self._sealed, self._contents
+        previous, contents = self._sealed, self._contents._replace(former_ttls=self._former_ttls)
         self._sealed = Segment(previous.stem, previous.chain_id, previous.number + 1, previous.last, self._confirmed)
         self._contents, self._confirmed_bytes = Contents([], contents.marks[-1:], {}), 0
+        self._lease_ids, self._former_ttls = set(), []
         return self._sealed, contents
 
     def _compare(self, writes: _RecentWrites, keys: list[bytes], revision: int) -> Reading:

@@ -72,7 +72,7 @@ class ChangeSearch:
 
     def _in_runs(self, route: Route) -> Iterator[FoundChange]:
         segments = [segment for segment, _ in route.state_at(route.last).segments() if segment.last > self.reached]
-        for segment, (rows, marks, _) in zip(segments, self._past.reader.segments(segments), strict=True):
+        for segment, (rows, marks, *_) in zip(segments, self._past.reader.segments(segments), strict=True):
             for revision, events in self._revisions(rows):
                 earlier = [self._since, *(mark.time for mark in marks if mark.revision < revision)]
                 until = next((mark.time for mark in marks if mark.revision >= revision), None)

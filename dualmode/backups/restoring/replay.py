@@ -34,7 +34,7 @@ class Replay:
         for (_, after), contents in zip(needed, reader.segments(segment for segment, _ in needed), strict=True):
             start = row_name(after + 1)
             self._add_earlier([row for row in contents.rows if start <= row[0] < end])
-            for lease_id, ttl_seconds in contents.ttls.items():
+            for lease_id, ttl_seconds in contents.ttls_at(state.revision).items():
                 self.ttls.setdefault(lease_id, ttl_seconds)
             progress(f"revisions read, of {state.revision - state.entry.record.revision}", state.revision - after)
 

@@ -12,6 +12,7 @@ pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'")
 from dualmode.api import mvccpb
 from dualmode.backups.errors import BrokenChainError
 from dualmode.backups.format.segments import Segment
+from dualmode.backups.planning.points import AtRevision
 from dualmode.backups.recording.follower import Follower
 from dualmode.backups.restoring.past import Past
 from dualmode.storage.bbolt.files import open_mapped
@@ -116,8 +117,8 @@ def world(tmp_path, monkeypatch):
     return world
 
 
-def restored(world, bucket):
-    with Past(world.main, world.identity) as past, past.file(past.find(None)) as path, open_mapped(path) as mapped:
+def restored(world, bucket, point=None):
+    with Past(world.main, world.identity) as past, past.file(past.find(point)) as path, open_mapped(path) as mapped:
         return [value for _, value in mapped.bbolt.items(bucket) if value]
 
 
@@ -147,3 +148,29 @@ def test_a_key_is_restored_with_its_lease(world, monkeypatch, granted_seconds, r
     world.follow(delay_chance=0)
     (lease,) = map(decode_lease, restored(world, b"lease"))
     assert (lease.lease_id, lease.ttl_seconds) == (-5, restored_seconds)
+
+
+def test_a_restored_lease_has_the_ttl_of_that_point_although_its_id_was_granted_again_later(world, monkeypatch):
+    cluster, follower = world.clusters[0], world.jobs[0]
+
+    def put(key, lease_id, ttls):
+        monkeypatch.setattr(ModelUpstream, "granted_ttls", lambda _, ids: ttls if ids else {})
+        cluster.write(key, 1)
+        cluster.records[-1][1].lease = lease_id
+        follower.receive(0)
+        follower.confirm()
+        return AtRevision(cluster.revision)
+
+    put(b"lock", -5, {-5: 900})
+    world.follow(0, delay_chance=0)
+    expected = [  # One segment has all of these writes.
+        (put(b"other", 0, {}), 900),
+        (put(b"lock", -5, {}), 900),  # The lease ended before it was looked up.
+        (put(b"lock", -5, {-5: 30}), 30),
+        (put(b"other", 0, {}), 30),
+        (put(b"lock", -5, {-5: 5}), 5),
+        (put(b"lock", -5, {}), 5),
+    ]
+    world.follow(0, delay_chance=0)
+    found = [(point, decode_lease(*restored(world, b"lease", point)).ttl_seconds) for point, _ in expected]
+    assert found == expected

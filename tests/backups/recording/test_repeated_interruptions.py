@@ -70,5 +70,4 @@ def test_a_lease_id_that_is_granted_again_is_recorded_with_its_new_ttl(cluster, 
         cluster.records[-1][1].lease = 9
         follower.receive(0)
         follower.confirm()
-        _, (_, _, ttls) = follower.seal()
-        assert ttls == {9: ttl_seconds}
+        assert follower.seal()[1].ttls == {9: ttl_seconds}
