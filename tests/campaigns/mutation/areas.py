@@ -41,7 +41,7 @@ AREAS = {
     "key-counts": Area(
         "member/state/kv/counts.py member/kv/pinned_views.py",
         "member/state/kv/test_count*.py member/kv/test_pinned_views.py member/kv/test_cache_model.py "
-        "member/kv/test_staged_changes.py",
+        "member/kv/test_staged_changes.py member/state/kv/test_key_blocks.py",
     ),
     "leases": Area(
         "member/lease/lessor.py member/lease/expiry.py member/lease/renewals.py member/state/leases.py",

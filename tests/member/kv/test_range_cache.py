@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import tempfile
+import tracemalloc
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
@@ -65,9 +66,8 @@ class FakeStore:
     ) -> tuple[dict[bytes, bytes], int] | None:
         self.history_reads += 1
         keys = sorted(key for key, last in self.changed.items() if last > revision and contains(low, high, key))
-        return (
-            ({key: self.history[revision].get(key, b"") for key in keys}, len(keys)) if len(keys) < most_rows else None
-        )
+        found = {key: self.history[revision].get(key, b"") for key in keys}
+        return (found, len(keys)) if len(keys) < most_rows and sum(map(len, found.values())) <= most_bytes else None
 
     def has_changed_since(self, low: bytes, high: bytes | None, revision: int, most_rows: int) -> bool:
         return any(last > revision and contains(low, high, key) for key, last in self.changed.items())
@@ -410,3 +410,40 @@ def test_a_lock_queue_is_read_from_the_store_once_and_leaves_no_empty_segments(s
     assert store.keys_read == 1000
     assert len(cache._segments) <= 2
     assert cache.size_bytes == sum(segment.size_bytes for segment in cache._segments)
+
+
+@pytest.mark.parametrize("key_bytes", [127, 128, 129, 20_000])
+def test_a_cached_range_of_long_keys_is_sliced_and_updated(key_bytes: int) -> None:
+    """The length of a key takes a second byte from 128 on."""
+    store, keys = FakeStore(), [b"%0*d" % (key_bytes, number) for number in range(6)]
+    store.write(*((one, b"old") for one in keys))
+    cache = store.new_cache()
+    cache.read(b"", None)
+    store.write((keys[2], b"new"), (keys[3], None))
+    chunks, _, _ = cache.read(keys[1], keys[5])
+    kvs = pb.RangeResponse.FromString(b"".join(chunks)).kvs
+    assert [(kv.key, kv.value) for kv in kvs] == [(keys[1], b"old"), (keys[2], b"new"), (keys[4], b"old")]
+
+
+@pytest.mark.parametrize("is_historical", [False, True])
+def test_a_read_of_few_but_large_records_is_abandoned(store: FakeStore, is_historical: bool) -> None:
+    cache, revision = store.new_cache(keys_only=True, read_keys=100, response_read_bytes=50_000), store.revision
+    if is_historical:
+        store.write(*((key(number), b"") for number in range(1000)))
+        store.undo_log.forget(store.revision)
+        cache.read(b"", None)
+    with pytest.raises(ranges.ReadTooLargeError):
+        cache.read(b"", None, 0, revision)
+
+
+@pytest.mark.plain
+def test_the_size_of_a_cache_covers_the_memory_of_its_parsed_keys_and_numbers(store: FakeStore) -> None:
+    cache = store.new_cache(keys_only=True)
+    tracemalloc.start()
+    try:
+        for target in ("KEY", "VERSION", "CREATE", "MOD"):
+            cache.ranked(ranges.Ranking(pb.RangeRequest(key=b"0", range_end=b"9", limit=1, sort_target=target)))
+            held = tracemalloc.take_snapshot().filter_traces([tracemalloc.Filter(True, "*/kv/segment.py")])
+            assert sum(trace.size for trace in held.traces) <= cache.size_bytes
+    finally:
+        tracemalloc.stop()

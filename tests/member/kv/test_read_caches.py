@@ -1,10 +1,12 @@
 """The undo log is smaller while no range is cached, and older revisions are exact either way."""
 
+from contextlib import closing
 from random import Random
 
 import pytest
 
 from dualmode.api import etcdserverpb as pb
+from dualmode.member.kv.pinned_views import PAGE_KEYS
 from dualmode.member.kv.read_caches import UNDO_LOG_BYTES, ReadCaches
 
 KEYS = [b"%02d" % number for number in range(20)]
@@ -84,3 +86,19 @@ def test_only_the_cache_of_records_returns_values(store, caches):
     for cache, value in ((caches.records, b"value"), (caches.keys, b"")):
         chunks, _, _ = cache.read(b"0", b"9")
         assert [kv.value for kv in pb.RangeResponse.FromString(b"".join(chunks)).kvs] == [value]
+
+
+@pytest.mark.plain
+def test_a_later_page_that_the_undo_log_cannot_serve_needs_no_history(store, caches, monkeypatch):
+    """Its first page has pinned a view, which is much cheaper to read."""
+    keys = [b"%04d" % number for number in range(2 * PAGE_KEYS)]
+    for key in keys:
+        put(store, key, b"old")
+    revision = store.revision
+    with closing(caches.views):
+        _, _, rest = caches.records.read(b"0", b"9", PAGE_KEYS)
+        put(store, keys[PAGE_KEYS], b"new")
+        caches.past.forget(store.revision)
+        monkeypatch.setattr(type(store), "changed_since", lambda *_: pytest.fail("the history was read"))
+        chunks, _, _ = caches.records.read(rest, b"9", PAGE_KEYS, revision)
+    assert [kv.value for kv in pb.RangeResponse.FromString(b"".join(chunks)).kvs] == [b"old"] * PAGE_KEYS

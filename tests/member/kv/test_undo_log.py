@@ -1,5 +1,6 @@
 """The undo log restores every revision that it claims to have, and holds about as much as its budget allows."""
 
+import sys
 from random import Random
 
 import pytest
@@ -41,3 +42,14 @@ def test_a_full_log_neither_outgrows_its_budget_nor_dwindles(is_read, key_bytes,
         if is_read:
             assert len(log.between(b"", None, log.start)) == revision - log.start
         assert min(revision, 70) <= revision - log.start <= 110
+
+
+def test_a_value_is_freed_when_its_change_leaves_the_log():
+    log, value = UndoLog(0, 10_000), bytes(100)
+    references = sys.getrefcount(value)
+    for revision in range(1, 200):
+        log.on_change(
+            [Commit(revision, [Change(KEYS[revision % 50], b"", True, value if revision < 100 else None)] * 2)]
+        )
+        log.between(b"", None, revision)
+    assert sys.getrefcount(value) == references
