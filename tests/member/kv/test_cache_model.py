@@ -65,6 +65,8 @@ class CachedStore:
         self.store = Store(backend, head_cache_bytes=4000)
         self.caches = small_caches(self.store, rng)
         self._model, self._rng = Model(), rng
+        #: For each store, the keys that the key count metric adds to the growth.
+        self._initial_keys = {}
 
     def _draw_writes(self, most):
         """Return calls that change each key at most once, as pairs of a method's name and its arguments."""
@@ -164,6 +166,8 @@ class CachedStore:
         assert pb.RangeResponse.FromString(ranges.ranked_fields(ranked)) == expected_response(self._model, request)
 
     def check_reads(self, count):
+        counts, total = self.caches.counts, len(self._model.select(b"\0", b"\0"))
+        assert self._initial_keys.setdefault(counts.stores, total - counts.growth) + counts.growth == total
         for _ in range(count):
             keys = self._rng.sample(KEYS, 3)
             for key, kv in zip(keys, [self.store.get(keys[0]), *self.store.get_all(keys[1:])], strict=True):

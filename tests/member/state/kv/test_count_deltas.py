@@ -56,3 +56,12 @@ def test_fewer_long_keys_are_kept() -> None:
     for revision in range(1, 5001):
         deltas.add(revision, b"%01000d" % revision, 1)
     assert 500 < deltas.since(deltas.start, b"\0", None) == 5000 - deltas.start < 1200
+
+
+def test_a_revision_in_any_part_of_a_long_block_is_exact() -> None:
+    deltas, last = KeyCountDeltas(0, 10**6), (2 * LONG_BLOCK_PARTS + 2) * SHORT_BLOCK_DELTAS
+    for revision in range(1, last + 1):
+        deltas.add(revision, b"%d" % revision, 1)
+    for start in range(0, last, SHORT_BLOCK_DELTAS):
+        for revision in (start, start + 1, start + 2, start + SHORT_BLOCK_DELTAS - 1):
+            assert deltas.since(revision, b"", None) == last - revision

@@ -13,6 +13,7 @@ from dualmode.errors import RpcError
 from dualmode.member.state.kv import ranges
 from dualmode.member.state.kv.counts import CountIncompleteError, Counts
 from dualmode.storage.backend import Backend
+from dualmode.storage.mvcc.budget import ApplyBudget
 from dualmode.storage.mvcc.store import Store
 from tests.member.state.kv.counting_store import CountingStore, write
 
@@ -219,3 +220,34 @@ def test_paging_the_current_revision_needs_no_full_count_despite_writes(store: C
         write(store, delete=b"000")
         write(store, b"099")
     assert store.scans == 0
+
+
+def test_historical_counts_still_finish_when_the_cache_of_pages_is_full(store: CountingStore) -> None:
+    counts = store.counts(deltas=0, past_rows=30, pages=2)
+    for revision in range(90, 95):
+        with pytest.raises(CountIncompleteError) as caught:
+            counts.total(store, *ALL, revision)
+        while not counts.advance(caught.value):
+            pass
+        assert counts.total(store, *ALL, revision) == revision - 1
+
+
+def test_an_incremental_count_stops_at_the_end_of_its_range(store: CountingStore) -> None:
+    assert count(store.counts(step_keys=4), store, b"000", b"040") == 40
+    assert store.scanned_keys < 50
+
+
+def test_a_count_in_progress_is_told_each_time_that_its_blocks_are_lost(store: CountingStore) -> None:
+    """It could otherwise start again for ever. A large revision drops the blocks that were counted while it ran."""
+    counts = store.counts(step_keys=4)
+    for is_counted_meanwhile in (True, False, True, True):
+        before = counts.setbacks
+        store.replace_backend(store.backend)
+        assert counts.setbacks != before
+        before, staged = counts.setbacks, store.stage(ApplyBudget(keys=2))
+        staged.put(b"new", b"", 0)
+        staged.flush()
+        if is_counted_meanwhile:
+            count(counts, store, *ALL)
+        store.publish(staged, store.applied_index + 1, 1)
+        assert (counts.setbacks != before) == is_counted_meanwhile

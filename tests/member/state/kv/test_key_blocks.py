@@ -18,7 +18,7 @@ class FakeKeyScanner:
 
     def __init__(self) -> None:
         self.all: list[bytes] = []
-        self.scans = 0
+        self.scans = self.listed_keys = 0
 
     def between(self, low: bytes, high: bytes) -> list[bytes]:
         end = len(self.all) if high == FROM_KEY else bisect_left(self.all, high)
@@ -30,7 +30,8 @@ class FakeKeyScanner:
         return len(found), found[-1] + b"\0" if len(found) == limit else None
 
     def keys(self, key: bytes, range_end: bytes) -> list[bytes]:
-        return self.between(key, range_end)
+        self.listed_keys += len(found := self.between(key, range_end))
+        return found
 
 
 def key_of(number: int) -> bytes:
@@ -77,3 +78,14 @@ def test_a_repeated_count_needs_no_scan(high: bytes | None) -> None:
     for number in range(0, 90, 7):
         blocks.count(key_of(number), high, 1000)
     assert store.scans == 0
+
+
+@pytest.mark.parametrize(("most_kept", "passes"), [(1000, 1), (20, 2)])
+def test_the_keys_of_a_block_are_listed_again_only_if_too_many_were_kept(most_kept: int, passes: int) -> None:
+    store = FakeKeyScanner()
+    store.all = [key_of(number) for number in range(100)]
+    blocks = KeyBlocks(store, BLOCK_KEYS, most_kept)
+    blocks.count(b"a", None, 1000)
+    for key in store.all * 2:
+        blocks.count(key, None, 0)
+    assert store.listed_keys == passes * len(store.all)
