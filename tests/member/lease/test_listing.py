@@ -12,6 +12,7 @@ import trio
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
+from dualmode.member.lease.listing import STEP_ITEMS
 from dualmode.member.state import requests
 from dualmode.storage import view
 from dualmode.storage.backend import Backend
@@ -145,3 +146,37 @@ async def test_many_keys_are_listed_in_steps_as_of_one_moment(member: Member, us
 async def test_the_last_of_many_keys_requires_permission_too(member: Member) -> None:
     member.grant(1, *many_keys(b"a"), b"b")
     assert await member.call("alice", pb.LeaseTimeToLiveRequest(ID=1, keys=True)) == errors.PERMISSION_DENIED
+
+
+@pytest.mark.parametrize("position", [0, 1, STEP_ITEMS - 1, STEP_ITEMS, 2 * STEP_ITEMS])
+async def test_a_follower_checks_every_key_that_the_leader_lists(member: Member, position: int) -> None:
+    keys = [b"a%05d" % number for number in range(position)]
+    keys += [b"b", *(b"c%05d" % number for number in range(position, 2 * STEP_ITEMS))]
+    member.leases.lessor.demote()
+    member.leases.leader.time_to_live_result = pb.LeaseTimeToLiveResponse(ID=1, keys=keys)
+    assert await member.call("alice", pb.LeaseTimeToLiveRequest(ID=1, keys=True)) == errors.PERMISSION_DENIED
+
+
+async def test_the_lowest_key_is_listed_and_checked(member: Member) -> None:
+    member.grant(1, b"\0", b"a")
+    request = pb.LeaseTimeToLiveRequest(ID=1, keys=True)
+    assert (await member.call("root", request)).keys == [b"\0", b"a"]
+    assert await member.call("alice", request) == errors.PERMISSION_DENIED
+
+
+async def test_root_gets_all_of_many_leases(member: Member) -> None:
+    for lease_id in range(1, MANY):
+        member.leases.lessor.grant(lease_id, 60 + lease_id, 0.0)
+    response = await member.call("root", pb.LeaseLeasesRequest())
+    assert response == pb.LeaseLeasesResponse(header=response.header, leases=[{"ID": one} for one in range(1, MANY)])
+
+
+@pytest.mark.parametrize("name", ["Grant", "Revoke"])
+async def test_a_grant_or_revocation_is_proposed_only_for_a_user(member: Member, name: str) -> None:
+    member.leases.applies_immediately = False
+    method = getattr(member.leases.service, name.lower())
+    message = getattr(pb, f"Lease{name}Request")(ID=1).SerializeToString()
+    with pytest.raises(errors.USER_EMPTY):
+        method(make_call(), message)
+    method(make_call("alice"), message)
+    assert len(member.leases.proposed) == 1

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from functools import partial
 from random import Random
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -271,3 +272,40 @@ async def test_renewals_that_the_leader_postpones_are_all_answered_within_the_li
     with trio.fail_after(60):
         await leases.serve(*streams)
     assert [item for stream in streams for item in received_ttls(stream)] == [(item, 60) for item in range(1, 151)]
+
+
+@pytest.mark.parametrize("is_confirmed", [True, False])
+async def test_a_leader_that_is_behind_never_reports_a_new_lease_as_missing(autojump_clock: Any, is_confirmed) -> None:
+    """Each time, the new lease is first renewed beside a known one, which must not wait, and then alone."""
+    leases, _ = leader_with_a_slow_disk(is_confirmed)
+
+    async def apply_grant(lease_id):
+        await trio.sleep(1)
+        leases.lessor.grant(lease_id, 30, trio.current_time())
+
+    for lease_id in range(2, 2 * CONCURRENT_BATCHES):
+        leases.leader.confirm = partial(apply_grant, lease_id)
+        assert await leases.service.renew_as_leader([1, lease_id]) == [60, RETRY]
+        assert await leases.service.renew_as_leader([lease_id]) == [30]
+
+
+async def test_a_leader_without_a_quorum_soon_lets_the_follower_ask_its_successor(autojump_clock: Any) -> None:
+    leases, _ = leader_with_a_slow_disk(is_confirmed=False)
+    leases.leader.confirm_term = trio.sleep_forever
+    for lease_ids in ([1], [1, 2]):
+        with trio.fail_after(2):
+            assert set(await leases.service.renew_as_leader(lease_ids)) == {RETRY}
+
+
+async def test_each_burst_of_ttl_queries_finds_the_same_room(autojump_clock: Any) -> None:
+    """There is no leader, so each query either times out or is refused."""
+    leases, waited = LeaseHarness(is_primary=False, max_ttl_queries=4), []
+    for _ in range(3):
+        calls = [FakeCall() for _ in range(100)]
+        async with trio.open_nursery() as nursery:
+            for call in calls:
+                call.peer = SimpleNamespace(address="127.0.0.1:1")
+                leases.service.time_to_live(call, pb.LeaseTimeToLiveRequest(ID=9).SerializeToString())
+                nursery.start_soon(call.run_spawned)
+        waited.append(sum(call.error == errors.TIMEOUT for call in calls))
+    assert 4 <= min(waited) == max(waited) < 100

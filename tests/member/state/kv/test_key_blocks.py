@@ -89,3 +89,14 @@ def test_the_keys_of_a_block_are_listed_again_only_if_too_many_were_kept(most_ke
     for key in store.all * 2:
         blocks.count(key, None, 0)
     assert store.listed_keys == passes * len(store.all)
+
+
+def test_a_block_that_has_grown_is_split_instead_of_being_listed_whole() -> None:
+    store = FakeKeyScanner()
+    blocks = KeyBlocks(store, BLOCK_KEYS)
+    blocks.count(b"\0", None, 1000)
+    for number in range(300):
+        store.all.append(key_of(number))
+        blocks.add(key_of(number), 1)
+    assert blocks.count(key_of(100), key_of(200), 1000) == (100, None)
+    assert store.listed_keys <= 4 * BLOCK_KEYS
