@@ -30,7 +30,7 @@ _MOD_REVISION: Final = bytes((MOD_REVISION_TAG,))
 _VERSION: Final = bytes((VERSION_TAG,))
 _VALUE: Final = bytes((VALUE_TAG,))
 _LEASE: Final = bytes((LEASE_TAG,))
-_FIRST_VERSION: Final = _VERSION + b"\x01"
+_VERSION_1: Final = _VERSION + b"\x01"
 
 
 class KeyValueFields(NamedTuple):
@@ -64,16 +64,7 @@ def encode(key: bytes, create_revision: int, mod_revision: int, version: int, va
 
 def encode_first(key: bytes, revision_varint: bytes, value: bytes, lease: int) -> bytes:
     """Serialize version 1 of a key that is created at this revision. `key` must not be empty."""
-    parts = [
-        _KEY,
-        varint(len(key)),
-        key,
-        _CREATE_REVISION,
-        revision_varint,
-        _MOD_REVISION,
-        revision_varint,
-        _FIRST_VERSION,
-    ]
+    parts = [_KEY, varint(len(key)), key, _CREATE_REVISION, revision_varint, _MOD_REVISION, revision_varint, _VERSION_1]
     return _joined(parts, value, lease)
 
 
