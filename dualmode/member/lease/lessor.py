@@ -59,9 +59,9 @@ class Lease:
     __slots__ = (
         "epoch",
         "expiry",
-        "is_checkpoint_pending",
         "lease_id",
         "promised_expiry",
+        "proposed_checkpoint",
         "queued_for",
         "queued_in_epoch",
         "remaining_seconds",
@@ -75,8 +75,9 @@ class Lease:
         self.ttl_seconds = ttl_seconds
         #: The remaining TTL at the last checkpoint, or 0 if there is none.
         self.remaining_seconds = remaining_seconds
-        #: A checkpoint has been proposed. It will record the old remaining TTL even if the lease is renewed meanwhile.
-        self.is_checkpoint_pending = False
+        #: The number of the last checkpoint that this member has proposed and not cleared, or 0. That checkpoint will
+        #: record the old remaining TTL even if the lease is renewed meanwhile.
+        self.proposed_checkpoint = 0
         #: The expiry time, and the one that TTL queries report, which is not later. Only valid during `epoch`.
         self.expiry = self.promised_expiry = _NEVER
         self.epoch = 0
@@ -94,7 +95,7 @@ class Lease:
     @property
     def has_checkpoint(self) -> bool:
         """Whether a checkpoint, applied or proposed, would make the next leader use less than the full TTL."""
-        return self.remaining_seconds != 0 or self.is_checkpoint_pending
+        return self.remaining_seconds != 0 or self.proposed_checkpoint != 0
 
 
 class Lessor:
@@ -113,6 +114,8 @@ class Lessor:
         self._dead_expiries = 0
         #: The time of the next checkpoint of each long lease, soonest first. Only `due_checkpoints` adds a lease again.
         self._checkpoints: deque[tuple[float, Lease]] = deque()
+        #: The number of the last checkpoint that `due_checkpoints` has returned, for any lease.
+        self.last_checkpoint = 0
         #: Leases that existed at the last promotion and are not queued yet.
         self._unqueued: Iterator[int] = iter(())
         self.is_primary = False
@@ -181,7 +184,6 @@ class Lessor:
         if self.is_primary:
             self._enter_epoch(lease)  # Its expiry time would otherwise move with the checkpoint.
         lease.remaining_seconds = remaining_seconds
-        lease.is_checkpoint_pending = False
         return lease
 
     def by_expiry(self) -> list[Lease]:
@@ -314,9 +316,19 @@ class Lessor:
             self._schedule_checkpoint(lease, now)
             remaining = math.ceil(self.expiry(lease) - now)
             if 0 < remaining < lease.ttl_seconds:
-                lease.is_checkpoint_pending = True
+                self.last_checkpoint += 1
+                lease.proposed_checkpoint = self.last_checkpoint
                 found.append((lease.lease_id, remaining))
         return found
+
+    def note_cleared(self, lease_id: int, last_checkpoint: int) -> None:
+        """Record that an entry has cleared the lease's checkpoint, and was proposed after `last_checkpoint`.
+
+        A leader's proposals are applied in order or never, so only a later checkpoint can still take effect.
+        """
+        lease = self._leases.get(lease_id)
+        if lease is not None and lease.proposed_checkpoint <= last_checkpoint:
+            lease.proposed_checkpoint = 0
 
     # --- Queues ------------------------------------------------------------------------------------------------
 

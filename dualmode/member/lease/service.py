@@ -20,6 +20,7 @@ from dualmode.edge.polling import Polling
 from dualmode.errors import RpcError, copy_of
 from dualmode.member.auth.call_access import Access
 from dualmode.member.lease import listing
+from dualmode.member.lease.checkpoints import clear_checkpoints
 from dualmode.member.lease.cluster_leader import ClusterLeader
 from dualmode.member.lease.interface import Guard, Leader, NoGuard, ProposeFor
 from dualmode.member.lease.keep_alive_responses import KeepAliveResponses
@@ -32,12 +33,10 @@ from dualmode.member.lease.renewals import (
     StreamRenewals,
 )
 from dualmode.member.replica.leader_streams import LeaderStreams
-from dualmode.member.state.auth.caller import ANONYMOUS
 from dualmode.peer.renewal_batches import NOT_FOUND, RETRY
 from dualmode.peer.renewal_lane import RenewalLane
 from dualmode.rpc.calls import Kind, Method, ServerStream, UnaryCall
 from dualmode.rpc.decode import decode
-from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.rpc.reserve import Reserve
 from dualmode.rpc.step_scheduler import StepScheduler
 from dualmode.rpc.stream import StreamBase
@@ -271,7 +270,7 @@ class LeaseService:
                     knows_all = knows_all or leader.is_caught_up
                 is_current = True
                 if waits_for_log:
-                    await self._clear_checkpoints(remaining)
+                    await clear_checkpoints(lessor, self._propose, remaining, self._now())
             except RpcError:
                 pass  # the affected leases get RETRY
             finally:
@@ -292,18 +291,6 @@ class LeaseService:
     def _check_primary(self) -> None:
         if not self._lessor.is_primary:
             raise errors.NOT_LEADER
-
-    async def _clear_checkpoints(self, lease_ids: list[int]) -> None:
-        """Remove the leases' checkpoints, so that the next leader also gives a renewed lease its full TTL."""
-        request = etcdserverpb.LeaseCheckpointRequest()
-        for lease_id in dict.fromkeys(lease_ids):
-            lease = self._lessor.get(lease_id)
-            if lease is not None and lease.has_checkpoint and self._now() < self._lessor.expiry(lease):
-                request.checkpoints.add(ID=lease_id)
-        if request.checkpoints:
-            done = AwaitableReply()
-            self._propose(request.SerializeToString(), request, done, ANONYMOUS)
-            await done.result()
 
     # --- Queries -------------------------------------------------------------------------------------------------
 

@@ -188,8 +188,15 @@ class FakeLeader:
 class LeaseHarness:
     """A lease service with fake dependencies. Unless `applies_immediately` is set, proposals wait for `apply`."""
 
-    def __init__(self, *, is_primary: bool = True, applies_immediately: bool = True, **options: Any) -> None:
-        self.lessor = Lessor(2)
+    def __init__(
+        self,
+        *,
+        is_primary: bool = True,
+        applies_immediately: bool = True,
+        checkpoint_interval_seconds: float | None = None,
+        **options: Any,
+    ) -> None:
+        self.lessor = Lessor(2, checkpoint_interval_seconds)
         if is_primary:
             self.lessor.promote(trio.current_time(), 0.0)
         self.rows = FakeRows()
@@ -242,10 +249,10 @@ class LeaseHarness:
         if self.applies_immediately:
             self.apply()
 
-    def apply(self) -> None:
-        """Apply all pending proposals."""
+    def apply(self, leave: int = 0) -> None:
+        """Apply the pending proposals, except for the last `leave`."""
         applied = AppliedLeases(self.lessor, trio.current_time)
-        while self.proposed:
+        while len(self.proposed) > leave:
             kind, request, reply = self.proposed.popleft()
             try:
                 if kind == requests.LEASE_GRANT:

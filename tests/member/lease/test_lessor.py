@@ -231,6 +231,7 @@ def test_renew_returns_0_until_an_in_flight_checkpoint_is_cleared() -> None:
     assert lessor.due_checkpoints(301.0, 10) == [(1, 700)]
     assert lessor.renew(1, 302.0) == 0
     lessor.checkpoint(1, 0)  # a remaining TTL of 0 clears the checkpoint
+    lessor.note_cleared(1, lessor.last_checkpoint)
     assert lessor.renew(1, 304.0) == 1000
 
 
@@ -260,6 +261,7 @@ def test_a_lease_gets_one_checkpoint_per_interval_however_often_it_is_renewed(is
         else:
             if lease.has_checkpoint:
                 lessor.checkpoint(1, 0)
+                lessor.note_cleared(1, lessor.last_checkpoint)
             assert lessor.renew(1, now) == 600
     assert checkpoints == (0 if is_granted_again else 99)
 

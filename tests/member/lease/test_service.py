@@ -11,6 +11,7 @@ import trio.testing
 from dualmode import errors, limits
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import Code, RpcError
+from dualmode.peer.renewal_batches import RETRY
 from dualmode.rpc.local_calls import AwaitableReply
 from tests.member.lease.fakes import FakeCall, FakeStream, LeaseHarness
 
@@ -242,13 +243,39 @@ async def test_keep_alive_clears_a_checkpoint_before_responding(autojump_clock: 
     assert leases.rows.saved == {9: (1000, 0)}
 
 
+def propose_due_checkpoint(leases):
+    [(lease_id, remaining_seconds)] = leases.lessor.due_checkpoints(trio.current_time(), 10)
+    request = pb.LeaseCheckpointRequest(checkpoints=[pb.LeaseCheckpoint(ID=lease_id, remaining_TTL=remaining_seconds)])
+    leases.propose(request.SerializeToString(), request, AwaitableReply())
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+async def test_clearing_a_checkpoint_does_not_cover_a_later_one(autojump_clock, is_lost):
+    """The disk is so slow that each attempt to renew ends before its entry is applied."""
+    leases = LeaseHarness(applies_immediately=False, checkpoint_interval_seconds=300)
+    lease = leases.lessor.grant(9, 1000, trio.current_time())
+    await trio.sleep(300)
+    propose_due_checkpoint(leases)
+    await trio.sleep(295)
+    assert await leases.service.renew_as_leader([9]) == [RETRY]
+    await trio.sleep(5)
+    propose_due_checkpoint(leases)
+    leases.apply(leave=1)
+    if is_lost:
+        leases.proposed.clear()
+
+    assert await leases.service.renew_as_leader([9]) == [RETRY]
+    leases.apply()
+    assert await leases.service.renew_as_leader([9]) == [1000]
+    assert lease.span_seconds == 1000
+
+
 async def test_keep_alive_clears_an_in_flight_checkpoint(autojump_clock: Any) -> None:
     """The checkpoint has the old remaining TTL and is applied after the keep-alive, so the next leader would use it."""
-    leases = LeaseHarness(applies_immediately=False)
+    leases = LeaseHarness(applies_immediately=False, checkpoint_interval_seconds=300)
     lease = leases.lessor.grant(9, 1000, trio.current_time())
-    lease.is_checkpoint_pending = True
-    checkpoint = pb.LeaseCheckpointRequest(checkpoints=[pb.LeaseCheckpoint(ID=9, remaining_TTL=600)])
-    leases.propose(checkpoint.SerializeToString(), checkpoint, AwaitableReply())
+    await trio.sleep(400)
+    propose_due_checkpoint(leases)
 
     async def apply_soon() -> None:
         await trio.testing.wait_all_tasks_blocked()
