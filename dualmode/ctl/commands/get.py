@@ -15,12 +15,7 @@ from dualmode.ctl.commands.key_ranges import RANGE_FLAGS, interval
 from dualmode.ctl.errors import CommandError, Exit, bad_arguments
 from dualmode.ctl.invocation.session import BLOCKING_LINK, Session, command
 from dualmode.runtime.varints import varint
-from dualmode.runtime.wire_format import (
-    LENGTH_DELIMITED,
-    VARINT,
-    field_at,
-    tag_of,
-)
+from dualmode.runtime.wire_format import LENGTH_DELIMITED, VARINT, field_at, tag_of
 
 #: The request's field names in order of field number, starting at 1.
 _REQUEST_FIELDS: Final = (

@@ -7,15 +7,7 @@ from collections.abc import Iterator
 from google.protobuf.message import DecodeError
 
 from dualmode.runtime.varints import varint
-from dualmode.runtime.wire_format import (
-    FIXED32,
-    GROUP_END,
-    GROUP_START,
-    LENGTH_DELIMITED,
-    field_at,
-    split_tag,
-    tag_of,
-)
+from dualmode.runtime.wire_format import FIXED32, GROUP_END, GROUP_START, LENGTH_DELIMITED, field_at, split_tag, tag_of
 
 #: The field number, the wire type, and the content without tag or length.
 Field = tuple[int, int, bytes]

@@ -13,12 +13,7 @@ from typing import Final, TypeAlias
 from dualmode.errors import Code, RpcError, StorageError
 from dualmode.proxy.namespace.key_space import OUTSIDE, KeySpace
 from dualmode.runtime.varints import read_varint, varint
-from dualmode.runtime.wire_format import (
-    LENGTH_DELIMITED,
-    VARINT,
-    field_at,
-    split_tag,
-)
+from dualmode.runtime.wire_format import LENGTH_DELIMITED, VARINT, field_at, split_tag
 
 #: The number of fields and bytes per step, which takes at most about 0.5 ms.
 STEP_FIELDS: Final = 256

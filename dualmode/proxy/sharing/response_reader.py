@@ -33,9 +33,7 @@ from dualmode.proxy.sharing.spooled_response import STEP_BYTES, SpooledResponse,
 from dualmode.rpc.grpc.framing import PREFIX_BYTES
 from dualmode.runtime.memory_budget import Account
 from dualmode.runtime.size_classes import UNLIMITED
-from dualmode.runtime.wire_format import (
-    field_at,
-)
+from dualmode.runtime.wire_format import field_at
 
 #: The parts of the memory limit that a gathered response and a single event may take. Parsing needs several times that.
 GATHERED_DIVISOR: Final = 32

@@ -27,14 +27,7 @@ from dualmode.rpc.audit.transactions import describe_txn
 from dualmode.rpc.gateway import json_decode
 from dualmode.rpc.grpc.framing import PREFIX_BYTES, only_message
 from dualmode.runtime.varints import read_varint, varint
-from dualmode.runtime.wire_format import (
-    FIXED32,
-    FIXED64,
-    LENGTH_DELIMITED,
-    VARINT,
-    field_at,
-    split_tag,
-)
+from dualmode.runtime.wire_format import FIXED32, FIXED64, LENGTH_DELIMITED, VARINT, field_at, split_tag
 
 #: The limits on the fields, and on the levels of nested messages, that are read from a malformed message.
 _SALVAGED_FIELDS: Final = 4096

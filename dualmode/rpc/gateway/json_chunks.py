@@ -12,10 +12,7 @@ from google.protobuf.message_factory import GetMessageClass
 
 from dualmode.rpc.gateway.json_encode import encode_fields
 from dualmode.rpc.gateway.json_fields import JsonField, Shape, by_number
-from dualmode.runtime.wire_format import (
-    field_at,
-    split_tag,
-)
+from dualmode.runtime.wire_format import field_at, split_tag
 
 #: A nested message is opened if it is larger than this and itself contains messages.
 OPENED_BYTES: Final = 64 * 1024
