@@ -22,6 +22,8 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
+from tests.embed.examples import EXAMPLE, PAGES
+
 ROOT: Final = Path(__file__).parents[1]
 _BUILD: Final = ROOT / "build" / "released"
 
@@ -164,9 +166,6 @@ _MOVED_HELPERS: Final = {"_run_pytest": "run_pytest"}
 _RELEASED_PATHS: Final = ("tests", "tools", "docs", "examples", "conf", "README.md")
 _CURRENT_PATHS: Final = ("dualmode", "requirements", "pyproject.toml", "hatch_build.py", "hatch_readme.py", "LICENSE")
 _TIER_MARKER: Final = re.compile(r"^@pytest\.mark\.(slow|full)\n", re.MULTILINE)
-#: The pages whose Python blocks `test_examples.py` runs.
-_PAGES: Final = ("README.md", "docs/python.md")
-_EXAMPLE: Final = re.compile(r"^```python\n(.*?)^```", re.DOTALL | re.MULTILINE)
 _PRIVATE_IMPORT: Final = re.compile(r"^from dualmode\.[\w.]+ import [^(\n]+$", re.MULTILINE)
 
 
@@ -230,8 +229,8 @@ def fingerprints(source: str) -> dict[str, str]:
 
 def examples(root: Path) -> set[str]:
     """Return the code of the Python examples in the manual at `root`, without comments and layout."""
-    pages = [(root / page).read_text(encoding="utf-8") for page in _PAGES if (root / page).exists()]
-    return {ast.unparse(ast.parse(code)) for page in pages for code in _EXAMPLE.findall(page)}
+    pages = [(root / page).read_text(encoding="utf-8") for page in PAGES if (root / page).exists()]
+    return {ast.unparse(ast.parse(code)) for page in pages for code in EXAMPLE.findall(page)}
 
 
 def _select(release: Release, directory: Path, covered: set[str], has_projects: bool) -> list[str]:

@@ -8,6 +8,7 @@ from typing import Final
 
 ROOT: Final = Path(__file__).parents[2]
 PAGES: Final = ("README.md", "docs/python.md")
+EXAMPLE: Final = re.compile(r"^```python\n(.*?)^```", re.DOTALL | re.MULTILINE)
 
 #: A script that runs several examples in one process, so that they share imports. Its arguments are the package's
 #: location and the files. It replaces `localhost:2379` with the URL of a member.
@@ -28,7 +29,7 @@ def write_examples(directory: Path) -> tuple[list[Path], list[Path]]:
     programs, tests = [], []
     for page in PAGES:
         text = (ROOT / page).read_text(encoding="utf-8")
-        for found in re.finditer(r"^```python\n(.*?)^```", text, re.DOTALL | re.MULTILINE):
+        for found in EXAMPLE.finditer(text):
             line = text.count("\n", 0, found.start()) + 1
             is_test = re.search(r"^def test_", found[1], re.MULTILINE)
             file = directory / f"{'test_' if is_test else ''}{Path(page).stem}_{line}.py"
