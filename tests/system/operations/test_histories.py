@@ -242,7 +242,7 @@ def test_a_lost_member_can_be_replaced_with_the_logged_commands(cluster: Cluster
     cluster.members["m3"] = lost = replace(lost, flags=("--replace-lost-member",))
     cluster.launch(lost, initial)
     message = expect_fatal_error(lost, "authentication is enabled")
-    commands = re.findall(r"etcdctl (member [^;]+);", message)
+    commands = re.findall(r"`dualmode ctl (member [^`]+)`", message)
     assert len(commands) == 2
     for command in commands:
         cluster.change_membership(*command.split(), via="m1")
