@@ -87,7 +87,8 @@ class Folded(NamedTuple):
     rows: Iterator[Row]
     #: The TTL in seconds of each lease that changes after `base` have used. It is complete once `rows` has ended.
     ttls: Mapping[int, int]
-    #: Whether the leases of `base` that have no keys are kept too.
+    #: Whether the leases of `base` are kept as they are. Otherwise those without keys are dropped, and so are all
+    #: checkpoints, because changes do not record the keep-alives that clear them.
     keeps_leases: bool
     revision: int
     #: Whether `revision` is a new one, above those of the rows.
@@ -147,9 +148,11 @@ def write_folded(
 
 def _lease_rows(folded: Folded, used: set[int]) -> list[Row]:
     stored = (decode_lease(value) for _, value in folded.base.items(b"lease"))
+    if not folded.keeps_leases:
+        stored = (LeaseRow(lease.lease_id, lease.ttl_seconds) for lease in stored if lease.lease_id in used)
     leases = chain(
         (LeaseRow(lease_id, UNKNOWN_TTL_SECONDS) for lease_id in used),
-        (lease for lease in stored if folded.keeps_leases or lease.lease_id in used),
+        stored,
         (LeaseRow(lease_id, ttl) for lease_id, ttl in folded.ttls.items() if lease_id in used),
     )
     return sorted({(lease.lease_id & _UINT64).to_bytes(8, "big"): encode_lease(lease) for lease in leases}.items())

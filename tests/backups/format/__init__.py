@@ -1,0 +1,1 @@
+"""Tests of `dualmode.backups.format`."""
