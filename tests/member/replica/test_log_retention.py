@@ -13,6 +13,8 @@ from dualmode.member.directory.log_snapshot import LogSnapshot
 from dualmode.member.replica.log_compaction import LogCompactor
 from dualmode.raft import ConfState, Entry, EntryType, MemoryStorage, Snapshot, SnapshotMetadata
 
+pytestmark = pytest.mark.plain  # The compiled compactor accepts no fake store.
+
 THREE_VOTERS = ConfState(voters=(1, 2, 3))
 OPTIONS = {"snapshot_count": 100, "wal_segments_kept": 5, "snapshot_catch_up_entries": 10}
 
