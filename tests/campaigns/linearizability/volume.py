@@ -20,7 +20,6 @@ class Volume:
 
     def __init__(self, directory: Path) -> None:
         self._directory, self._image = directory, directory.with_suffix(".img")
-        directory.mkdir()
         with self._image.open("xb") as image:
             image.truncate(_SIZE_BYTES)
         subprocess.run(["mkfs.ext4", "-q", self._image], check=True)
@@ -39,8 +38,11 @@ class Volume:
         self._mount()
 
     def close(self) -> None:
-        """Unmount the file system."""
+        """Unmount the file system, and remove its directory."""
         subprocess.run(["umount", self._directory], check=True)
+        # This also unmounts it in the namespaces that other tests have created meanwhile, which would keep it in use.
+        self._directory.rmdir()
 
     def _mount(self) -> None:
+        self._directory.mkdir()
         subprocess.run(["mount", "-o", "loop", self._image, self._directory], check=True)
