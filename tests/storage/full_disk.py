@@ -11,7 +11,7 @@ from dualmode.storage.backend import Backend
 
 
 class _UnwritableEngine:
-    """An engine that can be read but not written, and learns that only from a refusal or from being polled."""
+    """An engine that can be read but not written, and learns that only from a refusal."""
 
     def __init__(self, engine: Any) -> None:
         self._engine = engine
@@ -20,8 +20,7 @@ class _UnwritableEngine:
 
     @property
     def has_recovered(self) -> bool:
-        self.can_write = False
-        return False
+        return self.can_write
 
     def write(self, batch: Any) -> None:
         batch.delete_range(b"", b"\xff")  # A refused batch is consumed, so writing it again must go wrong.
