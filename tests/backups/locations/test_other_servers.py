@@ -20,7 +20,7 @@ from tests.backups.commands import run_backup
 from tests.backups.listing import list_backups, newest_backup
 from tests.harness.processes import free_port, start_program
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("immediate_pruning")]
 
 
 @contextmanager
@@ -28,7 +28,7 @@ def running(command, log, monkeypatch, variables):
     """Run a server, with `variables` as the only provider settings: they name it and have static credentials."""
     pytest.importorskip("obstore", reason="pip install 'dualmode[object-storage]'")
     if shutil.which(command[0]) is None:
-        pytest.skip(f"needs {command[0]} on the PATH; `.ci/run` installs it")
+        pytest.skip(f"needs {command[0]} on the PATH; `.ci/run --full` installs it")
     for name in [name for name in os.environ if name.startswith(("AWS_", "AZURE_"))]:
         monkeypatch.delenv(name)
     for name, value in (variables | {"NO_PROXY": "127.0.0.1"}).items():
