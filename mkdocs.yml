@@ -37,6 +37,7 @@ nav:
           - troubleshooting.md
           - diagnosis.md
           - tls-rules.md
+          - python-problems.md
           - Recovery:
               - recover/member-down.md
               - recover/member-waiting.md
@@ -56,5 +57,5 @@ nav:
       - Set-ups: [proxy.md, patroni.md, control-plane.md, libraries.md, two-sites.md]
       - Interfaces: [configuration.md, ctl.md, api.md, json.md, python-api.md, status-page.md, metrics.md]
       - Behaviour: [security.md, limits.md, failover.md, self-repair.md, storage.md, backup-format.md, benchmarks.md]
-      - Versions: [migrating.md, differences.md, upgrading.md, repository/CHANGELOG.md]
+      - Versions: [migrating.md, differences.md, upgrading.md, older-upgrades.md, repository/CHANGELOG.md]
       - Development: [architecture.md, safety.md, testing.md, repository/CONTRIBUTING.md]

@@ -11,7 +11,7 @@ import yaml
 from tests.docs.headings import anchors
 
 ROOT = Path(__file__).parents[2]
-PAGES = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])
+PAGES = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md"), *ROOT.glob("tests/campaigns/*/README.md")])
 #: Directories that a path in the manual may be relative to.
 BASES = ("", "dualmode", "dualmode/member", "dualmode/proxy")
 

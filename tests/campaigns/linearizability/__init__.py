@@ -1,1 +1,1 @@
-"""A linearizability checker for real servers under injected faults (see docs/testing.md)."""
+"""A linearizability checker for real servers under injected faults (see README.md)."""

@@ -1,1 +1,1 @@
-"""Deterministic simulation of whole members on a simulated clock, network and disk (see docs/testing.md)."""
+"""Deterministic simulation of whole members on a simulated clock, network and disk (see README.md)."""

@@ -15,7 +15,7 @@ from tests.system.platforms.restoring import CONFIRMED, OCCASIONS, Deployment, T
 
 pytestmark = pytest.mark.timeout(1800)
 
-MANUAL = runbooks(["containers", "migrating"]) | runbooks(["upgrading"], heading_levels=3)
+MANUAL = runbooks(["containers", "migrating"]) | runbooks(["older-upgrades"], heading_levels=3)
 #: The user and the command line of 0.3.0's image.
 FORMER_IMAGE = (
     "--user dualmode --entrypoint dualmode dualmode member --data-dir=/data/member "

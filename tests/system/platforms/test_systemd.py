@@ -13,7 +13,7 @@ from tests.system.platforms.restoring import CONFIRMED, Deployment, Terminal, st
 
 pytestmark = pytest.mark.timeout(1800)
 
-MANUAL = runbooks(["systemd"]) | runbooks(["upgrading"], heading_levels=3)
+MANUAL = runbooks(["systemd"]) | runbooks(["upgrading", "older-upgrades"], heading_levels=3)
 CONFIGURATION = "/etc/dualmode/member.yml"
 BACKUPS = "/var/lib/dualmode-backup"
 CONTINUOUS = 'BACKUP_FLAGS="--continuous --upload-every=2s"'
