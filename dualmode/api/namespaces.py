@@ -6,9 +6,8 @@ from enum import IntEnum
 from threading import RLock
 from typing import Any, Final
 
-from google.protobuf.message_factory import GetMessageClass
-
 from dualmode.api.descriptors import POOL
+from dualmode.api.protobuf_versions import class_of
 
 #: With pure-Python protobuf, a thread could otherwise see a class that another thread is still building.
 _BUILD_LOCK: Final = RLock()
@@ -37,7 +36,7 @@ class Namespace:
         except KeyError:
             raise AttributeError(f"{self._package} has no {name}") from None
         with _BUILD_LOCK:
-            message_class = GetMessageClass(descriptor)
+            message_class = class_of(descriptor)
         setattr(self, name, message_class)
         return message_class
 

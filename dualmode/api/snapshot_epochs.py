@@ -9,9 +9,8 @@ from __future__ import annotations
 import re
 from typing import Final, NamedTuple
 
-from google.protobuf.unknown_fields import UnknownFieldSet
-
 from dualmode.api import etcdserverpb
+from dualmode.api.protobuf_versions import unknown_fields_of
 from dualmode.runtime.varints import varint
 
 _FIELD: Final = 1000
@@ -44,7 +43,7 @@ NO_EPOCHS: Final = SnapshotEpochs()
 
 def epochs_in(response: etcdserverpb.SnapshotResponse | etcdserverpb.StatusResponse) -> SnapshotEpochs:
     """Return the epochs that `response` carries."""
-    unknown = UnknownFieldSet(response)
+    unknown = unknown_fields_of(response)
     for field in (unknown[position] for position in range(len(unknown))):
         if field.field_number == _FIELD and isinstance(field.data, bytes) and (match := _FORMAT.fullmatch(field.data)):
             return SnapshotEpochs(tuple(match[2].decode().split()), int(match[1]))

@@ -8,11 +8,10 @@ from functools import cache
 from typing import Any, Final
 
 from google.protobuf.message import DecodeError
-from google.protobuf.unknown_fields import UnknownFieldSet
 
 from dualmode.api import authpb, etcdserverpb
-from dualmode.api.fields import is_repeated
 from dualmode.api.name_text import name_text
+from dualmode.api.protobuf_versions import is_repeated, unknown_fields_of
 from dualmode.errors import TOO_MANY_OPERATIONS, Code, RpcError
 
 _SHORT_BYTES: Final = 16 * 1024
@@ -75,7 +74,7 @@ def _check_types(message: Any, elements_left: int) -> int:
 
     Return how many of `elements_left` remain.
     """
-    unknown: Any = UnknownFieldSet(message)
+    unknown: Any = unknown_fields_of(message)
     for field in unknown:
         known = message.DESCRIPTOR.fields_by_number.get(field.field_number)
         if known is not None:

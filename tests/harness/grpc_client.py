@@ -16,10 +16,10 @@ os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")  # tests start child proc
 os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
 
 import grpc
-from google.protobuf.message_factory import GetMessageClass
 
 from dualmode.api import authpb, etcdserverpb
 from dualmode.api.descriptors import POOL
+from dualmode.api.protobuf_versions import class_of
 from tests.harness.servers import Certificates, Server
 
 _CONCURRENT_PUTS: Final = 100
@@ -148,7 +148,7 @@ class Client:
         if method not in self._stubs:
             name = _FULL_NAMES.get(method, method)
             descriptor = POOL.FindMethodByName(name.replace("/", "."))
-            request, response = GetMessageClass(descriptor.input_type), GetMessageClass(descriptor.output_type)
+            request, response = class_of(descriptor.input_type), class_of(descriptor.output_type)
             make = self.channel.stream_stream if descriptor.server_streaming else self.channel.unary_unary
             self._stubs[method] = request, make(f"/{name}", request.SerializeToString, response.FromString)
         return self._stubs[method]

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from dualmode.api import authpb, etcdserverpb, mvccpb, v3electionpb
 from dualmode.api import etcdserverpb as pb
-from dualmode.api.fields import is_repeated
+from dualmode.api.protobuf_versions import is_repeated
 from dualmode.errors import Code, RpcError
 from dualmode.rpc.gateway.json_decode import decode
 from dualmode.rpc.gateway.json_encode import encode

@@ -9,7 +9,7 @@ from typing import Any, Final
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
-from dualmode.api.fields import is_repeated
+from dualmode.api.protobuf_versions import is_repeated
 
 #: Characters that Go escapes by default, to make JSON safe inside HTML.
 _JSON_ESCAPES: Final = {

@@ -10,10 +10,10 @@ from typing import Any, Final
 
 import trio
 from google.protobuf.message import DecodeError
-from google.protobuf.message_factory import GetMessageClass
 
 from dualmode.api import etcdserverpb, v3electionpb
 from dualmode.api.descriptors import POOL
+from dualmode.api.protobuf_versions import class_of
 from dualmode.client.status import CallError
 from dualmode.client.upstream.calls import ClientStream
 from dualmode.edge.mux import MuxBuilder
@@ -78,7 +78,7 @@ class NamespaceService:
         service, _, name = full_name.rpartition("/")
         found: Any = POOL.FindServiceByName(service).methods_by_name[name]
         kind = _KINDS[found.client_streaming, found.server_streaming]
-        request, response = GetMessageClass(found.input_type), GetMessageClass(found.output_type)
+        request, response = class_of(found.input_type), class_of(found.output_type)
         if full_name in REFUSED:
             return Method(service, name, kind, request, response, _refusing(REFUSED[full_name], kind))
         forwarded = self._forwarded(full_name, request, response)

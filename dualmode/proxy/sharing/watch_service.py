@@ -10,10 +10,10 @@ from contextlib import suppress
 from typing import Final, Protocol
 
 import trio
-from google.protobuf.unknown_fields import UnknownFieldSet
 
 from dualmode import limits
 from dualmode.api import etcdserverpb
+from dualmode.api.protobuf_versions import unknown_fields_of
 from dualmode.client.upstream.connection import UpstreamConnection
 from dualmode.errors import INVALID_AUTH_TOKEN, Code, RpcError
 from dualmode.proxy.endpoints.failover import Upstreams
@@ -233,7 +233,7 @@ class SharedWatchService:
             self._make_private(shared)  # new clients share a new stream
         # Each of a client's watches needs its own upstream watch again after a pause.
         is_crowded = shared.watches.upstream_watches + len(client.watches) >= PROXY_SHARED_WATCHES
-        if is_crowded or request.ByteSize() > SHARED_REQUEST_BYTES or len(UnknownFieldSet(request)):
+        if is_crowded or request.ByteSize() > SHARED_REQUEST_BYTES or len(unknown_fields_of(request)):
             if not shared.watches.has_one_client:
                 await attachment.until_movable(client)
             self._isolate(client)

@@ -16,10 +16,10 @@ from functools import cache
 from typing import Any, Final
 
 from google.protobuf.message import DecodeError
-from google.protobuf.message_factory import GetMessageClass
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.api.descriptors import POOL
+from dualmode.api.protobuf_versions import class_of
 from dualmode.errors import CODE_NAMES, Code
 from dualmode.rpc.grpc.framing import PREFIX_BYTES, unframed
 
@@ -73,7 +73,7 @@ def describe_method(method: str) -> MethodShape:
     descriptor = POOL.FindMethodByName(method.replace("/", "."))
     has_header = "header" in descriptor.output_type.fields_by_name
     return MethodShape(
-        GetMessageClass(descriptor.input_type), descriptor.client_streaming, descriptor.server_streaming, has_header
+        class_of(descriptor.input_type), descriptor.client_streaming, descriptor.server_streaming, has_header
     )
 
 

@@ -8,8 +8,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from google.protobuf.message_factory import GetMessageClass
-
+from dualmode.api.protobuf_versions import class_of
 from dualmode.rpc.gateway.json_encode import encode_fields
 from dualmode.rpc.gateway.json_fields import JsonField, Shape, by_number
 from dualmode.runtime.wire_format import field_at, split_tag
@@ -96,7 +95,7 @@ class JsonChunks:
         return field.shape is Shape.MESSAGE and any(map(_is_message, by_number(field.message).values()))
 
     def _write(self, message: _Open, fields: bytes) -> None:
-        for prefix, is_repeated, text in encode_fields(GetMessageClass(message.descriptor).FromString(fields)):
+        for prefix, is_repeated, text in encode_fields(class_of(message.descriptor).FromString(fields)):
             self._write_field(message, prefix, is_repeated, text)
 
     def _write_field(self, message: _Open, prefix: str, is_repeated: bool, text: str) -> None:

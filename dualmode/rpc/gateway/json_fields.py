@@ -12,7 +12,7 @@ from typing import Any
 
 from google.protobuf.descriptor import FieldDescriptor
 
-from dualmode.api.fields import is_repeated
+from dualmode.api.protobuf_versions import is_repeated
 from dualmode.runtime.frozen import frozen
 
 

@@ -13,10 +13,10 @@ from typing import Any, Final
 
 import grpc
 from google.protobuf.json_format import MessageToDict, ParseDict
-from google.protobuf.message_factory import GetMessageClass
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.api.descriptors import POOL
+from dualmode.api.protobuf_versions import class_of
 from tests.campaigns.comparison.bridge import Bridge
 from tests.campaigns.comparison.outcomes import CallError, Outcome
 from tests.campaigns.comparison.timeouts import Watchdog
@@ -56,7 +56,7 @@ Receive = Callable[[], Awaitable[Any]]
 def _messages(method: str) -> tuple[Any, Any]:
     """Return the request and response classes of a method."""
     descriptor = POOL.FindMethodByName(f"{_METHODS[method][0]}.{method}")
-    return GetMessageClass(descriptor.input_type), GetMessageClass(descriptor.output_type)
+    return class_of(descriptor.input_type), class_of(descriptor.output_type)
 
 
 @dataclass(frozen=True)

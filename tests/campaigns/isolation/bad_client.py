@@ -16,11 +16,11 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from google.protobuf.json_format import MessageToJson
-from google.protobuf.message_factory import GetMessageClass
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.api.descriptors import POOL
 from dualmode.api.methods import METHODS, ROWS, Row
+from dualmode.api.protobuf_versions import class_of
 from dualmode.rpc.grpc.framing import frame, prefix
 from dualmode.runtime.varints import varint
 from tests.campaigns.isolation.links import INITIAL_WINDOW_SIZE, Http2Link, dial
@@ -56,7 +56,7 @@ def _request(row: Row) -> Any:
     known = {"key": _KEY, "TTL": 5, "create_request": {"key": _KEY}, "success": [{"request_put": {"key": _KEY}}]}
     if row.name.startswith("v3"):
         known["name"] = PREFIX + b"lock"
-    return GetMessageClass(descriptor)(**{name: known[name] for name in known if name in descriptor.fields_by_name})
+    return class_of(descriptor)(**{name: known[name] for name in known if name in descriptor.fields_by_name})
 
 
 def _nested_txn(depth: int, width: int) -> bytes:

@@ -7,12 +7,12 @@ from typing import Any, Final
 
 import pytest
 from google.protobuf.descriptor import FieldDescriptor
-from google.protobuf.message_factory import GetMessageClass
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.api import mvccpb, v3electionpb
 from dualmode.api.descriptors import POOL
 from dualmode.api.methods import ROWS, Keys
+from dualmode.api.protobuf_versions import class_of
 from dualmode.errors import RpcError
 from dualmode.proxy.namespace.key_space import OUTSIDE, KeySpace
 from dualmode.proxy.namespace.rewriting import REFUSED, REWRITTEN, WITHOUT_KEYS
@@ -116,7 +116,7 @@ def test_rewritten_methods_have_keys(name: str) -> None:
     [(name, path) for name in sorted(REWRITTEN) for path in key_paths(METHODS[name].input_type)],
 )
 def test_a_key_in_a_request_gets_the_prefix(name: str, path: Path) -> None:
-    request = GetMessageClass(METHODS[name].input_type)()
+    request = class_of(METHODS[name].input_type)()
     set_field(request, path, b"k")
     REWRITTEN[name].request(SPACE, request)
     assert get_field(request, path) == PREFIX + b"k"
@@ -127,7 +127,7 @@ def test_a_key_in_a_request_gets_the_prefix(name: str, path: Path) -> None:
     [(name, path) for name in sorted(REWRITTEN) for path in key_paths(METHODS[name].output_type)],
 )
 def test_a_key_in_a_response_loses_the_prefix(name: str, path: Path) -> None:
-    response = GetMessageClass(METHODS[name].output_type)()
+    response = class_of(METHODS[name].output_type)()
     set_field(response, path, PREFIX + b"k")
     REWRITTEN[name].response(SPACE, response)
     assert get_field(response, path) == b"k"
@@ -138,7 +138,7 @@ def test_a_key_in_a_response_loses_the_prefix(name: str, path: Path) -> None:
     [(name, path) for name in sorted(REWRITTEN) for path in key_paths(METHODS[name].output_type)],
 )
 def test_a_response_key_outside_the_namespace_is_omitted_or_refused(name: str, path: Path) -> None:
-    response = GetMessageClass(METHODS[name].output_type)()
+    response = class_of(METHODS[name].output_type)()
     set_field(response, path, b"foreign")
     if name in ("etcdserverpb.Lease/LeaseTimeToLive", "etcdserverpb.Auth/RoleGet"):
         REWRITTEN[name].response(SPACE, response)

@@ -17,10 +17,10 @@ import grpc
 import httpx
 import pytest
 from google.protobuf.json_format import MessageToDict, ParseDict
-from google.protobuf.message_factory import GetMessageClass
 
 from dualmode.api.descriptors import POOL
 from dualmode.api.methods import METHODS
+from dualmode.api.protobuf_versions import class_of
 from tests.harness.cluster import ROOT_PASSWORD, TIMEOUT_SECONDS, Cluster
 from tests.harness.json_client import b64
 from tests.harness.secure_cluster import secure_cluster
@@ -108,7 +108,7 @@ class Session:
 
     def _over_grpc(self, method: str, request: Message) -> Any:
         descriptor = POOL.FindMethodByName(method.replace("/", "."))
-        message = ParseDict(request, GetMessageClass(descriptor.input_type)())
+        message = ParseDict(request, class_of(descriptor.input_type)())
         fields = {described.name: value for described, value in message.ListFields()}
         self._client.token = self.token
         with ExitStack() as stack:

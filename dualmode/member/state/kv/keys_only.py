@@ -18,7 +18,8 @@ def _records() -> Any:
     It is built on first use, because the imports add about 1% to the start-up time.
     """
     from google.protobuf import descriptor_pb2, descriptor_pool
-    from google.protobuf.message_factory import GetMessageClass
+
+    from dualmode.api.protobuf_versions import class_of
 
     file = descriptor_pb2.FileDescriptorProto(name="dualmode/keys_only.proto", package="dualmode", syntax="proto3")
     record = file.message_type.add(name="Record")
@@ -32,7 +33,7 @@ def _records() -> Any:
     )
     pool = descriptor_pool.DescriptorPool()
     pool.Add(file)
-    return GetMessageClass(pool.FindMessageTypeByName("dualmode.Records"))
+    return class_of(pool.FindMessageTypeByName("dualmode.Records"))
 
 
 def without_values(fields: Iterable[bytes]) -> bytes:
