@@ -3,25 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing, suppress
-from dataclasses import dataclass
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
-import trio
 from google.protobuf.message import DecodeError
 
 from dualmode.api import etcdserverpb, v3electionpb
-from dualmode.api.descriptors import POOL
-from dualmode.api.protobuf_versions import class_of
-from dualmode.client.status import CallError
-from dualmode.client.upstream.calls import ClientStream
 from dualmode.edge.mux import MuxBuilder
 from dualmode.errors import Code, FixedError, RpcError
 from dualmode.http.routing import Route
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.forwarding.buffered_body import check_operations, most_operations
-from dualmode.proxy.forwarding.grpc_messages import GatheredResponse, MessageForward
+from dualmode.proxy.forwarding.grpc_messages import MessageForward
+from dualmode.proxy.forwarding.grpc_methods import ForwardedMethod, signature_of
 from dualmode.proxy.member_pages import WITHOUT_KEYS as PAGES_WITHOUT_KEYS
 from dualmode.proxy.member_pages import add_member_pages
 from dualmode.proxy.namespace import large_responses, rewriting
@@ -35,15 +30,7 @@ from dualmode.rpc.departed_clients import DepartedClients, waits_for_lock
 from dualmode.rpc.gateway.json_paths import ALIASES, PREFIX
 from dualmode.rpc.gateway.routes import JsonNotFoundRoute, json_routes
 from dualmode.rpc.grpc.routes import UnknownMethodRoute, grpc_routes
-from dualmode.rpc.large_response import LARGE_MESSAGE_BYTES
 from dualmode.rpc.method_table import MethodTable, Shared
-
-_KINDS: Final = {
-    (False, False): Kind.UNARY,
-    (False, True): Kind.SERVER_STREAM,
-    (True, False): Kind.CLIENT_STREAM,
-    (True, True): Kind.BIDI,
-}
 
 #: The methods whose responses may be large.
 _LARGE: Final[dict[str, Shape]] = {
@@ -75,84 +62,29 @@ class NamespaceService:
             yield self._method(name)
 
     def _method(self, full_name: str) -> Method:
-        service, _, name = full_name.rpartition("/")
-        found: Any = POOL.FindServiceByName(service).methods_by_name[name]
-        kind = _KINDS[found.client_streaming, found.server_streaming]
-        request, response = class_of(found.input_type), class_of(found.output_type)
+        kind, request, response = signature_of(full_name)
         if full_name in REFUSED:
+            service, _, name = full_name.rpartition("/")
             return Method(service, name, kind, request, response, _refusing(REFUSED[full_name], kind))
-        forwarded = self._forwarded(full_name, request, response)
-        handler = forwarded.unary if kind is Kind.UNARY else forwarded.stream
-        return Method(service, name, kind, request, response, handler)
+        return self._forwarded(full_name, request, response).method()
 
-    def _forwarded(self, full_name: str, request: Any, response: Any) -> _Forwarded:
+    def _forwarded(self, full_name: str, request: Any, response: Any) -> ForwardedMethod:
         path = f"/{full_name}".encode()
         rule = REWRITTEN.get(full_name)
         if rule is None:
-            return _Forwarded(self._forward, path, _unchanged, _unchanged)
+            return ForwardedMethod(self._forward, path)
         inward = _rewriter(self._space, rule.request, partial(self._decode_request, request))
         outward = _rewriter(self._space, rule.response, lambda data: _decode_response(response, data))
         shape = _LARGE.get(full_name)
         large = None if shape is None else partial(PrefixedResponse, self._space, shape)
         departed_clients = self._departed_clients if waits_for_lock(path) else None
-        return _Forwarded(self._forward, path, inward, outward, large, departed_clients)
+        return ForwardedMethod(self._forward, path, inward, outward, large, departed_clients)
 
     def _decode_request(self, message_class: Any, data: bytes) -> Any:
         if message_class is etcdserverpb.TxnRequest:
             with suppress(DecodeError):  # `decode` reports it
                 check_operations(message_class.FromString(data), self._limit_bytes)
         return decode(message_class, data)
-
-
-@dataclass(frozen=True, slots=True)
-class _Forwarded:
-    """The handler of one forwarded method. `inward` rewrites requests and `outward` rewrites responses."""
-
-    forward: MessageForward
-    path: bytes
-    inward: Pass
-    outward: Pass
-    #: Replaces `outward` for large responses; None if the method has none.
-    large: Callable[[bytes | bytearray], PrefixedResponse] | None = None
-    #: Set for methods that wait for a lock or for leadership.
-    departed_clients: DepartedClients | None = None
-
-    def unary(self, call: UnaryCall, message: bytes) -> None:
-        """Forward a unary call."""
-        request = self.inward(message)
-        if self.departed_clients is None:
-            call.spawn(self._respond, call, request)
-        else:
-            call.spawn(self.departed_clients.while_awaited, lambda: call.is_awaited, self._respond, call, request)
-
-    async def _respond(self, call: UnaryCall, message: bytes) -> None:
-        with closing(GatheredResponse(call)) as gathered:
-            response = await self.forward.unary(self.path, call.metadata, message, gathered)
-            if self.large is None or len(response) < LARGE_MESSAGE_BYTES:
-                call.reply(self.outward(bytes(response)))
-                return
-            large = self.large(response)
-            for _ in large.measure():
-                await trio.lowlevel.checkpoint()
-            await call.reply_large(large.size_bytes, large.chunks(), trio.lowlevel.checkpoint)
-
-    async def stream(self, stream: ServerStream) -> None:
-        """Forward a streaming call until the member ends it or the client leaves."""
-        with await self.forward.stream(self.path, stream.metadata) as member:
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._pass_requests, stream, member)
-                async for message in member:
-                    await stream.send(self.outward(message))
-                nursery.cancel_scope.cancel()
-
-    async def _pass_requests(self, stream: ServerStream, member: ClientStream) -> None:
-        while (message := await stream.receive()) is not None:
-            request = self.inward(message)
-            try:
-                await member.send(request)
-            except CallError:
-                return  # the task that reads the responses gets the same error
-        await member.close_send()
 
 
 class NamespacedWatches:
@@ -175,10 +107,6 @@ def observe_rewriters(space: KeySpace) -> tuple[Pass, Pass]:
         _rewriter(space, rule.request, partial(decode, v3electionpb.LeaderRequest)),
         _rewriter(space, rule.response, partial(_decode_response, v3electionpb.LeaderResponse)),
     )
-
-
-def _unchanged(message: bytes) -> bytes:
-    return message
 
 
 def _rewriter(space: KeySpace, rewrite: Rewrite, parse: Callable[[bytes], Any]) -> Pass:

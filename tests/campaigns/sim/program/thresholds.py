@@ -32,7 +32,7 @@ THRESHOLDS: Final[dict[str, dict[str, tuple[int, ...]]]] = {
     "proxy.forwarding.grpc_streamed_call": {"UNSENT_BYTES": _BYTES},
     "proxy.forwarding.http_exchange": {"UNSENT_BYTES": _BYTES},
     "proxy.namespace.large_responses": {"STEP_FIELDS": (1, 4), "STEP_BYTES": _BYTES},
-    "proxy.namespace.service": {"LARGE_MESSAGE_BYTES": (1, 200, 1000)},
+    "proxy.forwarding.grpc_methods": {"LARGE_MESSAGE_BYTES": (1, 200, 1000)},
     "proxy.sharing.keep_alive_service": {"QUEUED_REQUESTS": _REQUESTS},
     "proxy.sharing.resumable_call": {"QUEUED_REQUESTS": _REQUESTS, "UNSENT_BYTES": _BYTES},
     "proxy.sharing.upstream_stream": {"QUEUED_REQUESTS": _REQUESTS},
