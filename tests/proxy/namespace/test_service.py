@@ -17,7 +17,7 @@ from dualmode.api import v3lockpb
 from dualmode.edge.mux import MuxBuilder, text_route
 from dualmode.http.interface import ErrorCode, RequestHead
 from dualmode.http.routing import Mux, PeerIdentity
-from dualmode.proxy.namespace import service
+from dualmode.proxy.forwarding import grpc_methods
 from dualmode.proxy.namespace.key_space import KeySpace
 from dualmode.proxy.namespace.large_responses import STEP_FIELDS
 from dualmode.proxy.namespace.service import NamespaceRoutes
@@ -142,7 +142,7 @@ async def test_a_json_call_gets_the_prefix_and_its_response_loses_it() -> None:
 
 async def test_a_large_response_is_sent_incrementally(monkeypatch: pytest.MonkeyPatch) -> None:
     """Other tasks keep running while it is sent, over both gRPC and JSON."""
-    monkeypatch.setattr(service, "LARGE_MESSAGE_BYTES", 10_000)
+    monkeypatch.setattr(grpc_methods, "LARGE_MESSAGE_BYTES", 10_000)
     keys = [b"%06d" % number for number in range(10 * STEP_FIELDS)]
     async with namespaced_proxy() as proxy:
         over_grpc = await proxy.grpc("/etcdserverpb.KV/Range", pb.RangeRequest(key=b"0", range_end=b"1"))
