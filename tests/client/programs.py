@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from collections.abc import AsyncIterator, Callable, Coroutine
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
 from typing import Any
@@ -50,24 +49,6 @@ on_every_driver = pytest.mark.parametrize("run", [on_asyncio, on_trio, blocking]
 on_every_loop = pytest.mark.parametrize(
     "run", [lambda program: asyncio.run(program()), trio.run], ids=["asyncio", "trio"]
 )
-
-
-async def sleep(seconds: float) -> None:
-    """Sleep on whichever driver is running."""
-    if trio.lowlevel.in_trio_run():
-        await trio.sleep(seconds)
-    elif asyncio._get_running_loop() is not None:
-        await asyncio.sleep(seconds)
-    else:
-        time.sleep(seconds)  # noqa: ASYNC251
-
-
-async def until(is_true: Callable[[], object], timeout_seconds: float = 60, interval_seconds: float = 0.02) -> None:
-    """Poll a condition, which may be a coroutine function, until it is true."""
-    deadline = time.monotonic() + timeout_seconds
-    while not (await result if isinstance(result := is_true(), Awaitable) else result):
-        assert time.monotonic() < deadline, "the condition did not become true"
-        await sleep(interval_seconds)
 
 
 async def run_concurrently(*programs: Program) -> None:

@@ -26,7 +26,8 @@ from dualmode.rpc.grpc.framing import frame
 from tests.client.channel import Channel, open_channel
 from tests.edge import certificates
 from tests.edge.fakes import BufferedRoute, EchoSink, RecordingSink, StreamedRoute
-from tests.edge.peers import serving, until
+from tests.edge.peers import serving
+from tests.harness.waiting import until
 
 HEAD = Fields((b":status", b"200"), (b"content-type", b"application/grpc"))
 OK_TRAILERS = Fields((b"grpc-status", b"0"))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import ssl
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from typing import Any
@@ -49,12 +49,6 @@ async def serving(
             finally:
                 if close:
                     await server.close(drain_seconds=0)
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    """Let other tasks run until `condition` is true. The test's own timeout limits the wait."""
-    while not condition():  # noqa: ASYNC110 - what is waited for is the code under test, it sets no event
-        await trio.sleep(0.001)
 
 
 async def dial(address: str) -> trio.SocketStream:

@@ -18,7 +18,8 @@ from dualmode.http.native import ServerConnection
 from dualmode.http.routing import Link
 from tests.edge.certificates import Certificates
 from tests.edge.fakes import OK, BufferedRoute
-from tests.edge.peers import H2Peer, dial, dial_tls, read_all, serving, until
+from tests.edge.peers import H2Peer, dial, dial_tls, read_all, serving
+from tests.harness.waiting import until
 from tests.http import wire
 
 REQUESTS = 1000

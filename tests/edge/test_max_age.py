@@ -10,7 +10,8 @@ from dualmode.edge.mux import MuxBuilder
 from dualmode.edge.options import ServerOptions
 from dualmode.edge.server import TICKS_PER_ROUND, Server
 from tests.edge.fakes import StreamedRoute, echo
-from tests.edge.peers import H2Peer, dial, read_all, serving, until
+from tests.edge.peers import H2Peer, dial, read_all, serving
+from tests.harness.waiting import until
 
 MUX = MuxBuilder().path(b"/echo", StreamedRoute(echo)).build()
 

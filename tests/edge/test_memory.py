@@ -11,7 +11,8 @@ from dualmode.runtime.memory_budget import STALL_SECONDS, Account
 from tests.budgets import is_unused, small_budget
 from tests.edge import peers
 from tests.edge.fakes import OK, BufferedRoute, RecordingSink, StreamedRoute, mux_with
-from tests.edge.peers import H2Peer, dial, read_all, serving, until
+from tests.edge.peers import H2Peer, dial, read_all, serving
+from tests.harness.waiting import until
 
 EVENT = bytes(range(256)) * 1000
 

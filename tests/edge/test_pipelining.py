@@ -18,7 +18,8 @@ from dualmode.http.h1 import Http1ServerConnection
 from dualmode.http.interface import RequestHead
 from dualmode.http.routing import Link
 from tests.edge.fakes import OK, BufferedRoute
-from tests.edge.peers import dial, serving, until
+from tests.edge.peers import dial, serving
+from tests.harness.waiting import until
 
 REQUEST = b"GET / HTTP/1.1\r\nhost: localhost\r\n\r\n"
 MAX_HEAD_BYTES = 256

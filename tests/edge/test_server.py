@@ -32,7 +32,8 @@ from dualmode.http.routing import Link, Sink
 from tests.edge import peers
 from tests.edge.certificates import Certificates, context_trusting
 from tests.edge.fakes import OK, BufferedRoute, RecordingSink, StreamedRoute, describe_request, mux_with
-from tests.edge.peers import H2Peer, dial, dial_tls, get, read_all, serving, until
+from tests.edge.peers import H2Peer, dial, dial_tls, get, read_all, serving
+from tests.harness.waiting import until
 
 
 @pytest.fixture(params=ENGINES, autouse=True)

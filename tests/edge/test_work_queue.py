@@ -18,7 +18,8 @@ from dualmode.edge.tls import ServerTls, TlsOptions
 from dualmode.edge.tls.session import TlsSession
 from dualmode.edge.work_queue import WorkQueue
 from tests.edge.certificates import Certificates
-from tests.edge.peers import dial_tls, get, serving, until
+from tests.edge.peers import dial_tls, get, serving
+from tests.harness.waiting import until
 
 
 def two_steps_per_slice() -> WorkQueue:

@@ -11,7 +11,6 @@ import json
 import os
 import signal
 import subprocess
-import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property, partial
@@ -27,6 +26,7 @@ from dualmode.embed.relays import Relays
 from tests.harness.grpc_client import Client
 from tests.harness.processes import ServerProcess, environment, free_port, is_http_ok
 from tests.harness.servers import DEBIAN_ETCD, DUALMODE, ETCD, ETCDCTL, Certificates, Server, make_proxy
+from tests.harness.waiting import eventually
 
 PROGRAMS: dict[str, tuple[str, ...]] = {
     "dualmode": (*DUALMODE, "member"),
@@ -38,18 +38,6 @@ ROOT_PASSWORD = "root-password"
 
 #: A key of `PROGRAMS`, the path of an executable, or the start of a command line.
 Program = str | tuple[str, ...]
-
-
-def eventually(condition: Callable[[], Any], description: str, timeout_seconds: float = TIMEOUT_SECONDS) -> Any:
-    """Poll `condition` until its result is true, and return that result. Raises AssertionError after the timeout."""
-    deadline = time.monotonic() + timeout_seconds
-    while True:
-        result = condition()
-        if result:
-            return result
-        if time.monotonic() > deadline:
-            raise AssertionError(f"not within {timeout_seconds:g} s: {description}")
-        time.sleep(0.05)
 
 
 @dataclass

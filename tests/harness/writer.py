@@ -17,9 +17,9 @@ from typing import Any, Final
 
 import grpc
 
-from tests.harness.cluster import eventually
 from tests.harness.grpc_client import Client
 from tests.harness.ledger import Ledger
+from tests.harness.waiting import eventually
 
 #: The range of all keys that writers use.
 PREFIX: Final = b"writes/"

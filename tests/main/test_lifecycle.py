@@ -17,7 +17,7 @@ import trio
 from dualmode import lifecycle
 from dualmode.errors import StartError, StorageError
 from dualmode.runtime import reloading
-from tests.edge.peers import until
+from tests.harness.waiting import until
 
 Ready = Callable[[], None]
 

@@ -27,7 +27,7 @@ from dualmode.rpc.gateway.routes import json_routes
 from dualmode.rpc.grpc.framing import frame
 from dualmode.rpc.grpc.routes import grpc_routes
 from dualmode.rpc.method_table import MethodTable
-from tests.member.cluster.group import until
+from tests.harness.waiting import until
 from tests.member.harness import QUICK_DISK, running_member, submit
 from tests.storage.wal.disk import FaultyDisk, no_space_error
 

@@ -28,6 +28,7 @@ from dualmode.peer.renewal_batches import NOT_FOUND, RETRY
 from dualmode.peer.routes import peer_mux
 from dualmode.peer.transport import PeerTransport
 from dualmode.raft import ConfState, Message, MessageType, Snapshot, SnapshotMetadata
+from tests.harness.waiting import until
 
 CLUSTER = 0xC1
 #: The IDs of two members.
@@ -185,13 +186,6 @@ def add_as_peers(*nodes: PeerNode) -> None:
     for node in nodes:
         for other in nodes:
             node.transport.add_peer(other.transport.identity.member_id, (other.url,))
-
-
-async def until(condition: Callable[[], object]) -> None:
-    """Wait until `condition` holds."""
-    with trio.fail_after(15):
-        while not condition():  # noqa: ASYNC110  # the code under test sets no event
-            await trio.sleep(0.005)
 
 
 def open_streams(node: PeerNode, other: int) -> set[str]:

@@ -22,6 +22,7 @@ from dualmode.peer.responses import has_data_dir_conflict
 from dualmode.peer.transport import PEER_REMOTES
 from dualmode.raft import Entry, EntryType, Message, MessageType
 from tests.edge.certificates import Certificates, make
+from tests.harness.waiting import until
 from tests.peer.fakes import (
     A,
     B,
@@ -31,7 +32,6 @@ from tests.peer.fakes import (
     open_streams,
     running_peer,
     snapshot_message,
-    until,
     wait_until_connected,
 )
 

@@ -18,7 +18,8 @@ from dualmode.peer.interface import MemberIdentity
 from dualmode.peer.refusals import RefusedRequests
 from dualmode.peer.routes import PeerEndpoints
 from dualmode.runtime.conditions import Conditions
-from tests.peer.fakes import A, B, PeerNode, add_as_peers, running_peer, until, wait_until_connected
+from tests.harness.waiting import until
+from tests.peer.fakes import A, B, PeerNode, add_as_peers, running_peer, wait_until_connected
 from tests.peer.request_heads import head
 
 

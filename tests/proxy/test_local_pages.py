@@ -5,8 +5,8 @@ from pathlib import Path
 import httpx
 import pytest
 
-from tests.harness.cluster import eventually
 from tests.harness.servers import Server, start_proxy
+from tests.harness.waiting import eventually
 
 
 @pytest.mark.slow

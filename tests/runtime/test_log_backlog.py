@@ -12,9 +12,9 @@ import pytest
 
 from dualmode.runtime import log, log_backlog
 from dualmode.runtime.log_backlog import Backlog
-from tests.harness.cluster import eventually
 from tests.harness.processes import free_port, is_http_ok
 from tests.harness.servers import DUALMODE
+from tests.harness.waiting import eventually
 
 
 @pytest.fixture

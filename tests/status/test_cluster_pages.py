@@ -15,8 +15,9 @@ from dualmode import Client
 from dualmode.member.cluster.overview import rows
 from dualmode.peer.member import Member
 from dualmode.peer.member_state import MemberState
-from tests.harness.cluster import Cluster, eventually
+from tests.harness.cluster import Cluster
 from tests.harness.servers import start_dualmode
+from tests.harness.waiting import eventually
 
 pytestmark = pytest.mark.slow
 

@@ -7,7 +7,6 @@ import hmac
 import json
 import os
 import shutil
-import time
 from contextlib import contextmanager, suppress
 from email.utils import formatdate
 
@@ -19,6 +18,7 @@ from dualmode.backups.locations.addresses import open_location
 from tests.backups.commands import run_backup
 from tests.backups.listing import list_backups, newest_backup
 from tests.harness.processes import free_port, start_program
+from tests.harness.waiting import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("immediate_pruning")]
 
@@ -35,18 +35,13 @@ def running(command, log, monkeypatch, variables):
         monkeypatch.setenv(name, value)
     process = start_program(command, log)
 
-    def wait_until(is_ready):
-        deadline = time.monotonic() + 120
-        while True:
-            with suppress(httpx.TransportError, LocationError):
-                if is_ready():
-                    return
-            assert process.poll() is None, log.read_text()[-2000:]
-            assert time.monotonic() < deadline, log.read_text()[-2000:]
-            time.sleep(0.2)
+    def attempt(is_ready):
+        assert process.poll() is None, log.read_text()[-2000:]
+        with suppress(httpx.TransportError, LocationError):
+            return is_ready()
 
     try:
-        yield wait_until
+        yield lambda is_ready: eventually(lambda: attempt(is_ready), f"the server is ready; see {log}", 120, 0.2)
     finally:
         process.kill()
         process.wait()

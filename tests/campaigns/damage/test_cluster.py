@@ -8,9 +8,10 @@ from random import Random
 import grpc
 import pytest
 
-from tests.harness.cluster import ROOT_PASSWORD, eventually
+from tests.harness.cluster import ROOT_PASSWORD
 from tests.harness.processes import ServerFailedError
 from tests.harness.secure_cluster import secure_cluster
+from tests.harness.waiting import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.interop]
 

@@ -16,8 +16,8 @@ import grpc
 
 from dualmode.storage.failures import CORRUPTION_MARKER
 from tests.campaigns.damage.directories import Base, Member, backup_digest, copy_sparse, read_facts
-from tests.harness.cluster import eventually
 from tests.harness.processes import ServerFailedError
+from tests.harness.waiting import eventually
 from tests.system.formats.facts import MemberConnection
 
 DAMAGES: Final = ("missing", "truncated", "bit flip", "zeroed sector")

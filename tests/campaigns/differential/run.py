@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from random import Random
 from typing import Any, Final
@@ -20,8 +21,9 @@ from tests.campaigns.differential.reset import (
     wait_until_ready_for_a_change,
 )
 from tests.campaigns.differential.services import LEADER_REVISION, LEARNER_ID, SELF_ID
-from tests.campaigns.differential.transport import Transport, Watches, wait_until
+from tests.campaigns.differential.transport import Transport, Watches
 from tests.harness.grpc_client import has_auth_status
+from tests.harness.waiting import NotInTimeError, eventually
 
 #: Watches are compared after this many operations, and at the end.
 CHECKPOINT_OPERATIONS: Final = 1000
@@ -123,7 +125,7 @@ class Run:
                     wait_until_ready_for_a_change(transport.client)
             if operation.method == "HashKV" and _hash(a) != _hash(b):
                 # etcd 3.5.1 hashes records that a running compaction has not deleted yet, so wait for it to finish.
-                wait_until(lambda: _hash_pair_agrees(self._send_to_both(operation)), WATCH_SETTLE_SECONDS)
+                _settle(lambda: _hash_pair_agrees(self._send_to_both(operation)))
                 a, b = self._send_to_both(operation)
         self.report.counts[operation.method + (f": {a.text}" if a.response is None else "")] += 1
         self._record_learner(operation, a, b)
@@ -243,11 +245,11 @@ class Run:
             seen.append(state())
             return bool(seen[-1] == seen[-2])
 
-        wait_until(is_quiet, WATCH_SETTLE_SECONDS, interval_seconds=QUIET_SECONDS)
+        _settle(is_quiet, interval_seconds=QUIET_SECONDS)
 
     def _wait_for_events(self) -> None:
         """Wait until both servers have delivered the same number of events and no more arrive."""
-        wait_until(self._event_counts_match, WATCH_SETTLE_SECONDS)
+        _settle(self._event_counts_match)
         streams = [side for pair in self._streams.values() for side in pair]
         self._wait_quiet(
             lambda: [[len(history.events) for history in list(side.histories.values())] for side in streams]
@@ -269,7 +271,7 @@ class Run:
     def compare_watch(self, stream: int, watch_id: int) -> None:
         """Compare the events of one watch, after a limited wait for both servers to deliver the same number."""
         a, b = (side.histories[watch_id] for side in self._streams[stream])
-        wait_until(lambda: len(a.events) == len(b.events), WATCH_SETTLE_SECONDS)
+        _settle(lambda: len(a.events) == len(b.events))
         comparison = Comparison(self._lease_ids)
         for label, history in (("A", a), ("B", b)):
             comparison.mismatches.extend(f"{label}: {mismatch}" for mismatch in history.mismatches)
@@ -314,3 +316,9 @@ def _hash_pair_agrees(pair: tuple[Outcome, Outcome]) -> bool:
 def compare_servers(a: Transport, b: Transport, seed: int, count: int) -> Report:
     """Reset both servers and run `count` random operations."""
     return Run(a, b, seed, reset_servers(a.client, b.client)).run_random(count)
+
+
+def _settle(condition: Callable[[], bool], interval_seconds: float = 0.01) -> None:
+    """Give the servers time to meet `condition`. If they do not, the next comparison reports how they differ."""
+    with suppress(NotInTimeError):
+        eventually(condition, "the servers settle", WATCH_SETTLE_SECONDS, interval_seconds)

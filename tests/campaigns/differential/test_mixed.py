@@ -19,9 +19,10 @@ from tests.campaigns.differential.member_state import buckets, key_state, metada
 from tests.campaigns.differential.mixed import FLAGS, members_of
 from tests.campaigns.differential.mixed_run import MixedRun
 from tests.campaigns.differential.reset import call_method
-from tests.harness.cluster import Cluster, eventually
+from tests.harness.cluster import Cluster
 from tests.harness.failure_logs import pytest_runtest_makereport  # noqa: F401
 from tests.harness.grpc_client import Client, path_of
+from tests.harness.waiting import eventually
 
 pytestmark = pytest.mark.interop
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import threading
-import time
 from collections.abc import Callable
 from typing import Any, Final, Protocol
 
@@ -243,12 +242,3 @@ class GrpcTransport:
 
 def failed(error: Any) -> Outcome:
     return Outcome(code=error.code().value[0], text=error.details())
-
-
-def wait_until(condition: Callable[[], bool], timeout_seconds: float, interval_seconds: float = 0.01) -> bool:
-    deadline = time.monotonic() + timeout_seconds
-    while not condition():
-        if time.monotonic() > deadline:
-            return False
-        time.sleep(interval_seconds)
-    return True

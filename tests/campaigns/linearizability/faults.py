@@ -16,9 +16,10 @@ from typing import Any, Final
 import grpc
 
 from tests.campaigns.linearizability.volume import Volume
-from tests.harness.cluster import Cluster, eventually
+from tests.harness.cluster import Cluster
 from tests.harness.grpc_client import Client
 from tests.harness.processes import is_http_ok
+from tests.harness.waiting import eventually
 
 #: The time allowed for recovery, which is generous because the machine may be busy.
 RECOVERY_TIMEOUT_SECONDS: Final = 120.0

@@ -29,9 +29,10 @@ from tests.campaigns.linearizability.volume import Volume
 from tests.campaigns.linearizability.watches import ResumingWatch, Watcher, Witness
 from tests.campaigns.sim.trace import Violation
 from tests.campaigns.sim.watch_check import WatchCheck
-from tests.harness.cluster import PROGRAMS, Cluster, eventually
+from tests.harness.cluster import PROGRAMS, Cluster
 from tests.harness.delays import Delays
 from tests.harness.servers import start_proxy
+from tests.harness.waiting import eventually
 
 _FLAGS: Final = (
     "--snapshot-count=2000",

@@ -12,9 +12,10 @@ from dualmode.client.core.cluster_guard import ClusterGuard
 from dualmode.embed.ports import Port
 from dualmode.urls import parse_url
 from tests.client.authentication import enable_authentication
-from tests.client.programs import OpenClient, on_asyncio, on_every_driver, until
+from tests.client.programs import OpenClient, on_asyncio, on_every_driver
 from tests.client.relay import Relay
 from tests.harness.servers import Server, start_etcd
+from tests.harness.waiting import until
 
 A, B, C = (parse_url(f"http://{name}:1") for name in "abc")
 

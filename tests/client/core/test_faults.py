@@ -15,8 +15,9 @@ import pytest
 import dualmode
 from dualmode.client.core import cluster, session
 from dualmode.client.recipes import leases
-from tests.client.programs import OpenClient, on_every_driver, run_concurrently, until
+from tests.client.programs import OpenClient, on_every_driver, run_concurrently
 from tests.client.relay import Fault, Relay, Stage
+from tests.harness.waiting import until
 
 pytestmark = pytest.mark.slow
 

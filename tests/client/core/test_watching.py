@@ -19,9 +19,10 @@ import trio
 
 import dualmode
 from dualmode.client.core import watching
-from tests.client.programs import Program, on_every_loop, run_in_fork, until
+from tests.client.programs import Program, on_every_loop, run_in_fork
 from tests.client.relay import Relay
 from tests.harness.servers import DUALMODE, Server
+from tests.harness.waiting import until
 
 #: The latency that `distant_etcd` adds in each direction.
 LATENCY_SECONDS = 0.02

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 
 import trio
 
-from tests.client.programs import sleep, until
+from tests.harness.waiting import sleep, until
 
 #: The shortest TTL that both kinds of server grant.
 SHORT_TTL = 2

@@ -12,7 +12,7 @@ import pytest
 
 import dualmode
 from tests.client.programs import OpenClient, blocking, on_asyncio, on_trio, run_concurrently
-from tests.harness.cluster import eventually
+from tests.harness.waiting import eventually
 
 #: Long enough for a lease to outlast an election, and short enough to wait for one whose revocation has failed.
 TTL_SECONDS = 5

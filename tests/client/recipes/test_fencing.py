@@ -21,7 +21,8 @@ import trio
 
 import dualmode
 from dualmode.client.core.link import finish
-from tests.client.programs import OpenClient, Program, blocking, on_every_driver, on_trio, run_concurrently, until
+from tests.client.programs import OpenClient, Program, blocking, on_every_driver, on_trio, run_concurrently
+from tests.harness.waiting import until
 
 SEEDS = int(os.environ.get("DUALMODE_LOCK_SEEDS", "1"))
 WORKERS = 4

@@ -19,10 +19,11 @@ from dualmode.client.core import link
 from dualmode.client.drivers.blocking import _ThreadWaiter
 from dualmode.client.recipes import keeping, leases
 from dualmode.embed.member import wait_until
-from tests.client.programs import on_every_driver, sleep, until
+from tests.client.programs import on_every_driver
 from tests.client.recipes.lasting import LONG_TTL, SHORT_TTL, Work, jobs, leaving_nothing, unique
 from tests.client.relay import Relay
 from tests.embed.examples import write_examples
+from tests.harness.waiting import sleep, until
 
 
 @pytest.fixture

@@ -9,8 +9,9 @@ import pytest
 import dualmode
 from dualmode.api import etcdserverpb as pb
 from dualmode.client.recipes import leases
-from tests.client.programs import OpenClient, on_every_driver, until
+from tests.client.programs import OpenClient, on_every_driver
 from tests.harness.servers import Server
+from tests.harness.waiting import until
 
 
 @pytest.mark.slow

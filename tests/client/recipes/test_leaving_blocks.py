@@ -8,8 +8,9 @@ import trio
 
 from dualmode.client.core import link
 from dualmode.client.recipes import keeping, leases
-from tests.client.programs import blocking, on_asyncio, on_trio, sleep, until
+from tests.client.programs import blocking, on_asyncio, on_trio
 from tests.client.recipes.lasting import LONG_TTL, Work, leaving_nothing, unique
+from tests.harness.waiting import sleep, until
 
 RECIPES = {
     "register": lambda client, name: client.register(name, "up", ttl=LONG_TTL),

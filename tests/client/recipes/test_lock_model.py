@@ -21,7 +21,8 @@ import trio
 
 import dualmode
 from dualmode.client.core.link import finish
-from tests.client.programs import OpenClient, blocking, on_every_driver, run_concurrently, sleep, until
+from tests.client.programs import OpenClient, blocking, on_every_driver, run_concurrently
+from tests.harness.waiting import sleep, until
 from tests.tiers import full_except
 
 SEEDS = int(os.environ.get("DUALMODE_LOCK_SEEDS", "3"))

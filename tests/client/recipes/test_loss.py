@@ -13,9 +13,10 @@ import pytest
 import dualmode
 from dualmode.client.core.renewals import Renewals
 from dualmode.client.recipes import leases, locks
-from tests.client.programs import OpenClient, on_every_driver, sleep, until
+from tests.client.programs import OpenClient, on_every_driver
 from tests.client.relay import Relay
 from tests.harness.servers import Server
+from tests.harness.waiting import sleep, until
 
 
 @pytest.fixture

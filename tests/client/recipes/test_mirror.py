@@ -12,9 +12,10 @@ from dualmode import Delete, Put
 from dualmode.client.recipes import mirror as mirror_module
 from dualmode.embed.member import wait_until
 from tests.client.authentication import enable_authentication
-from tests.client.programs import OpenClient, on_every_driver, run_in_fork, until
+from tests.client.programs import OpenClient, on_every_driver, run_in_fork
 from tests.client.relay import Relay
 from tests.harness.servers import Server
+from tests.harness.waiting import until
 
 
 @pytest.fixture

@@ -9,7 +9,8 @@ import pytest
 
 import dualmode
 from dualmode.client.recipes import locks
-from tests.harness.cluster import Cluster, eventually
+from tests.harness.cluster import Cluster
+from tests.harness.waiting import eventually
 
 pytestmark = pytest.mark.slow
 

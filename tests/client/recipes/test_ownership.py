@@ -18,7 +18,8 @@ import pytest
 import dualmode
 from dualmode.client.recipes import ownership
 from dualmode.embed.member import wait_until
-from tests.client.programs import OpenClient, on_every_driver, run_concurrently, until
+from tests.client.programs import OpenClient, on_every_driver, run_concurrently
+from tests.harness.waiting import until
 
 
 @pytest.fixture

@@ -12,9 +12,9 @@ import dualmode
 from dualmode.client import status
 from dualmode.client.core import cluster
 from tests.client.balancer import RESPONSES, balancer
-from tests.client.programs import until
 from tests.client.recipes.lasting import LONG_TTL, unique
 from tests.client.relay import Relay
+from tests.harness.waiting import until
 
 pytestmark = pytest.mark.slow
 

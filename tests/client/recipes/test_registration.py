@@ -10,9 +10,10 @@ import trio
 
 import dualmode
 from dualmode.client.recipes.registration import _Registrar
-from tests.client.programs import on_every_driver, run_in_fork, until
+from tests.client.programs import on_every_driver, run_in_fork
 from tests.client.recipes.lasting import LONG_TTL, SHORT_TTL, leaving_nothing, unique
 from tests.client.relay import Relay
+from tests.harness.waiting import until
 
 
 async def text_of(client, key):

@@ -9,8 +9,9 @@ from typing import Any
 import pytest
 
 import dualmode
-from tests.client.programs import OpenClient, on_every_driver, run_concurrently, sleep, until
+from tests.client.programs import OpenClient, on_every_driver, run_concurrently
 from tests.harness.servers import Server
+from tests.harness.waiting import sleep, until
 
 
 @pytest.fixture

@@ -14,7 +14,7 @@ from dualmode import errors
 from dualmode.errors import RpcError
 from dualmode.member.auth.password_queue import BCRYPT_THREADS, PasswordQueue
 from dualmode.member.auth.passwords import Passwords, VerifiedPasswords, hash_now
-from tests.edge.peers import until
+from tests.harness.waiting import until
 
 COST = 4
 KEY = b"k" * 32

@@ -18,16 +18,10 @@ from dualmode.member.server import MemberServer
 from dualmode.peer.interface import SnapshotSource
 from dualmode.raft import Message, MessageType
 from dualmode.rpc.local_calls import AwaitableReply
+from tests.harness.waiting import until
 
 NAMES = ("one", "two", "three")
 URLS = {name: (f"http://{name}:2380",) for name in NAMES}
-
-
-async def until(condition: Callable[[], object], seconds: float = 20.0) -> None:
-    """Wait until `condition` holds, or fail after `seconds`."""
-    with trio.fail_after(seconds):
-        while not condition():  # noqa: ASYNC110  # the code under test sets no event
-            await trio.sleep(0.005)
 
 
 class InMemoryPeers(NoPeers):

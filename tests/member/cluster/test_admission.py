@@ -12,7 +12,8 @@ import trio
 
 from dualmode.member.cluster.admission import Admissions, Applicant, former_identity, refusal_of
 from dualmode.member.cluster.reconfiguration import Roster
-from tests.member.cluster.group import URLS, running_group, until
+from tests.harness.waiting import until
+from tests.member.cluster.group import URLS, running_group
 from tests.member.startup.reports import members
 
 THREE_VOTERS = members(3)

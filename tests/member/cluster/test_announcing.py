@@ -21,7 +21,8 @@ from dualmode.member.lease.cluster_leader import ClusterLeader
 from dualmode.member.server import MemberServer
 from dualmode.member.state.legacy_requests import is_legacy
 from dualmode.peer.client import PeerClient
-from tests.member.cluster.group import running_group, until
+from tests.harness.waiting import until
+from tests.member.cluster.group import running_group
 from tests.member.harness import running_member, submit
 
 

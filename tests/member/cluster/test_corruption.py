@@ -28,7 +28,8 @@ from dualmode.member.server import MemberServer
 from dualmode.peer.client import PeerClient
 from dualmode.peer.interface import KvHash
 from dualmode.peer.member_state import MemberState
-from tests.member.cluster.group import Group, running_group, until
+from tests.harness.waiting import until
+from tests.member.cluster.group import Group, running_group
 from tests.member.harness import submit
 
 PUT = pb.PutRequest(key=b"a", value=b"v")

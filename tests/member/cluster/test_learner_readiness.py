@@ -15,7 +15,8 @@ from dualmode.member.state.cluster.conf_changes import add_change
 from dualmode.peer.member import Member
 from dualmode.raft import Message, MessageType
 from dualmode.rpc.local_calls import AwaitableReply
-from tests.member.cluster.group import running_group, until
+from tests.harness.waiting import until
+from tests.member.cluster.group import running_group
 from tests.member.harness import running_member, submit
 
 LEARNER = 77

@@ -19,7 +19,8 @@ from dualmode.member.state.cluster.conf_changes import add_change, promote_chang
 from dualmode.peer.member import Member
 from dualmode.raft import ConfChange, ConfChangeType, Message, MessageType
 from dualmode.rpc.local_calls import AwaitableReply
-from tests.member.cluster.group import Group, outcome, running_group, until
+from tests.harness.waiting import until
+from tests.member.cluster.group import Group, outcome, running_group
 from tests.member.harness import running_member, submit
 
 pytestmark = pytest.mark.slow

@@ -15,7 +15,8 @@ from dualmode.errors import RpcError
 from dualmode.member.server import MemberServer
 from dualmode.peer.member import Member
 from dualmode.raft.types import EntryType, MessageType
-from tests.member.cluster.group import running_group, until
+from tests.harness.waiting import until
+from tests.member.cluster.group import running_group
 from tests.member.harness import running_member
 from tests.rpc.calling import call_unary
 

@@ -20,7 +20,8 @@ from dualmode.member.state.kv.transaction import parse_transaction
 from dualmode.peer.renewal_lane import RenewalLane
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.rpc.metadata import CallMetadata
-from tests.member.cluster.group import InMemoryPeers, running_group, until
+from tests.harness.waiting import until
+from tests.member.cluster.group import InMemoryPeers, running_group
 from tests.member.harness import running_member, submit
 from tests.member.lease.fakes import FakeStream
 

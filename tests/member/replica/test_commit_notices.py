@@ -17,7 +17,8 @@ from dualmode.member.replica.commit_notices import CommitNotices
 from dualmode.member.server import MemberServer
 from dualmode.raft import Entry, Message, MessageType
 from dualmode.rpc.local_calls import AwaitableReply
-from tests.member.cluster.group import NAMES, Group, outcome, until
+from tests.harness.waiting import until
+from tests.member.cluster.group import NAMES, Group, outcome
 from tests.member.harness import submit
 
 PUT = pb.PutRequest(key=b"a")

@@ -15,7 +15,8 @@ from dualmode.member.server import MemberServer
 from dualmode.raft import Message, MessageType
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.rpc.metadata import CallMetadata
-from tests.member.cluster.group import Group, outcome, running_group, until
+from tests.harness.waiting import until
+from tests.member.cluster.group import Group, outcome, running_group
 from tests.member.harness import submit
 
 PUT = pb.PutRequest(key=b"a")

@@ -8,7 +8,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.member.directory.open_member import open_member
 from dualmode.member.state import requests
 from dualmode.raft import Entry, EntryType
-from tests.member.cluster.group import until
+from tests.harness.waiting import until
 from tests.member.harness import BOOTSTRAP, running_member, submit
 
 KEYS = [b"k%02d" % number for number in range(20)]

@@ -20,7 +20,8 @@ from dualmode.member.state.kv.transaction import parse_transaction
 from dualmode.raft import Message, MessageType
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.storage.mvcc.budget import DEFAULT_BUDGET, ApplyBudget
-from tests.member.cluster.group import outcome, running_group, until
+from tests.harness.waiting import until
+from tests.member.cluster.group import outcome, running_group
 from tests.member.harness import QUICK_DISK, running_member, submit
 from tests.storage.full_disk import full_disk
 

@@ -18,7 +18,8 @@ from dualmode.member.state.cluster.conf_changes import add_change, remove_change
 from dualmode.peer.member import Member, encode_members
 from dualmode.raft import ConfState, Message, MessageType
 from dualmode.rpc.local_calls import AwaitableReply
-from tests.member.cluster.group import outcome, until
+from tests.harness.waiting import until
+from tests.member.cluster.group import outcome
 from tests.member.harness import QUICK_DISK, FakeFreeSpace, read_round, running_member, submit
 from tests.storage.full_disk import full_disk
 from tests.storage.own_mounts import run_with_own_mounts

@@ -24,7 +24,7 @@ from dualmode.raft import Entry, Message, MessageType
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.storage.backend import Backend
 from dualmode.storage.wal.records import SNAPSHOT
-from tests.member.cluster.group import until
+from tests.harness.waiting import until
 from tests.member.harness import BOOTSTRAP, running_member, submit
 from tests.member.threadless_disk import ThreadlessDiskSync
 from tests.storage.wal.disk import FaultyDisk, no_space_error

@@ -54,7 +54,7 @@ async def test_a_follower_whose_flush_never_ends_reports_no_leader_so_that_its_c
             hung = follower.store.backend._engine
             patch.setattr(engine.SqliteEngine, "can_write", property(lambda self: self is not hung))
             await submit(leader, pb.PutRequest(key=b"key"))
-            await until(lambda: follower.replica.is_cut_off_by_disk, seconds=40)
+            await until(lambda: follower.replica.is_cut_off_by_disk, timeout_seconds=40)
             assert not follower.replica.has_leader
         await until(lambda: follower.replica.has_leader)
         await group.assert_converged()

@@ -18,7 +18,7 @@ from dualmode.storage.bbolt.reader import BboltFile
 from dualmode.storage.bbolt.writer import Writer
 from dualmode.storage.mvcc import rows
 from dualmode.storage.mvcc.budget import ApplyBudget
-from tests.member.cluster.group import until
+from tests.harness.waiting import until
 from tests.member.harness import running_member, submit
 
 KEYS = [b"k%02d" % number for number in range(20)]

@@ -25,7 +25,7 @@ from dualmode.storage.backend import Backend
 from dualmode.storage.layout import BLOB_BYTES
 from dualmode.storage.mvcc import rows
 from dualmode.storage.mvcc.store import Store
-from tests.member.cluster.group import until
+from tests.harness.waiting import until
 from tests.member.harness import running_member, submit
 
 PEER = 0xF00

@@ -12,7 +12,7 @@ import trio.testing
 from dualmode.api import etcdserverpb as pb
 from dualmode.runtime.memory_budget import Account
 from tests.budgets import is_unused, small_budget
-from tests.edge.peers import until
+from tests.harness.waiting import until
 from tests.member.harness import running_member, submit
 from tests.member.watch.fakes import FakeStream
 

@@ -15,7 +15,8 @@ from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.endpoints.load_balancing import POLICIES, LoadBalancer
 from dualmode.urls import parse_address
 from tests.client.channel import Channel
-from tests.edge.peers import serving, until
+from tests.edge.peers import serving
+from tests.harness.waiting import until
 from tests.proxy.grpc_member import PROXY_OPTIONS, PUT, RANGE, Member
 from tests.proxy.mock_members import forwarding_to, upstreams_to
 

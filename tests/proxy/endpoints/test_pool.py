@@ -32,7 +32,8 @@ from dualmode.rpc.timeouts import Deadlines
 from dualmode.urls import parse_address
 from tests.client.channel import open_channel
 from tests.edge.fakes import BufferedRoute
-from tests.edge.peers import dial, get, serving, until
+from tests.edge.peers import dial, get, serving
+from tests.harness.waiting import until
 from tests.proxy.grpc_member import OK_TRAILERS, PUT, RESPONSE_HEAD
 from tests.proxy.mock_members import NO_TLS
 

@@ -27,7 +27,8 @@ from dualmode.urls import parse_address
 from tests.budgets import small_budget
 from tests.client.channel import Channel, open_channel
 from tests.edge.fakes import RecordingSink, StreamedRoute
-from tests.edge.peers import H2Peer, dial, serving, until
+from tests.edge.peers import H2Peer, dial, serving
+from tests.harness.waiting import until
 from tests.proxy.grpc_member import OK_TRAILERS, PROXY_OPTIONS, PUT, RANGE, RESPONSE_HEAD, Member
 from tests.proxy.mock_members import forwarding_to, upstreams_to
 

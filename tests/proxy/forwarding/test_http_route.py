@@ -29,7 +29,8 @@ from dualmode.proxy.limits import SILENCE_SECONDS
 from dualmode.rpc.departed_clients import DepartedClients
 from dualmode.urls import parse_address
 from tests.edge.fakes import OK, BufferedRoute, RecordingSink, StreamedRoute, echo
-from tests.edge.peers import H2Peer, dial, get, read_all, serving, until
+from tests.edge.peers import H2Peer, dial, get, read_all, serving
+from tests.harness.waiting import until
 from tests.proxy.mock_members import transports, upstreams_to
 from tests.rpc.fake_link import FakeLink
 

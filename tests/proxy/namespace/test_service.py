@@ -25,7 +25,7 @@ from dualmode.rpc.departed_clients import DepartedClients
 from dualmode.rpc.grpc.framing import frame
 from dualmode.rpc.large_response import LARGE_MESSAGE_BYTES
 from tests.budgets import charged_peer, small_budget
-from tests.edge.peers import until
+from tests.harness.waiting import until
 from tests.proxy.fake_upstreams import FakeUpstreams
 from tests.rpc.fake_link import FakeLink, RecordedResponse
 

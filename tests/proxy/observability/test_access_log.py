@@ -16,9 +16,9 @@ from dualmode.http.interface import STREAMED, Fields, RequestHead
 from dualmode.http.routing import Route
 from dualmode.proxy.observability.access_log import write_line
 from dualmode.proxy.observability.observed_calls import CLIENT_LEFT, INTERNAL_ERROR, RESET, CallObservers
-from tests.harness.cluster import eventually
 from tests.harness.grpc_client import Client
 from tests.harness.servers import Server, start_proxy
+from tests.harness.waiting import eventually
 from tests.proxy.observability.fakes import PEER, Clock, FakeLink, FakeRoute, grpc, http
 
 HEAD = Fields((b":status", b"200"), (b"content-type", b"application/grpc"))

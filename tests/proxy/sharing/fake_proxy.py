@@ -19,7 +19,7 @@ from dualmode.rpc.gateway.routes import json_routes
 from dualmode.rpc.grpc.framing import frame
 from dualmode.rpc.grpc.routes import grpc_routes
 from dualmode.rpc.method_table import MethodTable
-from tests.edge.peers import until
+from tests.harness.waiting import until
 from tests.proxy.fake_upstreams import FakeUpstreams, ReceivedCall
 from tests.rpc.fake_link import FakeLink, RecordedResponse, grpc_head, present
 

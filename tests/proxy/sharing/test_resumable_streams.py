@@ -16,7 +16,7 @@ from dualmode.proxy.limits import QUEUED_REQUESTS
 from dualmode.proxy.sharing import watch_service
 from dualmode.proxy.sharing.resumable_call import PROXY_STREAM_LEADERLESS_SECONDS, PROXY_STREAM_LOST_SECONDS
 from dualmode.rpc.grpc.framing import frame
-from tests.edge.peers import until
+from tests.harness.waiting import until
 from tests.proxy.fake_upstreams import ReceivedCall
 from tests.proxy.sharing.fake_proxy import KEEP_ALIVE, OBSERVE, RANGE, WATCH, sharing_proxy
 

@@ -12,7 +12,7 @@ from dualmode.proxy.sharing import spool as spool_module
 from dualmode.proxy.sharing.spool import Spool, SpoolSpace, temporary_directories
 from dualmode.runtime import cgroups
 from dualmode.runtime.memory_budget import Account, MemoryBudget
-from tests.edge.peers import until
+from tests.harness.waiting import until
 
 
 def new_spool(space):

@@ -20,6 +20,7 @@ from dualmode.proxy.endpoints.srv import Remote
 from dualmode.proxy.tcp.gateway import GATEWAY_DESCRIPTORS_PER_RELAY, Gateway, Rediscover, dial
 from dualmode.proxy.tcp.remotes import Remotes
 from dualmode.urls import Url, parse_url
+from tests.harness.waiting import until
 
 TIMEOUT_SECONDS = 10.0
 RETRY_DELAY_SECONDS = 0.2
@@ -125,11 +126,6 @@ async def test_a_remote_that_does_not_read_hits_the_write_timeout() -> None:
         async with serving(remote, write_timeout_seconds=0.2) as running, await running.connect() as stream:
             with pytest.raises(trio.BrokenResourceError):
                 await stream.send_all(bytes(100_000_000))
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    while not condition():  # noqa: ASYNC110
-        await trio.sleep(0.01)  # the test's deadline limits the polling
 
 
 @pytest.fixture

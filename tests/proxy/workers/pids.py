@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import json
 
-from tests.harness.cluster import eventually
 from tests.harness.servers import Server
+from tests.harness.waiting import eventually
 
 
 def worker_pids(proxy: Server, count: int) -> list[int]:

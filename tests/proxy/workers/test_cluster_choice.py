@@ -16,10 +16,10 @@ from trio.testing import wait_all_tasks_blocked
 
 from dualmode.proxy.workers.cluster_choice import ChosenCluster, ClusterChoice
 from tests.client.relay import Relay
-from tests.harness.cluster import eventually
 from tests.harness.grpc_client import connect
 from tests.harness.processes import ServerProcess, free_port, is_http_ok
 from tests.harness.servers import DUALMODE, Server, start_etcd, start_proxy
+from tests.harness.waiting import eventually
 from tests.proxy.workers.pids import worker_pids
 
 

@@ -12,10 +12,10 @@ import httpx
 import pytest
 
 from dualmode.errors import ConfigError
-from tests.harness.cluster import eventually
 from tests.harness.grpc_client import Client
 from tests.harness.processes import ServerFailedError, is_listening
 from tests.harness.servers import DUALMODE, Server, start_proxy
+from tests.harness.waiting import eventually
 from tests.proxy.settings import proxy_settings
 from tests.proxy.workers.pids import worker_pids
 

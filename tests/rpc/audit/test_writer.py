@@ -13,7 +13,7 @@ from structlog.testing import capture_logs
 
 from dualmode.errors import StartError
 from dualmode.rpc.audit.writer import AuditLog
-from tests.edge.peers import until
+from tests.harness.waiting import until
 
 
 def numbers(path: Path) -> list[int]:

@@ -28,9 +28,10 @@ import grpc
 
 from dualmode.api import authpb
 from dualmode.api import etcdserverpb as pb
-from tests.harness.cluster import PROGRAMS, Cluster, eventually
+from tests.harness.cluster import PROGRAMS, Cluster
 from tests.harness.processes import is_http_ok
 from tests.harness.servers import Server, start_member
+from tests.harness.waiting import eventually
 from tests.harness.writer import PAIRS_AND_NEW_KEYS, ConcurrentWriters
 from tests.system.formats.facts import ROOT, MemberConnection, all_facts, local_facts
 

@@ -15,8 +15,8 @@ from pathlib import Path
 
 import click
 
-from tests.harness.cluster import eventually
 from tests.harness.servers import start_member
+from tests.harness.waiting import eventually
 from tests.system.formats.facts import ROOT, MemberConnection, all_facts
 from tests.system.formats.make import FLAGS, PACK, fill, fill_more, make_users
 

@@ -11,10 +11,10 @@ import httpx
 import pytest
 
 from tests.campaigns.comparison.programs import BUILD, PATRONIS, ROOT
-from tests.harness.cluster import eventually
 from tests.harness.grpc_client import Client, connect, error_of
 from tests.harness.processes import ServerProcess, environment, free_port, is_listening
 from tests.harness.servers import make_certificates, start_dualmode
+from tests.harness.waiting import eventually
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow, pytest.mark.full]
 

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from dualmode.ctl.etcdctl import CTL
-from tests.harness.cluster import eventually
 from tests.harness.servers import DEBIAN_ETCDCTL, ETCDCTL
+from tests.harness.waiting import eventually
 from tests.system.interop.ctl import CtlRunner, InProcessRunner, Output, ServerGroup, server_group_of
 from tests.system.interop.etcd_help import missing_commands_and_flags
 from tests.system.interop.server_pool import ServerPool

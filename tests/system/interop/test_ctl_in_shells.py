@@ -19,8 +19,8 @@ from typing import Any
 import pytest
 
 import dualmode
-from tests.harness.cluster import eventually
 from tests.harness.processes import free_port
+from tests.harness.waiting import eventually
 from tests.system.interop.server_pool import ServerPool
 from tests.system.interop.shell import SCRIPT_TIMEOUT_SECONDS, Shell
 

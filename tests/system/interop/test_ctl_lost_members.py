@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 
 import dualmode
-from tests.harness.cluster import Cluster, eventually
+from tests.harness.cluster import Cluster
+from tests.harness.waiting import eventually
 from tests.system.interop.shell import SCRIPT_TIMEOUT_SECONDS, Shell
 
 pytestmark = pytest.mark.interop

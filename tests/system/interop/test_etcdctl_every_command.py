@@ -17,11 +17,11 @@ from pathlib import Path
 import pytest
 
 from tests.campaigns.differential.reset import can_change_members, wait_until_ready_for_a_change
-from tests.harness.cluster import eventually
 from tests.harness.grpc_client import connect
 from tests.harness.processes import environment
 from tests.harness.server_under_test import IS_MULTI_MEMBER
 from tests.harness.servers import DEBIAN_ETCDCTL, ETCDCTL
+from tests.harness.waiting import eventually
 from tests.system.interop.ctl import CtlRunner, ServerGroup
 from tests.system.interop.server_pool import ServerPool, open_pair
 

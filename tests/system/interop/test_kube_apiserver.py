@@ -15,9 +15,10 @@ import httpx
 import pytest
 
 from tests.harness import slow_disk
-from tests.harness.cluster import Cluster, eventually
+from tests.harness.cluster import Cluster
 from tests.harness.kube_apiserver import api_server
 from tests.harness.servers import make_certificates
+from tests.harness.waiting import eventually
 
 pytestmark = [
     pytest.mark.interop,

@@ -12,10 +12,10 @@ import grpc
 import pytest
 
 from dualmode.api import etcdserverpb as pb
-from tests.harness.cluster import eventually
 from tests.harness.grpc_client import Client, connect, error_of, reset_servers
 from tests.harness.server_under_test import start_server_under_test
 from tests.harness.servers import ETCDCTL, Server, start_etcd
+from tests.harness.waiting import eventually
 from tests.system.interop.server_pool import ServerPool
 
 pytestmark = pytest.mark.interop

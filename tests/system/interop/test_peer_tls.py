@@ -6,8 +6,9 @@ from pathlib import Path
 import httpx
 import pytest
 
-from tests.harness.cluster import Cluster, eventually
+from tests.harness.cluster import Cluster
 from tests.harness.servers import Certificates, make_certificates
+from tests.harness.waiting import eventually
 
 pytestmark = pytest.mark.interop
 

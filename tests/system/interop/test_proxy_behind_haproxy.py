@@ -12,9 +12,10 @@ from contextlib import ExitStack
 import grpc
 import pytest
 
-from tests.harness.cluster import Cluster, eventually
+from tests.harness.cluster import Cluster
 from tests.harness.processes import ServerProcess, free_port, is_http_ok
 from tests.harness.servers import DUALMODE, Server, make_certificates
+from tests.harness.waiting import eventually
 
 HAPROXY = shutil.which("haproxy") or shutil.which("haproxy", path="/usr/sbin")
 #: The time within which docs/proxy.md says that calls recover, plus an allowance for a busy machine.

@@ -11,9 +11,9 @@ import httpx
 import pytest
 
 from dualmode.api import authpb
-from tests.harness.cluster import eventually
 from tests.harness.grpc_client import Client, error_of
 from tests.harness.servers import Server, start_dualmode, start_etcd, start_proxy
+from tests.harness.waiting import eventually
 
 pytestmark = pytest.mark.interop
 

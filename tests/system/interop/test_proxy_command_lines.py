@@ -12,10 +12,10 @@ import pytest
 
 from dualmode.config.settings import UpstreamTls
 from dualmode.proxy.endpoints.tls import EndpointTls
-from tests.harness.cluster import eventually
 from tests.harness.grpc_client import Client, try_put
 from tests.harness.processes import ServerProcess, free_port, is_http_ok, is_listening
 from tests.harness.servers import DUALMODE, ETCD, Certificates, Server, make_certificates, start_dualmode, start_etcd
+from tests.harness.waiting import eventually
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
 PROGRAMS = {"etcd": (str(ETCD),), "dualmode": DUALMODE}

@@ -12,10 +12,11 @@ import grpc
 import httpx
 import pytest
 
-from tests.harness.cluster import Cluster, eventually
+from tests.harness.cluster import Cluster
 from tests.harness.grpc_client import Client, error_of, try_put
 from tests.harness.proxy_process import DualmodeProxy
 from tests.harness.servers import ETCD_CRASH_FLAGS, start_proxy
+from tests.harness.waiting import eventually
 from tests.harness.writer import PREFIX, PREFIX_END, ConcurrentWriters, check_server
 
 pytestmark = pytest.mark.interop

@@ -13,11 +13,11 @@ import httpx
 import pytest
 
 from dualmode.api import authpb, etcdserverpb
-from tests.harness.cluster import eventually
 from tests.harness.grpc_client import Client, RequestFeed, error_of
 from tests.harness.json_client import post
 from tests.harness.processes import ServerFailedError
 from tests.harness.servers import Certificates, Server, make_certificates, start_dualmode, start_etcd, start_proxy
+from tests.harness.waiting import eventually
 
 pytestmark = pytest.mark.interop
 #: The common name in the client certificate from `make_certificates`.

@@ -10,9 +10,10 @@ import pytest
 
 from dualmode.api import etcdserverpb, v3lockpb
 from dualmode.limits import HTTP2_RESET_BUDGET
-from tests.harness.cluster import Cluster, eventually
+from tests.harness.cluster import Cluster
 from tests.harness.grpc_client import Client
 from tests.harness.servers import start_dualmode, start_proxy
+from tests.harness.waiting import eventually
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
 

@@ -12,10 +12,10 @@ from typing import Any
 import httpx
 import pytest
 
-from tests.harness.cluster import eventually
 from tests.harness.grpc_client import Client
 from tests.harness.proxy_process import ProxyProcess
 from tests.harness.servers import DUALMODE, ETCD, ETCDCTL, Server, start_etcd
+from tests.harness.waiting import eventually
 
 pytestmark = pytest.mark.interop
 

@@ -7,11 +7,11 @@ from pathlib import Path
 import httpx
 import pytest
 
-from tests.harness.cluster import eventually
 from tests.harness.grpc_client import Client, error_of, try_put
 from tests.harness.processes import ServerProcess, free_port, is_http_ok
 from tests.harness.proxy_process import DualmodeProxy
 from tests.harness.servers import ETCD, Server, make_certificates, start_etcd, start_proxy
+from tests.harness.waiting import eventually
 
 pytestmark = pytest.mark.interop
 

@@ -18,9 +18,10 @@ from tests.backups.conftest import member
 from tests.backups.s3_server import S3Server, s3
 from tests.campaigns.comparison.programs import oracle
 from tests.harness.backup_job import running_job, wait_for_revision
-from tests.harness.cluster import Cluster, eventually
+from tests.harness.cluster import Cluster
 from tests.harness.grpc_client import connect
 from tests.harness.servers import ETCDUTL, make_certificates, start_dualmode, start_etcd
+from tests.harness.waiting import eventually
 from tests.system.interop.snapshots import NAME, restore_flags, run, visible_state, write_history
 
 __all__ = ["member", "s3"]

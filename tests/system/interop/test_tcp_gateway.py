@@ -10,11 +10,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.cluster import Cluster, eventually
+from tests.harness.cluster import Cluster
 from tests.harness.grpc_client import Client
 from tests.harness.processes import environment, free_port, is_http_ok
 from tests.harness.proxy_process import ProxyProcess
 from tests.harness.servers import DUALMODE, ETCD, ETCDCTL, Certificates, make_certificates, start_etcd
+from tests.harness.waiting import eventually
 
 pytestmark = pytest.mark.interop
 

@@ -9,9 +9,9 @@ from pathlib import Path
 import httpx
 import pytest
 
-from tests.harness.cluster import eventually
 from tests.harness.processes import free_port
 from tests.harness.servers import start_dualmode, start_proxy
+from tests.harness.waiting import eventually
 
 pytestmark = pytest.mark.interop
 

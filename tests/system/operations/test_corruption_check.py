@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.cluster import ROOT_PASSWORD, eventually
+from tests.harness.cluster import ROOT_PASSWORD
 from tests.harness.secure_cluster import secure_cluster
+from tests.harness.waiting import eventually
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
 

@@ -10,10 +10,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.cluster import Cluster, ClusterMember, eventually
+from tests.harness.cluster import Cluster, ClusterMember
 from tests.harness.grpc_client import connect
 from tests.harness.server_under_test import start_server_under_test
 from tests.harness.servers import start_dualmode
+from tests.harness.waiting import eventually
 from tests.harness.writer import NEW_KEYS, PAIRS_AND_NEW_KEYS, ConcurrentWriters, check_server
 from tests.system.interop.clusters.scenarios import DUALMODE_SNAPSHOTS_OFTEN, check_all, targets
 

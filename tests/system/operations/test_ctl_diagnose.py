@@ -13,9 +13,10 @@ from dualmode import EtcdError
 from dualmode.api import etcdserverpb as pb
 from dualmode.ctl.program import main
 from tests.harness import slow_disk
-from tests.harness.cluster import Cluster, eventually
+from tests.harness.cluster import Cluster
 from tests.harness.processes import free_port
 from tests.harness.servers import make_certificates, start_dualmode, start_proxy
+from tests.harness.waiting import eventually
 from tests.system.operations.cluster_operator import NAMES, TIMEOUT_SECONDS, Operator
 
 pytestmark = pytest.mark.interop

@@ -9,8 +9,9 @@ from pathlib import Path
 import pytest
 
 from dualmode.api import etcdserverpb
-from tests.harness.cluster import TIMEOUT_SECONDS, Cluster, eventually
+from tests.harness.cluster import TIMEOUT_SECONDS, Cluster
 from tests.harness.grpc_client import RequestFeed, once
+from tests.harness.waiting import eventually
 
 pytestmark = pytest.mark.interop
 

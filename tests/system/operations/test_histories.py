@@ -13,9 +13,10 @@ import pytest
 
 from dualmode.member.directory.epoch_record import read_epoch
 from dualmode.member.offline.restoring import RestorePlan, restore_snapshot
-from tests.harness.cluster import Cluster, ClusterMember, eventually
+from tests.harness.cluster import Cluster, ClusterMember
 from tests.harness.processes import free_port
 from tests.harness.servers import ETCDUTL
+from tests.harness.waiting import eventually
 
 pytestmark = pytest.mark.interop
 

@@ -12,9 +12,10 @@ import pytest
 from dualmode import errors
 from dualmode.api import etcdserverpb, v3electionpb, v3lockpb
 from tests.harness import slow_disk
-from tests.harness.cluster import ROOT_PASSWORD, TIMEOUT_SECONDS, Cluster, eventually
+from tests.harness.cluster import ROOT_PASSWORD, TIMEOUT_SECONDS, Cluster
 from tests.harness.grpc_client import Client, RequestFeed, once
 from tests.harness.servers import make_certificates
+from tests.harness.waiting import eventually
 
 pytestmark = pytest.mark.interop
 

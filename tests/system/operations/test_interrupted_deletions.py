@@ -9,9 +9,9 @@ import pytest
 from dualmode.api import etcdserverpb as pb
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc import rows
-from tests.harness.cluster import eventually
 from tests.harness.grpc_client import connect
 from tests.harness.servers import DUALMODE, start_member
+from tests.harness.waiting import eventually
 from tools.released_tests import ROOT, missing_commits
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow, pytest.mark.plain]

@@ -9,8 +9,9 @@ from pathlib import Path
 import pytest
 
 from dualmode.member.offline.importing import import_data_dir
-from tests.harness.cluster import Cluster, ClusterMember, eventually
+from tests.harness.cluster import Cluster, ClusterMember
 from tests.harness.grpc_client import Client
+from tests.harness.waiting import eventually
 from tests.member.snapshots.etcd_dir import EtcdDir
 
 pytestmark = pytest.mark.interop

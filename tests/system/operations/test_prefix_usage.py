@@ -12,7 +12,7 @@ import httpx
 import pytest
 
 import dualmode
-from tests.harness.cluster import eventually
+from tests.harness.waiting import eventually
 
 pytestmark = pytest.mark.interop
 MAX_KEYS, MAX_BYTES = 30, 400

@@ -5,7 +5,8 @@ import shutil
 
 import pytest
 
-from tests.harness.cluster import Cluster, eventually
+from tests.harness.cluster import Cluster
+from tests.harness.waiting import eventually
 from tests.system.operations.cluster_operator import NAMES, Operator
 
 pytestmark = [pytest.mark.interop, pytest.mark.full]

@@ -13,10 +13,11 @@ from typing import Any
 import grpc
 import pytest
 
-from tests.harness.cluster import Cluster, eventually
+from tests.harness.cluster import Cluster
 from tests.harness.grpc_client import Client
 from tests.harness.secure_cluster import secure_cluster
 from tests.harness.servers import Certificates, Server
+from tests.harness.waiting import eventually
 from tests.harness.websocket import WebSocketClient
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]

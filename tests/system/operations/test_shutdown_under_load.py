@@ -11,7 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.cluster import Cluster, eventually
+from tests.harness.cluster import Cluster
+from tests.harness.waiting import eventually
 
 pytestmark = pytest.mark.interop
 

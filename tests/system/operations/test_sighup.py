@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 
 from tests.edge.tls.shapes import issue, with_three_letter_country
-from tests.harness.cluster import eventually
 from tests.harness.grpc_client import Client
 from tests.harness.processes import free_port
 from tests.harness.servers import Server, start_dualmode, start_proxy
+from tests.harness.waiting import eventually
 
 pytestmark = pytest.mark.interop
 

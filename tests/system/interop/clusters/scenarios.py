@@ -15,9 +15,10 @@ from pathlib import Path
 import grpc
 
 from dualmode.api import etcdserverpb as pb
-from tests.harness.cluster import ROOT_PASSWORD, Cluster, eventually
+from tests.harness.cluster import ROOT_PASSWORD, Cluster
 from tests.harness.grpc_client import Client
 from tests.harness.ledger import Ledger
+from tests.harness.waiting import eventually
 from tests.harness.writer import KEY_CHURN, ConcurrentWriters, Writer, check_server
 
 #: Frequent log compaction, so that a member that was down needs a snapshot to catch up.
