@@ -76,3 +76,22 @@ def test_an_audit_log_that_cannot_be_opened_is_a_start_error(tmp_path: Path) -> 
     for name in ("unread", "missing/audit.log"):
         with pytest.raises(StartError, match="cannot open --audit-log"):
             AuditLog(str(tmp_path / name))
+
+
+async def test_records_wait_for_a_full_pipe_that_is_non_blocking(
+    nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Another process can set that flag on a shared standard output. The record is larger than the pipe."""
+    reading, writing = os.pipe2(os.O_NONBLOCK)
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "dup", lambda _: writing)
+        audit = AuditLog("stdout")
+    nursery.start_soon(audit.run)
+    audit.write({"key": "k" * 1_000_000})
+    received = b""
+    with trio.fail_after(30):
+        async with trio.lowlevel.FdStream(reading) as reader:
+            while b"\n" not in received and not audit.dropped:
+                received += await reader.receive_some(1024)
+    assert audit.dropped == 0
+    assert len(json.loads(received)["key"]) == 1_000_000
