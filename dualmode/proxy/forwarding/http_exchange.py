@@ -32,6 +32,7 @@ from dualmode.urls import Url
 
 _log = log.get("proxy")
 SWITCHED: Final = 101
+_BODILESS: Final = (204, 304)
 #: The largest JSON request of a member with the default limits.
 _GATHERED_BYTES: Final = RETAINED_BYTES * limits.JSON_SIZE_FACTOR
 _BROKEN: Final = (httpx.TransportError, httpx.StreamError, httpcore.NetworkError, httpcore.TimeoutException)
@@ -156,12 +157,29 @@ class ForwardedExchange:
     # --- The response -----------------------------------------------------------------------------------------
 
     async def relay_response(self, response: httpx.Response) -> None:
-        """Stream the member's response to the client, as fast as the client reads it."""
+        """Stream the member's response to the client, as fast as the client reads it.
+
+        A client that knows the length may disconnect at the last byte. That byte is therefore sent together with the
+        end of the stream, or the call would be logged as cancelled.
+        """
         try:
             fields = tuple((name.lower(), value) for name, value in response.headers.raw)
-            self._start(headers.http_response(response.status_code, fields))
+            head = headers.http_response(response.status_code, fields)
+            length_bytes = int(response.headers.get("content-length", -1))
+            if length_bytes == 0 or self.head.method == b"HEAD" or response.status_code in _BODILESS:
+                await response.aread()  # Only a connection that was read to its end is used again.
+                self._start(head)
+                self.link.end_stream(self.stream_id)
+                return
+            self._start(head)
+            last = b""
             async for data in response.aiter_raw():
-                await self._relay(data)
+                if response.num_bytes_downloaded == length_bytes:
+                    last = data
+                else:
+                    await self._relay(data)
+            if last:
+                await self._send(last)
             self.link.end_stream(self.stream_id)
         except (httpx.TransportError, httpx.StreamError) as error:
             _log.warning(
@@ -175,7 +193,13 @@ class ForwardedExchange:
                 await response.aclose()
 
     async def _relay(self, data: bytes) -> None:
-        """Send a chunk once there is memory for it, and wait while the client has too much left to read."""
+        """Send a chunk, and wait while the client has too much left to read."""
+        await self._send(data)
+        while self.link.unsent_bytes(self.stream_id) > UNSENT_BYTES:
+            await self._changed.wait()
+
+    async def _send(self, data: bytes) -> None:
+        """Send a chunk once there is memory for it."""
         account = self.link.peer.account
         if account is None or len(data) < SMALL_RESPONSE_BYTES:
             self.link.send_data(self.stream_id, data)
@@ -186,8 +210,6 @@ class ForwardedExchange:
                 await self._changed.wait()
             self.link.send_data(self.stream_id, data)
             claim.release()
-        while self.link.unsent_bytes(self.stream_id) > UNSENT_BYTES:
-            await self._changed.wait()
 
     async def tunnel(self, response: httpx.Response, write_timeout_seconds: float | None) -> None:
         """Relay an accepted WebSocket in both directions until either side closes it."""

@@ -9,6 +9,7 @@ from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
 
+import httpx
 import pytest
 import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
@@ -510,3 +511,24 @@ async def test_an_http_request_survives_when_the_member_closes_the_grpc_connecti
         await wait_all_tasks_blocked()
         member.sinks[0].link.respond(member.sinks[0].stream_id, OK, b"late")
         assert parse_response(await read_all(stream))[0] == 200
+
+
+@pytest.mark.parametrize(
+    ("method", "status", "length", "chunks"),
+    [(b"POST", 200, 4, [b"ab", b"cd"]), (b"POST", 200, 0, []), (b"HEAD", 200, 4, []), (b"GET", 304, 4, [])],
+)
+async def test_a_call_has_ended_once_its_client_has_the_whole_response(
+    method: bytes, status: int, length: int, chunks: list[bytes]
+) -> None:
+    """The client may disconnect then, which the audit log and the access log would report as a cancelled call."""
+    link = FakeLink()
+    relayed = link.response()
+
+    async def body() -> AsyncIterator[bytes]:
+        for chunk in chunks:
+            yield chunk
+        assert relayed.head is None or relayed.body != b"".join(chunks) or relayed.is_ended
+
+    exchange = ForwardedExchange(link, 1, RequestHead(method, b"http", b"here", b"/v3/kv/put", ()))
+    await exchange.relay_response(httpx.Response(status, headers={"content-length": str(length)}, content=body()))
+    assert (relayed.body, relayed.is_ended) == (b"".join(chunks), True)
