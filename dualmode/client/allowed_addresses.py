@@ -23,8 +23,6 @@ from dualmode.urls import Url, parse_url
 if TYPE_CHECKING:
     from dualmode.api import etcdserverpb
 
-#: If a request has this header, each dualmode proxy on its path adds the header to the response.
-MARK: Final = b"dualmode-proxy"
 
 #: How many dials must reach another cluster, and none this one, before an endpoint counts as belonging to it. This is
 #: the evidence for leaving the endpoint or switching clusters. A balancer that picks one stray backend in four at

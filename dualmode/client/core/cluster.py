@@ -13,8 +13,8 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from dualmode import errors, limits
+from dualmode.api.probes import MARK
 from dualmode.client import status
-from dualmode.client.allowed_addresses import MARK
 from dualmode.client.core.endpoints import call_seconds, synchronized
 from dualmode.client.core.logger import LOGGER
 from dualmode.client.core.namespaces import strip_prefix, with_prefix

@@ -12,7 +12,8 @@ from typing import Final, Protocol
 import trio
 
 from dualmode.api import etcdserverpb
-from dualmode.client.allowed_addresses import MARK, counts, own_urls
+from dualmode.api.probes import MARK
+from dualmode.client.allowed_addresses import counts, own_urls
 from dualmode.client.status import CallError
 from dualmode.client.upstream.calls import UnaryClientCall
 from dualmode.client.upstream.connection import UpstreamConnection

@@ -18,7 +18,8 @@ import trio
 
 from dualmode import errors
 from dualmode.api import etcdserverpb
-from dualmode.client.allowed_addresses import A_LEARNER, MARK, NO_LEADER, EndpointInfo
+from dualmode.api.probes import MARK, PROBED_KEY
+from dualmode.client.allowed_addresses import A_LEARNER, NO_LEADER, EndpointInfo
 from dualmode.client.status import CallError
 from dualmode.client.upstream.calls import ClientStream, UnaryClientCall
 from dualmode.client.upstream.connection import UpstreamConnection
@@ -36,7 +37,7 @@ _WATCH: Final = b"/etcdserverpb.Watch/Watch"
 _SILENCE: Final = (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.INTERNAL)
 #: A request to watch one key.
 _CREATE: Final = etcdserverpb.WatchRequest(
-    create_request=etcdserverpb.WatchCreateRequest(key=b"\0")
+    create_request=etcdserverpb.WatchCreateRequest(key=PROBED_KEY)
 ).SerializeToString()
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from dualmode.client.allowed_addresses import MARK
+from dualmode.api.probes import MARK
 from dualmode.errors import Code, fixed_error
 from dualmode.http.interface import Fields, RequestHead
 from dualmode.http.routing import Link, LinkAround, PeerIdentity, Route, RouteAround, Sink

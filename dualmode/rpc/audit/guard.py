@@ -15,6 +15,7 @@ from google.protobuf.message import DecodeError
 
 from dualmode import limits
 from dualmode.api.methods import METHODS, ROWS
+from dualmode.api.probes import MARK, PROBED_KEY
 from dualmode.edge.mux import is_grpc, plain
 from dualmode.errors import Code, RpcError
 from dualmode.http.interface import BODY_START_BYTES, STREAMED, WHOLE_OR_STREAMED, Fields, Pairs, RequestHead
@@ -37,6 +38,8 @@ if TYPE_CHECKING:
 _WATCH: Final = "etcdserverpb.Watch/Watch"
 _TXN: Final = "etcdserverpb.KV/Txn"
 _LEASE_GRANT: Final = "etcdserverpb.Lease/LeaseGrant"
+_STATUS: Final = "etcdserverpb.Maintenance/Status"
+_MEMBER_LIST: Final = "etcdserverpb.Cluster/MemberList"
 _JSON_METHODS: Final = {
     alias.encode(): row.name for row in ROWS for path in row.json_paths for alias in with_aliases(path)
 }
@@ -269,10 +272,23 @@ class _AuditedCall(LinkAround):
         # A follower may have learned of a new token only while it served the call.
         record: Record = {}
         records.add_text(record, "user", self._user or route.guard.user_of(self))
+        if not record.get("user") and not self.metadata.token and self._is_health_check(request, outcome):
+            return
         record["address"] = peer.address
         if peer.common_name:
             records.add_text(record, "certificate", peer.common_name)
         route.guard.write({**record, "transport": route.transport, "method": route.method, **request, **outcome})
+
+    def _is_health_check(self, request: Record, outcome: Record) -> bool:
+        """Return whether this anonymous call is one that an idle proxy repeats every few seconds.
+
+        Any client can imitate these, so none of them may reveal a key or change anything.
+        """
+        method, is_refused = self._route.method, outcome["result"] in records.REFUSALS
+        if method == _WATCH:
+            return is_refused and request == {"key": PROBED_KEY.decode()}
+        is_check = method == _STATUS or (method == _MEMBER_LIST and is_refused)
+        return is_check and self.metadata.get(MARK.decode()) is not None
 
     # --- Link ----------------------------------------------------------------------------------------------------
 

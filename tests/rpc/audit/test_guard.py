@@ -240,3 +240,40 @@ def test_a_watch_with_too_many_values_is_recorded_without_being_decoded() -> Non
     sink.on_data(b'{"create_request": {"key": "Yg=="}}', 0)
     sink.on_reset(ErrorCode.CANCEL)
     assert [(record["key"], "truncated" in record) for record in records] == [("a", True), ("b", False)]
+
+
+MARKED = ((b"dualmode-proxy", b"1"),)
+TOKEN = ((b"token", b"expired"),)
+
+
+def served(method: str, headers: Any, response: Any, request: bytes = b"", user: str = "") -> list[Any]:
+    """Return the records of one gRPC call."""
+    records: list[Any] = []
+    link, head = FakeLink(), grpc_head(f"/etcdserverpb.{method}".encode(), *headers)
+    guard = AuditGuard(records.append, lambda call: user, LIMIT_BYTES)
+    guard(head, link.peer, FixedResponseRoute(response, True, LIMIT_BYTES)).serve(link, 1, head, frame(request))
+    return records
+
+
+def test_the_anonymous_checks_of_a_proxy_are_not_recorded() -> None:
+    refusal = RpcError(Code.INVALID_ARGUMENT, "user name is empty")
+    watch = pb.WatchRequest(create_request={"key": b"\0"}).SerializeToString()
+    assert not served("Maintenance/Status", MARKED, pb.StatusResponse())
+    assert not served("Maintenance/Status", MARKED, refusal)
+    assert not served("Cluster/MemberList", MARKED, refusal)
+    assert not served("Watch/Watch", (), refusal, watch)
+
+
+def test_calls_that_only_resemble_the_checks_of_a_proxy_are_recorded() -> None:
+    refusal = RpcError(Code.INVALID_ARGUMENT, "user name is empty")
+    assert served("Maintenance/Status", (), refusal)
+    assert served("Maintenance/Status", MARKED + TOKEN, refusal)
+    assert served("Maintenance/Status", MARKED, refusal, user="alice")
+    assert served("Cluster/MemberList", MARKED, pb.MemberListResponse())
+    assert served("KV/Put", MARKED, refusal, pb.PutRequest(key=b"\0").SerializeToString())
+    for create, response in (
+        ({"key": b"\0"}, pb.WatchResponse(created=True)),
+        ({"key": b"\0", "range_end": b"\0"}, refusal),
+        ({"key": b"a"}, refusal),
+    ):
+        assert served("Watch/Watch", MARKED, response, pb.WatchRequest(create_request=create).SerializeToString())
