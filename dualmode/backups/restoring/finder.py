@@ -65,17 +65,18 @@ class Finder:
 
     def _at_revision(self, histories: list[History], revision: int) -> PastState:
         """Search the current histories, and then the superseded ones, which can have used the same revisions."""
-        nearest: list[PastState] = []
         current = [history for history in histories if history in self._histories.current]
-        for group in (current, [history for history in histories if history not in current]):
-            if found := [state for history in group if (state := self._revision_in(history, revision, nearest))]:
+        superseded = [history for history in histories if history not in current]
+        for group in (current, superseded):
+            if found := [state for history in group if (state := self._revision_in(history, revision))]:
                 return self._only(found, f"revision {revision}")
+        nearest = [state for history in (*current, *superseded) for state in self._nearest_in(history, revision)]
         nearest.sort(key=lambda state: state.revision)
         earlier = [state for state in nearest if state.revision < revision]
         raise self._unrestorable(f"revision {revision}", earlier[-1:], nearest[len(earlier) :][:1])
 
-    def _revision_in(self, history: History, revision: int, nearest: list[PastState]) -> PastState | None:
-        """Return the state at `revision` in one history. If it never stored that, add its other states to `nearest`."""
+    def _revision_in(self, history: History, revision: int) -> PastState | None:
+        """Return the state at `revision` in one history, or None if it never stored that."""
         plan = self._plan
         exact = [entry for entry in history.usable_entries if entry.record.revision == revision]
         # The first backup with a revision has the users and leases that are nearest to that write.
@@ -83,19 +84,27 @@ class Finder:
             return self._unforked(PastState.of(intact))
         if state := plan.at_revision(history, revision):
             return self._unforked(state)
-        later = [entry for entry in history.usable_entries if entry.record.revision > revision]
-        # A later backup has compacted at least as much as the first one.
-        if following := next((entry for entry in later if entry.backup.name not in plan.unusable), None):
-            oldest = compacted_revision(self._reader.snapshot(following.backup).bbolt)
-            if oldest <= revision:
-                return self._unforked(PastState(following, revision, None))
-            nearest.append(PastState(following, oldest, None))
+        if (oldest := self._oldest_in_next_backup(history, revision)) and oldest.revision <= revision:
+            return self._unforked(oldest._replace(revision=revision))
         # Another history may have the same revision, but that is no substitute for one that is damaged here.
         if exact or any(chain.start < revision <= chain.last for chain in plan.chains_of(history)):
             raise plan.shortfall(history, revision)
-        if later and later[0] != following and not later[0].record.is_prepared:
+        later = [entry for entry in history.usable_entries if entry.record.revision > revision]
+        if later and later[0].backup.name in plan.unusable and not later[0].record.is_prepared:
             raise DamagedBackupError(f"{plan.unusable[later[0].backup.name]}, and may have had revision {revision}")
-        nearest += [route.state_at(route.last) for route in plan.routes[history]]
+        return None
+
+    def _nearest_in(self, history: History, revision: int) -> list[PastState]:
+        """Return the states to suggest for a `revision` that `history` never stored."""
+        ends = [route.state_at(route.last) for route in self._plan.routes[history]]
+        oldest = self._oldest_in_next_backup(history, revision)
+        return [oldest, *ends] if oldest else ends
+
+    def _oldest_in_next_backup(self, history: History, revision: int) -> PastState | None:
+        """Return the oldest state in the first intact backup after `revision`. Later ones have compacted no less."""
+        for entry in history.usable_entries:
+            if entry.record.revision > revision and entry.backup.name not in self._plan.unusable:
+                return PastState(entry, compacted_revision(self._reader.snapshot(entry.backup).bbolt), None)
         return None
 
     def _at_time(self, histories: list[History], time: float) -> PastState:
@@ -125,7 +134,7 @@ class Finder:
             state = PastState.of(entry)
         elif isinstance(source, Chain):
             state = self._plan.at_revision(history, revision, source)
-        state = state or self._revision_in(history, revision, [])
+        state = state or self._revision_in(history, revision)
         if state is None:
             raise self._plan.shortfall(history, revision)
         return state._replace(time=moment.time)
