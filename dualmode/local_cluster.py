@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import argparse
+import os
+import re
 import shlex
 import signal
 import socket
@@ -15,6 +17,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from dualmode.config.options import OPTIONS
 from dualmode.errors import StartError
 from dualmode.runtime import platform
 
@@ -27,8 +30,27 @@ _STOP_TIMEOUT_SECONDS: Final = 30
 _POLL_SECONDS: Final = 0.5
 _SHOWN_LOG_LINES: Final = 3
 
-#: The members' processes, by their log files.
-_Members = dict[Path, subprocess.Popen[bytes]]
+#: The options that say who a member is, where it listens, how it finds its cluster and which certificates it has. This
+#: command decides all that, so an exported variable for one of them is meant for another member.
+_DECIDED_OPTIONS: Final = re.compile(
+    r"name|proxy|(data|wal)-dir|.*-urls"
+    r"|initial-cluster(-state)?|discovery.*|cluster-(hosts|size)|replace-lost-member|force-new-cluster"
+    r"|(peer-)?((client-)?(cert|key)-file|trusted-ca-file|client-cert-auth|auto-tls)|peer-cert-allowed-.*"
+)
+
+
+class _Member:
+    """A member's process, which can be started again after it has exited."""
+
+    def __init__(self, flags: Sequence[str], log: Path, environ: Mapping[str, str]) -> None:
+        self.name = log.stem
+        self.log = log
+        self._start = partial(_start_member, flags, log, environ)
+        self.process = self._start()
+
+    def restart(self) -> None:
+        """Start a new process with the same data."""
+        self.process = self._start()
 
 
 def main(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
@@ -88,7 +110,7 @@ def _serve(directory: Path, client_ports: Sequence[int], peer_ports: Sequence[in
         "ETCDCTL_CERT": f"{directory}/client-root.pem",
         "ETCDCTL_KEY": f"{directory}/client-root-key.pem",
     }
-    environ = {name: value for name, value in environ.items() if not name.startswith("ETCDCTL_")} | variables
+    environ = _inherited(environ) | variables
     if error := _run_tool(environ, "certs", "create", f"--dir={directory}"):
         raise StartError(f"`dualmode certs create --dir {directory}` failed: {error}")
     print(f"Starting {_SIZE} members; their data and logs are in {directory}", flush=True)
@@ -97,9 +119,17 @@ def _serve(directory: Path, client_ports: Sequence[int], peer_ports: Sequence[in
         _run_tool(environ, "ctl", "user", "add", "root", "--no-password")  # An earlier run may have added the user.
         if error := _run_tool(environ, "ctl", "auth", "enable"):
             raise StartError(f"cannot enable authentication: {error}")
-        _print_instructions(variables)
-        _report_exits(members)
+        supervisor = _Supervisor(members)
+        signal.signal(signal.SIGUSR1, supervisor.request_restart)
+        _print_instructions(variables, members)
+        supervisor.run()
     raise StartError("all members have exited")
+
+
+def _inherited(environ: Mapping[str, str]) -> dict[str, str]:
+    """Return `environ` without the variables that are meant for another member or another cluster's clients."""
+    decided = {name for option in OPTIONS if _DECIDED_OPTIONS.fullmatch(option.name) for name in option.variables}
+    return {name: value for name, value in environ.items() if name not in decided and not name.startswith("ETCDCTL_")}
 
 
 def _run_tool(environ: Mapping[str, str], *words: str) -> str:
@@ -112,7 +142,7 @@ def _member_flags(directory: Path, name: str, client_port: int, peer_port: int, 
     """Return the flags of one member. `peer_ports` are those of all members."""
     client_url, peer_url = f"https://{_HOST}:{client_port}", f"https://{_HOST}:{peer_port}"
     flags = [f"--name={name}", f"--data-dir={directory / name}"]
-    flags += [f"--wal-dir={directory / name / 'member/wal'}"]  # An exported ETCD_WAL_DIR is another member's.
+    flags += [f"--wal-dir={directory / name / 'member/wal'}"]  # ETCD_CONFIG_FILE may name another member's.
     flags += [f"--cluster-hosts={','.join(f'{_HOST}:{port}' for port in peer_ports)}", f"--cluster-size={_SIZE}"]
     flags += [f"--listen-client-urls={client_url}", f"--advertise-client-urls={client_url}"]
     flags += [f"--listen-peer-urls={peer_url}", f"--initial-advertise-peer-urls={peer_url}"]
@@ -125,22 +155,21 @@ def _member_flags(directory: Path, name: str, client_port: int, peer_port: int, 
 @contextmanager
 def _running_members(
     directory: Path, client_ports: Sequence[int], peer_ports: Sequence[int], environ: Mapping[str, str]
-) -> Iterator[_Members]:
+) -> Iterator[list[_Member]]:
     """Run the members for the duration of the block, or until this process is killed."""
-    members: _Members = {}
+    members: list[_Member] = []
     try:
         for number, (client_port, peer_port) in enumerate(zip(client_ports, peer_ports, strict=True), 1):
             flags = _member_flags(directory, f"m{number}", client_port, peer_port, peer_ports)
-            log = directory / f"m{number}.log"
-            members[log] = _start_member(flags, log, environ)
+            members.append(_Member(flags, directory / f"m{number}.log", environ))
         yield members
     finally:
-        for member in members.values():
-            member.terminate()
-        for member in members.values():
+        for member in members:
+            member.process.terminate()
+        for member in members:
             with suppress(subprocess.TimeoutExpired):
-                member.wait(_STOP_TIMEOUT_SECONDS)
-            member.kill()
+                member.process.wait(_STOP_TIMEOUT_SECONDS)
+            member.process.kill()
 
 
 def _start_member(flags: Sequence[str], log: Path, environ: Mapping[str, str]) -> subprocess.Popen[bytes]:
@@ -159,33 +188,60 @@ def _start_member(flags: Sequence[str], log: Path, environ: Mapping[str, str]) -
         raise StartError(f"cannot start a member: {error}") from error
 
 
-def _wait_until_healthy(members: _Members, environ: Mapping[str, str]) -> None:
+def _wait_until_healthy(members: Sequence[_Member], environ: Mapping[str, str]) -> None:
     """Wait until all members serve. Raises StartError if a member exits or the time runs out."""
     deadline = time.monotonic() + _START_TIMEOUT_SECONDS
     while error := _run_tool(environ, "ctl", "endpoint", "health"):
-        for log, member in members.items():
-            if member.poll() is not None:
-                last_lines = log.read_text(encoding="utf-8", errors="replace").splitlines()[-_SHOWN_LOG_LINES:]
-                raise StartError("\n".join([f"a member has exited; {log} ends with:", *last_lines]))
+        for member in members:
+            if member.process.poll() is not None:
+                last_lines = member.log.read_text(encoding="utf-8", errors="replace").splitlines()[-_SHOWN_LOG_LINES:]
+                raise StartError("\n".join([f"a member has exited; {member.log} ends with:", *last_lines]))
         if time.monotonic() > deadline:
             raise StartError(f"the members did not become healthy; see their logs:\n{error}")
         time.sleep(_POLL_SECONDS)
 
 
-def _print_instructions(variables: Mapping[str, str]) -> None:
+def _print_instructions(variables: Mapping[str, str], members: Sequence[_Member]) -> None:
     print("\nConnect from another terminal, with `dualmode ctl` or etcdctl:\n")
     for name, value in variables.items():
         print(f"    export {name}={shlex.quote(value)}")
     script = Path(sys.executable).with_name("dualmode")
-    print(f"    {shlex.join([str(script)] if script.exists() else _DUALMODE)} ctl put hello world")
+    program = shlex.join([str(script)] if script.exists() else _DUALMODE)
+    print(f"    {program} ctl put hello world")
+    print(f"\nIn that terminal, `{program} status-page` shows the cluster in a browser.")
+    stops = ", ".join(f"{member.name} with `kill {member.process.pid}`" for member in members)
+    print(f"To try a failure, stop {stops}.")
     print("\nPress Ctrl-C to stop.", flush=True)
 
 
-def _report_exits(members: _Members) -> None:
-    """Print a line for each member that exits, until none is left."""
-    running = dict(members)
-    while running:
-        time.sleep(_POLL_SECONDS)
-        for log in [log for log, member in running.items() if member.poll() is not None]:
-            del running[log]
-            print(f"{log.stem} has exited; its log is {log}", file=sys.stderr)
+class _Supervisor:
+    """Reports each member that exits, and starts it again on request."""
+
+    def __init__(self, members: Sequence[_Member]) -> None:
+        self._members = members
+        self._stopped: list[_Member] = []
+        self._is_restart_requested = False
+
+    def request_restart(self, *_: object) -> None:
+        """Make `run` start the members that have exited. This is a signal handler."""
+        self._is_restart_requested = True
+
+    def run(self) -> None:
+        """Follow the members until none is left."""
+        while len(self._stopped) < len(self._members):
+            time.sleep(_POLL_SECONDS)
+            for member in self._members:
+                if member not in self._stopped and member.process.poll() is not None:
+                    self._stopped.append(member)
+                    print(f"{member.name} has exited; its log is {member.log}", file=sys.stderr)
+                    if len(self._stopped) < len(self._members):
+                        print(f"Bring it back with `kill -USR1 {os.getpid()}`.", file=sys.stderr)
+            if self._is_restart_requested:
+                self._is_restart_requested = False
+                self._restart_stopped()
+
+    def _restart_stopped(self) -> None:
+        for member in self._stopped:
+            member.restart()
+            print(f"{member.name} is starting again; stop it with `kill {member.process.pid}`.", file=sys.stderr)
+        self._stopped.clear()

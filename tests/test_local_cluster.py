@@ -1,5 +1,6 @@
 """`dualmode cluster` prints commands that work, and keeps its data."""
 
+import re
 import signal
 import socket
 import subprocess
@@ -12,6 +13,8 @@ import pytest
 from dualmode.embed.member import wait_until
 from dualmode.main import main
 from tests.harness.processes import free_port, is_listening
+from tests.harness.servers import DUALMODE
+from tests.harness.terminal_commands import exported, local_cluster
 
 
 @pytest.mark.full
@@ -39,6 +42,34 @@ def test_the_commands_that_local_cluster_prints_work_on_a_first_run_and_after_a_
         assert not any(map(is_listening, ports))
     assert cluster.returncode == 0
     assert not (tmp_path / "another member").exists()
+
+
+@pytest.mark.slow
+@pytest.mark.full
+def test_a_member_is_stopped_and_brought_back_as_printed_despite_the_variables_of_another_member(tmp_path):
+    elsewhere = f"http://127.0.0.1:{free_port()}"
+    stray = {
+        "ETCD_NAME": "other",
+        "ETCD_INITIAL_CLUSTER": f"other={elsewhere}",
+        "DUALMODE_INITIAL_CLUSTER_STATE": "existing",
+        "ETCD_LISTEN_METRICS_URLS": elsewhere,
+        "ETCD_PEER_CLIENT_CERT_FILE": "missing.pem",
+        "ETCD_FORCE_NEW_CLUSTER": "true",
+    }
+    with local_cluster(tmp_path, ETCD_MAX_REQUEST_BYTES="5000", **stray) as (instructions, lines):
+        variables = exported(instructions)
+
+        def ctl(*words):
+            return subprocess.run([*DUALMODE, "ctl", *words], env=variables, capture_output=True, text=True)
+
+        assert "too large" in ctl("put", "key", "x" * 6000).stderr
+        subprocess.run(re.search("m1 with `(.*?)`", instructions)[1], shell=True, check=True)
+        assert next(lines).startswith("m1 has exited")
+        wait_until(lambda: ctl("put", "key", "meanwhile").returncode == 0, 60, "the others accept a write")
+        subprocess.run(next(lines).split("`")[1], shell=True, check=True)
+        assert next(lines).startswith("m1 is starting again")
+        first = variables["ETCDCTL_ENDPOINTS"].partition(",")[0]
+        wait_until(lambda: "meanwhile" in ctl("get", "key", f"--endpoints={first}").stdout, 60, "m1 has caught up")
 
 
 def is_alive(process):
