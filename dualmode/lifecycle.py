@@ -18,6 +18,7 @@ import os
 import select
 import signal
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import nullcontext
 from types import FrameType
 from typing import Final, Protocol, cast
 
@@ -45,9 +46,12 @@ class EntryPoint(Protocol):
     def __call__(self, *, ready: Callable[[], None]) -> Awaitable[None]: ...
 
 
-def run(start: EntryPoint, environ: Mapping[str, str] = os.environ) -> int:
-    """Run a mode to completion, log any error, and return the exit code."""
-    life = _Run(start, environ.get("NOTIFY_SOCKET", ""))
+def run(start: EntryPoint, environ: Mapping[str, str] = os.environ, *, stops_on_hangup: bool = False) -> int:
+    """Run a mode to completion, log any error, and return the exit code.
+
+    `stops_on_hangup` is for a command that must not outlive its terminal. It leaves the action of SIGHUP unchanged.
+    """
+    life = _Run(start, environ.get("NOTIFY_SOCKET", ""), stops_on_hangup)
     try:
         trio.run(life.live, instruments=[cast(trio.abc.Instrument, LOOP_MONITOR)])
     except BaseException as error:
@@ -79,7 +83,8 @@ def _report(error: BaseException) -> int:
 class _Run:
     """One run of one mode."""
 
-    def __init__(self, start: EntryPoint, notify_socket: str) -> None:
+    def __init__(self, start: EntryPoint, notify_socket: str, stops_on_hangup: bool) -> None:
+        self._stops_on_hangup = stops_on_hangup
         self._start = start
         self._notify_socket = notify_socket
         self._notified: set[str] = set()
@@ -87,12 +92,14 @@ class _Run:
     async def live(self) -> None:
         """Run the mode until it stops or a signal cancels it."""
         trio.socket.set_custom_hostname_resolver(SharedLookups())
+        receiver = nullcontext() if self._stops_on_hangup else trio.open_signal_receiver(signal.SIGHUP)
         try:
-            with trio.open_signal_receiver(*_SIGNALS) as signals, trio.open_signal_receiver(signal.SIGHUP) as hangups:
+            with trio.open_signal_receiver(*_SIGNALS) as signals, receiver as hangups:
                 async with trio.open_nursery() as nursery:
                     serving = trio.CancelScope()
                     nursery.start_soon(self._await_signal, signals, serving)
-                    nursery.start_soon(_reload_on, hangups)
+                    if hangups is not None:
+                        nursery.start_soon(_reload_on, hangups)
                     with serving:
                         await self._start(ready=lambda: self._notify("READY=1"))
                     nursery.cancel_scope.cancel()

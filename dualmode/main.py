@@ -198,6 +198,13 @@ def _link_etcd(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
     return run_tool(LINK_ETCD, arguments)
 
 
+def _status_page(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
+    from dualmode.ctl.program import main as ctl_main
+    from dualmode.status_page import STATUS_PAGE
+
+    return ctl_main(arguments, _load_data_dirs, "dualmode status-page", EXIT_CONFIGURATION, STATUS_PAGE)
+
+
 def _ctl(arguments: Sequence[str], name: str, usage_code: int | None = None) -> int:
     from dualmode.ctl.program import main as ctl_main
 
@@ -225,6 +232,7 @@ TOOLS: dict[str, Callable[[Sequence[str], Mapping[str, str]], int]] = {
     "help": _help,
     "link-etcd": _link_etcd,
     "snapshot": lambda arguments, environ: _ctl(["snapshot", *arguments], "dualmode", EXIT_CONFIGURATION),
+    "status-page": _status_page,
     "version": _version,
 }
 

@@ -131,6 +131,10 @@ class Serving:
     def _bind(self, urls: Sequence[Url]) -> list[Listener]:
         return bind_all(listen_sockets(map(str, urls)), reuse_port=self._settings.reuse_port)
 
+    def client_addresses(self) -> list[str]:
+        """Return the addresses of the client listeners, with the port that the system chose for port 0."""
+        return [listener.address for group in self._client_listeners.values() for listener in group]
+
     def abandon(self) -> None:
         """Close the sockets once no server runs on them, and the audit log if clients were never served."""
         for listeners in (*self._client_listeners.values(), self._metrics_listeners, self._peer_listeners):

@@ -24,6 +24,7 @@ from dualmode.ctl.etcdutl import UTL
 from dualmode.ctl.tls.certs import CERTS
 from dualmode.main import TOOLS
 from dualmode.manual import page_text
+from dualmode.status_page import STATUS_PAGE
 
 PACKAGE = Path(__file__).parents[1] / "dualmode"
 
@@ -53,6 +54,7 @@ READERS = {
     "proxy/": ("proxy",),
     "runtime/problems": ("member",),
     "status/catalogue": ("config",),
+    "status_page": ("status-page",),
     "storage/": ("member",),
     "storage/bbolt/": ("snapshot restore",),
 }
@@ -117,6 +119,8 @@ def accepted_by(line: str) -> set[str]:
         return tool_flags(tool, words)
     if name in ("backup", "snapshot"):
         return tool_flags(CTL, [name, *words])
+    if name == "status-page":
+        return tool_flags(STATUS_PAGE, words)
     if name == "cluster":
         return {"--help", *_FLAG.findall(local_cluster._parser().format_usage())}
     if name in list(Mode):

@@ -28,6 +28,7 @@ Usage:
   dualmode certs show FILE   print a certificate's names and dates
   dualmode ctl COMMAND       run an etcdctl command
   dualmode ctl diagnose      explain what is wrong with a cluster, and what to do
+  dualmode status-page       show a dualmode or etcd cluster in a browser, with ctl's credentials
   dualmode backup take|list|check|accept|restore|confirm LOCATION
                              manage verified backups in a directory, S3, Google Cloud Storage or Azure
   dualmode backup prepare LOCATION

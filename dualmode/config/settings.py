@@ -297,6 +297,17 @@ class UpstreamTls:
     server_name: str  # name to verify in members' certificates; empty: the endpoint's host
     skip_verify: bool
     is_borrowed: bool = False  #: taken from the listener or peer options, as `--proxy on` does
+    may_name_user: bool = False  #: whether the certificate may have a common name, which members take for a user
+
+
+@frozen
+class OperatorSettings:
+    """The credentials that `dualmode status-page` lends to a browser. An empty string means unset."""
+
+    secret: str  #: required with every request
+    user: str  #: whether a password, the token or the certificate authenticates it
+    password: str
+    token: str
 
 
 @frozen
@@ -345,6 +356,7 @@ class ProxySettings:
     failure_wait_seconds: float  # how long a failed endpoint is avoided if another is available
     keepalive_time_seconds: float  #: 0: never ping
     keepalive_timeout_seconds: float
+    operator: OperatorSettings | None = None  #: if set, the proxy serves only the status page
 
     @property
     def proxy_dir(self) -> Path:

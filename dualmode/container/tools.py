@@ -23,6 +23,7 @@ from dualmode.ctl.program import commands_of
 from dualmode.errors import DualmodeError
 from dualmode.runtime.directories import LOST_AND_FOUND
 from dualmode.runtime.ownership import nearest_visible
+from dualmode.status_page import STATUS_PAGE
 
 
 def named_paths(command: str, arguments: Sequence[str], environ: Mapping[str, str]) -> dict[Path, PathRole]:
@@ -31,6 +32,8 @@ def named_paths(command: str, arguments: Sequence[str], environ: Mapping[str, st
         from dualmode.ctl.tls.certs import CERTS  # slow to import
 
         invocation = Invocation(command, CERTS, arguments)
+    elif command == "status-page":
+        invocation = Invocation(command, STATUS_PAGE, arguments)
     elif command in ("backup", "ctl", "snapshot"):
         invocation = Invocation("", commands_of("etcdctl"), arguments if command == "ctl" else [command, *arguments])
     else:

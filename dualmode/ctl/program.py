@@ -31,10 +31,17 @@ def commands_of(program: str) -> Command:
 
 
 def main(
-    arguments: Sequence[str], load_data_dirs: LoadDataDirs, program_name: str, usage_code: int | None = None
+    arguments: Sequence[str],
+    load_data_dirs: LoadDataDirs,
+    program_name: str,
+    usage_code: int | None = None,
+    root: Command | None = None,
 ) -> int:
-    """Run one command and return etcdctl's exit code for it. `usage_code`, if given, replaces that of usage errors."""
-    invocation = Invocation(program_name, commands_of(program_name), arguments)
+    """Run one command and return etcdctl's exit code for it.
+
+    `usage_code`, if given, replaces the code of usage errors, and `root` replaces the program's command tree.
+    """
+    invocation = Invocation(program_name, root or commands_of(program_name), arguments)
     try:
         return _run(invocation, program_name, load_data_dirs)
     except UsageError as error:

@@ -25,6 +25,7 @@ from dualmode.proxy.local_pages import local_pages
 from dualmode.proxy.member_pages import MONITORING, add_member_pages
 from dualmode.proxy.namespace.key_space import KeySpace
 from dualmode.proxy.namespace.service import NamespaceRoutes, observe_rewriters
+from dualmode.proxy.operator_page import operator_mux
 from dualmode.proxy.parts import Parts
 from dualmode.proxy.sharing.observe_service import ObserveService
 from dualmode.proxy.sharing.token_users import TokenUsers
@@ -38,6 +39,8 @@ from dualmode.throttling.guard import ClientLimits
 
 def muxes(settings: ProxySettings, parts: Parts) -> tuple[Mux, Mux]:
     """Return the mux of the client listeners and that of the metrics listeners."""
+    if settings.operator is not None:
+        return operator_mux(settings, settings.operator, parts), MuxBuilder().build()
     forward = GrpcForwardRoute(parts.upstreams, parts.deadlines)
     forward_http = HttpForwardRoute(parts.upstreams, parts.transports, parts.departed_clients)
     builder = MuxBuilder()

@@ -71,11 +71,18 @@ PROXY_DEADLINE_TICK_SECONDS: Final = 0.1
 _log = log.get("proxy")
 
 
-async def run(settings: ProxySettings, worker: Worker | None = None, *, ready: Callable[[], None]) -> None:
+async def run(
+    settings: ProxySettings,
+    worker: Worker | None = None,
+    *,
+    ready: Callable[[], None],
+    on_listening: Callable[[str], None] = lambda address: None,
+) -> None:
     """Run a proxy until cancelled, and call `ready` once it serves clients.
 
-    `worker` is given if this process is one of several. Raises StartError, with nothing left open, if the proxy cannot
-    start, and later any error of a listener.
+    `worker` is given if this process is one of several. `on_listening` receives each client listener's address, just
+    before `ready`. Raises StartError, with nothing left open, if the proxy cannot start, and
+    later any error of a listener.
     """
     own = settings.serving
     flusher, mark = Flusher(), secrets.token_hex(8).encode() if worker is None else worker.mark
@@ -133,10 +140,16 @@ async def run(settings: ProxySettings, worker: Worker | None = None, *, ready: C
     if worker is not None:
         worker.cluster.follow(partial(_follow_cluster, discovery, upstreams))
     serving.certificates.follow(connector.tls)
+
+    def announce() -> None:
+        for address in serving.client_addresses():
+            on_listening(address)
+        ready()
+
     try:
         await until_cancelled(
             lambda stopping: _serve_until_stopped(
-                settings, serving, upstreams, discovery, connector, worker, ready, stopping
+                settings, serving, upstreams, discovery, connector, worker, announce, stopping
             )
         )
     finally:
@@ -216,6 +229,9 @@ def _parts(
     users, logins = TokenUsers(upstreams, discovery.client_logged_in, worker), None
     if settings.credentials_file is not None:
         logins = Logins(EndpointCalls(upstreams), settings.credentials_file, users)
+    elif settings.operator is not None and settings.operator.password:
+        logins = Logins(EndpointCalls(upstreams), {settings.operator.user: settings.operator.password}, users)
+    if logins is not None:
         upstreams.on_switch(logins.forget_all)
     upstreams.on_switch(users.forget_all)
     upstreams.on_switch(proxy_user.forget_login)

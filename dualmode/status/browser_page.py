@@ -14,6 +14,7 @@ from collections.abc import Iterable
 from functools import cache
 from pathlib import Path
 from typing import Final
+from urllib.parse import quote
 
 from dualmode.http.interface import Pairs, RequestHead
 from dualmode.http.routing import Link, Route, Sink
@@ -24,8 +25,11 @@ _SCRIPT: Final = re.compile(r'<script src="([\w/]+\.js)"></script>')
 
 
 @cache
-def browser_page(mode: str, may_write: bool) -> HttpResponse:
-    """Build the page for `mode` ("member" or "proxy"). `may_write` shows the controls that change keys."""
+def browser_page(mode: str, may_write: bool, user: str = "") -> HttpResponse:
+    """Build the page for `mode` ("member" or "proxy"). `may_write` shows the controls that change keys.
+
+    `user` is given if the server makes the page's calls as that user.
+    """
     directory = Path(__file__).with_name("browser")
     page = (directory / "page.html").read_text(encoding="utf-8")
     style = (directory / "page.css").read_text(encoding="utf-8")
@@ -34,6 +38,7 @@ def browser_page(mode: str, may_write: bool) -> HttpResponse:
     page = _SCRIPT.sub(lambda found: f"<script>{scripts[found[1]]}</script>", page)
     page = page.replace('data-mode=""', f'data-mode="{mode}"')
     page = page.replace('data-writes=""', f'data-writes="{str(may_write).lower()}"')
+    page = page.replace('data-user=""', f'data-user="{quote(user)}"')
     return HttpResponse(200, page.encode(), "text/html; charset=utf-8", _fields(style, scripts.values()))
 
 
@@ -63,7 +68,8 @@ def wants_page(head: RequestHead) -> bool:
 class BrowserPageRoute:
     """The route for `/`, which serves the status page to browsers and passes other requests to `fallback`."""
 
-    def __init__(self, mode: str, may_write: bool, fallback: Route) -> None:
+    def __init__(self, mode: str, may_write: bool, fallback: Route, user: str = "") -> None:
+        self._user = user
         self._mode = mode
         self._may_write = may_write
         self._fallback = fallback
@@ -72,7 +78,7 @@ class BrowserPageRoute:
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
         if not wants_page(head):
             return self._fallback.serve(link, stream_id, head, body)
-        page = browser_page(self._mode, self._may_write)
+        page = browser_page(self._mode, self._may_write, self._user)
         link.respond(stream_id, page.head, page.body)
         return None
 

@@ -29,7 +29,7 @@ class EndpointTls(ClientTls):
             key_file=settings.key_file,
             server_name=settings.server_name,
             insecure_skip_verify=settings.skip_verify,
-            is_nameless=is_nameless,
+            is_nameless=is_nameless and not settings.may_name_user,
             protocols=protocols,
         )
         self._loaded: ClientTls | None = None

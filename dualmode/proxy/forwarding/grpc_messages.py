@@ -98,8 +98,18 @@ class GatheredResponse:
 class MessageForward:
     """Makes upstream calls on behalf of clients."""
 
-    def __init__(self, upstreams: Upstreams, on_endpoint: Callable[[Url | None], None] = note_endpoint) -> None:
-        """`on_endpoint` receives each call's endpoint for the access log, and None if that endpoint is lost."""
+    def __init__(
+        self,
+        upstreams: Upstreams,
+        on_endpoint: Callable[[Url | None], None] = note_endpoint,
+        *,
+        lends_certificate: bool = False,
+    ) -> None:
+        """`on_endpoint` receives each call's endpoint for the access log, and None if that endpoint is lost.
+
+        With `lends_certificate`, JSON calls are not marked as such, so members take the certificate for the caller's.
+        """
+        self._lends_certificate = lends_certificate
         self.upstreams = upstreams
         self._on_endpoint = on_endpoint
 
@@ -142,7 +152,7 @@ class MessageForward:
         return call
 
     def _head(self, connection: UpstreamConnection, path: bytes, metadata: Metadata) -> Fields:
-        return _head_of(connection.target, path, metadata.pairs, metadata.is_gateway)
+        return _head_of(connection.target, path, metadata.pairs, metadata.is_gateway and not self._lends_certificate)
 
 
 @lru_cache(maxsize=CACHED_HEADS)

@@ -73,13 +73,16 @@ WhenLoggedIn = Callable[[Login], None]
 class Logins:
     """Logs in for the users of a credentials file and caches their tokens. `run` must be running."""
 
-    def __init__(self, calls: EndpointCalls, file: Path, users: TokenUsers) -> None:
-        """Read the file. Each new token is registered with `users`. Raises StartError."""
+    def __init__(self, calls: EndpointCalls, credentials: Path | dict[str, str], users: TokenUsers) -> None:
+        """Take the passwords from a file or by user name. Each new token is registered with `users`.
+
+        Raises StartError if the file is unusable.
+        """
         self._calls = calls
         self._users = users
-        self._file = file
-        self._file_version = _file_version(file)
-        self._passwords = read_credentials(file)
+        self._file = credentials if isinstance(credentials, Path) else None
+        self._file_version = None if self._file is None else _file_version(self._file)
+        self._passwords = read_credentials(credentials) if isinstance(credentials, Path) else credentials
         self._known: dict[str, tuple[Login, float]] = {}
         self._waiting: dict[str, list[WhenLoggedIn]] = {}
         self._nursery: trio.Nursery | None = None
@@ -158,8 +161,7 @@ class Logins:
                 self._reload_if_changed()
 
     def _reload_if_changed(self) -> None:
-        stamp = _file_version(self._file)
-        if stamp == self._file_version:
+        if self._file is None or (stamp := _file_version(self._file)) == self._file_version:
             return
         self._file_version = stamp
         try:
@@ -175,7 +177,7 @@ class Logins:
     async def _log_in(self, user: str) -> None:
         login = await self._attempt(user)
         keep_seconds = PROXY_TOKEN_SECONDS if login.token else PROXY_LOGIN_FAILURE_SECONDS
-        if login.error is not None:
+        if login.error is not None and self._file is not None:
             _log.warning(
                 "cannot log in for a certificate user with the password from --user-credentials",
                 user=user,

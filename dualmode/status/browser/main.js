@@ -37,7 +37,7 @@ async function roundOfCluster() {
   const cluster = await fetchCluster(), health = healthOf(cluster), own = cluster.members.find(member => member.id === cluster.member_id);
   document.body.classList.remove("stale");
   session.isSerializable = health.isStuck || own?.role === "learner";
-  nameServer(isProxy ? "proxy" : own?.name ?? "", health.isGood);
+  nameServer(secret ? "status-page" : isProxy ? "proxy" : own?.name ?? "", health.isGood);
   showMembers(cluster, health);
   showHealth(health);
   charts.add(cluster);
@@ -48,7 +48,7 @@ function onClusterError(error) {
   document.body.classList.add("stale");
   nameServer(name, false);
   const silent = `${capital(name)} is not responding at ${location.host}. Check that it is running and reachable.`;
-  const note = isSilent ? silent : isProxy ? `No member behind this proxy is responding: ${error.message}.` : `${capital(error.message)}.`;
+  const note = isSilent ? silent : isProxy && !secret ? `No member behind this proxy is responding: ${error.message}.` : `${capital(error.message)}.`;
   showHealth({ word: isSilent ? `no response from ${name}` : "no response from a member", notes: [`${note} The data shown may be out of date. Retrying automatically.`] });
 }
 
@@ -65,7 +65,7 @@ async function roundOfKeys() {
 }
 
 function showEmptiness() {
-  const isEmpty = !tree.root.items.size, isDefault = /^http:..(127.0.0.1|localhost):2379$/.test(location.origin);
+  const isEmpty = !tree.root.items.size, isDefault = secret || /^http:..(127.0.0.1|localhost):2379$/.test(location.origin);
   byId("empty").hidden = !isEmpty;
   if (!isEmpty || byId("empty").textContent) return;
   byId("empty").append(...(access.intervals.length ? ["There are no keys yet. Create one with: ", element("code", {}, `dualmode ctl ${isDefault ? "" : `--endpoints ${location.origin} `}put hello world`)] : ["Your roles do not grant access to any keys."]));
@@ -96,5 +96,6 @@ byId("sign-in").querySelector("form").onsubmit = async event => {
   } catch (error) { alert.textContent = capital(error.message); }
 };
 
+byId("who").textContent = session.user;
 repeat(roundOfCluster, onClusterError);
 repeat(roundOfKeys, () => {}); // the cluster loop reports errors

@@ -16,8 +16,12 @@ function merged(intervals) {
   return joined;
 }
 
+// The user of `dualmode status-page` has not signed in here, and means nothing if authentication is disabled.
+const isLimitedByRoles = async () => session.user && session.user !== "root" &&
+  (session.token || !await range("", ENDLESS, { limit: 1, keys_only: true }).catch(unlessDenied));
+
 async function learnAccess() {
-  const roles = session.user && session.user !== "root" ? (await call("auth/user/get", { name: session.user })).roles || [] : ["root"];
+  const roles = await isLimitedByRoles() ? (await call("auth/user/get", { name: session.user })).roles || [] : ["root"];
   if (roles.includes("root")) { access.intervals = [["", ENDLESS]]; return; }
   const permissions = (await Promise.all(roles.map(role => call("auth/role/get", { role })))).flatMap(role => role.perm || []);
   access.intervals = merged(permissions.filter(it => it.permType !== "WRITE").map(permissionInterval));

@@ -2,7 +2,7 @@
 // Requests to the JSON gateway and the status endpoints, as the signed-in user. Every request has a timeout.
 
 // The timeout is just above etcd's own request timeout of 7 s.
-const session = { user: "", token: "", isSerializable: false, timeoutSeconds: 8 };
+const session = { user: decodeURIComponent(document.body.dataset.user), token: "", isSerializable: false, timeoutSeconds: 8 };
 
 // An error response from the server.
 class ServerError extends Error {
@@ -11,7 +11,12 @@ class ServerError extends Error {
 
 class NoResponse extends Error {}
 
-const requestHeaders = () => ({ "content-type": "application/json", ...(session.token && { authorization: session.token }) });
+// `dualmode status-page` requires the secret in its URL with every request.
+const secret = new URLSearchParams(location.search).get("secret");
+
+const requestHeaders = () => ({
+  "content-type": "application/json", ...(session.token && { authorization: session.token }), ...(secret && { "dualmode-secret": secret }),
+});
 
 async function send(path, options, seconds) {
   const controller = new AbortController(), timer = setTimeout(() => controller.abort(), 1000 * seconds);

@@ -1,0 +1,121 @@
+"""`dualmode status-page`, which serves a cluster's status page on loopback, with the credentials of `ctl`.
+
+This module turns the flags of `ctl` into the settings of a proxy. `proxy/operator_page.py` has that proxy's routes. The
+functions import what they need, because help and shell completion load this module too.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from dualmode import errors
+from dualmode.ctl.command_line.commands import Command
+from dualmode.ctl.command_line.flags import UsageError, boolean, number
+from dualmode.ctl.invocation.global_flags import GLOBAL_FLAGS
+
+if TYPE_CHECKING:
+    from dualmode.config.settings import ProxySettings
+    from dualmode.ctl.invocation.call import Call
+    from dualmode.ctl.invocation.global_flags import GlobalOptions
+    from dualmode.ctl.invocation.session import Session
+
+_OUTPUT_FLAGS: Final = ("write-out", "print-as", "hex")
+
+
+def _serve(call: Call, words: tuple[str, ...], port: int, allow_writes: bool) -> int:
+    if words:
+        raise UsageError("status-page takes no arguments; name the cluster with --endpoints")
+    if not 0 <= port <= 65535:
+        raise UsageError(f"--port must be from 0 to 65535, not {port}")
+    from dualmode.runtime import platform
+
+    platform.require_posix("serve the status page")
+    import secrets
+
+    from dualmode import lifecycle
+    from dualmode.client.core.link import finish
+    from dualmode.ctl.invocation.session import Session
+    from dualmode.proxy.start import run
+    from dualmode.runtime import log
+
+    session, secret = Session(call.options), secrets.token_hex(16)
+    finish(_check_connection(session))
+
+    def print_url(address: str) -> None:
+        print(f"http://{address}/?secret={secret}", flush=True)
+        access = "read and change" if allow_writes else "read"
+        session.warn(f"Open this URL in a browser. It can {access} keys with your credentials. Press Ctrl-C to stop.")
+
+    log.configure("warn", "auto")
+    settings = _settings(session, secret, port, allow_writes)
+    return lifecycle.run(partial(run, settings, on_listening=print_url), stops_on_hangup=True)
+
+
+async def _check_connection(session: Session) -> None:
+    """Raise the error that `ctl` would report for a wrong endpoint, certificate or password."""
+    try:
+        async with session.client() as etcd:
+            await etcd.status()
+    except errors.RpcError as error:
+        if errors.USER_EMPTY.message not in error.message:  # The page asks for a password then.
+            raise
+
+
+def _settings(session: Session, secret: str, port: int, allow_writes: bool) -> ProxySettings:
+    """Return the settings of the proxy. The variables of a member or of another proxy have no effect on them."""
+    from dualmode.config.load import load
+    from dualmode.config.resolve import proxy_settings
+    from dualmode.config.settings import OperatorSettings, UpstreamTls
+    from dualmode.urls import parse_address
+
+    options = session.options
+    user, password = session.credentials()
+    defaults = proxy_settings(load("proxy", [f"--listen-client-urls=http://127.0.0.1:{port}"], {}).values)
+    return replace(
+        defaults,
+        operator=OperatorSettings(
+            secret, user or _implied_user(options), password if user else "", options.auth_jwt_token
+        ),
+        endpoints=tuple(parse_address(session.url_of(one)) for one in session.endpoints),
+        has_named_endpoints=True,
+        upstream_tls=UpstreamTls(
+            options.cert, options.key, options.cacert, "", options.insecure_skip_tls_verify, may_name_user=True
+        ),
+        is_readonly=not allow_writes,
+        dial_timeout_seconds=options.dial_timeout if options.dial_timeout > 0 else options.command_timeout,
+        refresh_seconds=0,  # As with `ctl`, the credentials go only to the given endpoints.
+        keeps_cluster_file=False,
+    )
+
+
+def _implied_user(options: GlobalOptions) -> str:
+    """Return the user that the token or else the certificate names, or "". The page looks up that user's roles."""
+    import jwt
+
+    from dualmode.edge.tls.certificates import PARSE_ERRORS, common_name
+
+    try:
+        if options.auth_jwt_token:  # The members verify it.
+            return str(jwt.decode(options.auth_jwt_token, options={"verify_signature": False}).get("username", ""))
+        return common_name(Path(options.cert).read_bytes()) if options.cert else ""
+    except (jwt.InvalidTokenError, *PARSE_ERRORS):
+        return ""
+
+
+STATUS_PAGE: Final = Command(
+    "status-page",
+    _serve,
+    help="""Serve the status page of a dualmode or etcd cluster on 127.0.0.1, and print its URL.
+
+It connects and logs in like `dualmode ctl`, with the same flags and ETCDCTL_* variables.
+
+The URL contains a secret that grants your access to the keys until the command exits.""",
+    flags=[
+        number("port", "Port to listen on. The default is any free port.", 0),
+        boolean("allow-writes", "Let the page change and delete keys."),
+    ],
+    shared_flags=[flag for flag in GLOBAL_FLAGS if flag.name not in _OUTPUT_FLAGS],
+)
