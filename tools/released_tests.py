@@ -146,6 +146,7 @@ RELEASES: Final = {
     "d5191ac3": _SINCE_0_4_0,
     "7db2a359": _SINCE_0_4_0,
     "756dc506": _SINCE_0_4_0,
+    "e4bd940e": _SINCE_0_4_0,
 }
 
 #: The former name of a private module that the releases' tests import -> its present name.

@@ -22,7 +22,7 @@ BUILD: Final = ROOT / "build" / "comparison"
 _UNPACKED: Final = BUILD / "debian"
 ETCD: Final = _UNPACKED / "usr/bin/etcd"
 BRIDGE: Final = BUILD / "bridge"
-LAST_RELEASE: Final = "756dc506"
+LAST_RELEASE: Final = "e4bd940e"
 #: The requirement of each Patroni, by the name of its virtual environment in `BUILD`. Debian 12 has 3.0.2.
 PATRONIS: Final = {"patroni-3.0.2": "patroni[etcd3]==3.0.2", "patroni": "patroni[etcd3]"}
 

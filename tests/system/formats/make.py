@@ -5,7 +5,7 @@
 
 Later releases do not have the bugs that produce the `damaged-*` directories, so use `--only` for them. Format 2 has
 `closed`, `killed` and `of-three`; format 3 also has `upgraded`. A commit's directory has format 3 as it wrote that.
-Format 4 is SQLite's, and is written by an installation without rocksdict.
+Format 4 is SQLite's, as is `COMMIT-sqlite`. Write those with an installation that lacks rocksdict.
 
 Each data directory is stored as a sparse archive, next to a JSON file of what that release reported to be in it. A new
 format gets a new directory here; existing archives never change.

@@ -23,6 +23,7 @@ from tests.system.formats.make_backups import restorable_facts, write_location
 
 ARCHIVES = Path(__file__).parent / "backups"
 RELEASES = ["3a877e5", "ac9d0b2", "b7e8cec", "08eb9d1", "6fdc78d4", "d5191ac3", "7db2a359", "756dc506"]
+RELEASES += ["e4bd940e", "e4bd940e-sqlite"]
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
 

@@ -34,7 +34,11 @@ SINGLE_MEMBER = [
     *("7db2a359/closed", "7db2a359/killed"),
     *("756dc506/closed", "756dc506/killed"),
     *("format4/closed", "format4/killed"),
+    *("e4bd940e/closed", "e4bd940e/killed"),
+    *("e4bd940e-sqlite/closed", "e4bd940e-sqlite/killed"),
 ]
+#: The directories of one member of three.
+OF_THREE = ["format1/of-three", "format2/of-three", "format3/of-three"]
 
 pytestmark = pytest.mark.interop
 
@@ -57,7 +61,7 @@ def as_json(facts: dict[str, Any]) -> Any:
 
 def unstarted_member(name: str, work: Path, probe: Callable[[int, ServerProcess], bool], *flags: str) -> Any:
     """Return an unstarted member on a copy of the directory, and its client port. `probe` tests readiness."""
-    if not name.startswith("format4/"):
+    if not (name.startswith("format4/") or "-sqlite/" in name):
         pytest.importorskip("rocksdict")
     data_dir, expected = work / name, recorded_facts(name)
     work.mkdir(exist_ok=True)
@@ -111,7 +115,7 @@ def test_a_single_member_data_dir_of_each_released_format_keeps_all_its_data(nam
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ["format1/of-three", "format2/of-three", "format3/of-three"])
+@pytest.mark.parametrize("name", [*OF_THREE, pytest.param("e4bd940e-sqlite/of-three", marks=pytest.mark.full)])
 def test_an_archived_data_dir_of_a_three_member_cluster_keeps_its_data_and_needs_a_quorum(
     name: str, tmp_path: Path
 ) -> None:

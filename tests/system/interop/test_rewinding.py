@@ -69,7 +69,7 @@ def test_a_release_without_chains_restores_the_snapshots_and_a_prepared_backup(t
 
 
 @pytest.mark.parametrize(
-    "release", ["3a877e5", "ac9d0b2", "b7e8cec", "08eb9d1", "6fdc78d4", "d5191ac3", "7db2a359", "756dc506"]
+    "release", ["3a877e5", "ac9d0b2", "b7e8cec", "08eb9d1", "6fdc78d4", "d5191ac3", "7db2a359", "756dc506", "e4bd940e"]
 )
 def test_a_location_of_an_earlier_release_is_rewound_and_continued(release, member, tmp_path, capsys):
     """98760eb took no backups."""

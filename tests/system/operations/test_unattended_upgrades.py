@@ -5,14 +5,14 @@ import subprocess
 
 import pytest
 
-from tests.campaigns.comparison.programs import CHECKOUT, oracle
+from tests.campaigns.comparison.programs import CHECKOUT, LAST_RELEASE, oracle
 from tests.harness.processes import environment
 from tests.harness.servers import make_certificates
 from tests.harness.site import open_site, until
 from tests.tiers import full_except
 from tools.released_tests import missing_commits
 
-RELEASES = ["08eb9d1", "6fdc78d4", "d5191ac3", "7db2a359", "756dc506"]
+RELEASES = ["08eb9d1", "6fdc78d4", "d5191ac3", "7db2a359", "756dc506", "e4bd940e"]
 pytestmark = [
     pytest.mark.interop,
     pytest.mark.slow,
@@ -56,7 +56,7 @@ def back_up(site, program):
 
 
 @pytest.mark.parametrize("is_forced", full_except([False, True], True), ids=["founded", "forced"])
-@pytest.mark.parametrize("release", full_except(RELEASES, "756dc506"))
+@pytest.mark.parametrize("release", full_except(RELEASES, LAST_RELEASE))
 def test_a_cluster_and_its_backups_are_upgraded_and_downgraded(site, previous, is_forced):
     ids = site.bootstrap()
     if is_forced:
@@ -73,6 +73,19 @@ def test_a_cluster_and_its_backups_are_upgraded_and_downgraded(site, previous, i
             assert site.wait_for_voters(0, 1, 2) == ids
             back_up(site, program)
     assert not list(site.directory.glob("m?/member.old"))
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("release", RELEASES[RELEASES.index("e4bd940e") :])
+def test_a_cluster_on_sqlite_is_upgraded_and_downgraded(site, previous):
+    for member in site.members:  # Later starts keep the engine of the data directory.
+        member.program += ("--storage-engine=sqlite",)
+    ids = site.bootstrap()
+    with site.under_writes():
+        for program in (CHECKOUT, previous):
+            switch(site, program, 0, 1, 2)
+            assert site.wait_for_voters(0, 1, 2) == ids
+    assert len(list(site.directory.glob("m?/member/**/rows.sqlite"))) == 3
 
 
 @pytest.mark.full
