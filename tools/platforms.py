@@ -24,7 +24,10 @@ PACKAGES = (
     *("systemd", "systemd-sysv", "systemd-container", "dbus"),
     *("podman", "podman-compose", "runc", "netavark", "aardvark-dns", "nftables", "catatonit"),
     *("containerd", "containernetworking-plugins", "iptables", "conntrack"),
+    *("etcd-server", "patroni", "python3-etcd", "postgresql"),
 )
+#: Debian enables these, but only the tests of a migration want them to run.
+_DISABLED_UNITS = ("etcd", "patroni", "postgresql")
 DOCKER_PACKAGES = ("docker.io", "docker-cli", "docker-compose")
 
 
@@ -50,6 +53,8 @@ def main() -> None:
     OUTPUT.mkdir(parents=True)
     debian.copy_base(OUTPUT / "root")
     debian.install(OUTPUT / "root", PACKAGES)
+    for unit in _DISABLED_UNITS:
+        (OUTPUT / f"root/etc/systemd/system/multi-user.target.wants/{unit}.service").unlink(missing_ok=True)
     download_wheels(OUTPUT / "wheels")
 
 
