@@ -187,13 +187,28 @@ def test_a_majority_does_not_revive_its_cluster_beside_another_one(survey: Surve
     [
         ((restarting_report(1),), True, True),
         ((running_report(1, has_leader=True),), True, False),
-        ((), True, False),
+        ((empty_report(1),), True, False),
         ((restarting_report(1), restarting_report(2)), False, True),
     ],
 )
-def test_an_intact_member_starts_after_the_timeout_whoever_has_responded(others, lacks_witnesses, needs_election):
+def test_an_intact_member_starts_after_the_timeout_if_a_quorum_has_responded(others, lacks_witnesses, needs_election):
     decision = decide(restarting_report(0), Survey(others), Circumstances(has_timed_out=True))
     assert decision == Start(VoteFloor(2, LogEnd(2, 50)), lacks_witnesses, needs_election)
+
+
+def test_the_timeout_does_not_end_the_wait_of_a_member_that_has_heard_no_peer() -> None:
+    """Raft could otherwise reach a peer, and elect a leader, before a survey fetches that peer's proof."""
+    silence, timed_out = Survey(silent=("m1", "m2")), Circumstances(has_timed_out=True)
+    assert isinstance(decide(restarting_report(0), silence, timed_out), Wait)
+    assert isinstance(decide(restarting_report(0, has_waived=True), silence, timed_out), Start)
+
+
+@pytest.mark.parametrize("is_leader", [False, True])
+def test_one_peer_of_four_lets_the_timeout_end_the_wait_only_if_it_leads(is_leader: bool) -> None:
+    five = {"members": members(5), "size": 5}
+    survey = Survey((running_report(1, is_leader=is_leader, **five),))
+    decision = decide(restarting_report(0, **five), survey, Circumstances(has_timed_out=True))
+    assert isinstance(decision, Start if is_leader else Wait)
 
 
 def test_a_member_rejoins_its_running_cluster_although_it_sees_another_one() -> None:

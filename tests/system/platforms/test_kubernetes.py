@@ -104,16 +104,8 @@ def test_a_member_with_a_damaged_store_is_replaced(release):
         wait_until(is_replaced, TIMEOUT_SECONDS, "the start or a read finds the damage")
 
 
-@pytest.fixture
-def waiting_for_witnesses(release):
-    """Turn off the witness timeout, which can end while the DNS cache still has the pods' former addresses."""
-    release.upgrade(witnessTimeout="0s")
-    yield
-    release.upgrade(witnessTimeout="")
-
-
 @long_scenario
-def test_a_member_with_an_older_volume_is_replaced_although_all_pods_restart(release, waiting_for_witnesses):
+def test_a_member_with_an_older_volume_is_replaced_although_all_pods_restart(release):
     former, data = release.voters()["etcd-2"], f"{release.volume(2)}/data"
     with release.under_load():
         with release.stopped(2):

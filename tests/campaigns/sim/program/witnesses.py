@@ -2,7 +2,8 @@
 
 They fail at the decision itself, whether or not a write is then lost (docs/self-repair.md):
 
-    - A member starts without a response from each quorum that it was part of only after its timeout.
+    - A member starts without a response from each quorum that it was part of only after its timeout, and not if
+      all other members have been down since it began to ask.
     - With those responses, its vote floor reaches every entry that was committed before it began to ask.
     - A new leader has every committed entry.
     - Even if the operator overrules these, no term of an epoch has two leaders, and no message crosses epochs.
@@ -128,6 +129,10 @@ class Witnesses:
         if start.lacks_witnesses:
             if KERNEL.now - opening.opened_at < timeout_seconds:
                 _fail("has stopped waiting for its witnesses before the timeout")
+            peers = [one for one in self._machines.values() if one.name != _name()]
+            is_alone = all(one.process is None and one.stopped_at < opening.opened_at for one in peers)
+            if is_alone and len(own.voter_ids) > 1 and not own.has_waived:
+                _fail("has stopped waiting for its witnesses although none can have responded")
             return
         # A learner has been part of a quorum only if it was promoted, which made it one more voter.
         voters = [one.name for one in own.members if not one.is_learner or one.id == own.member_id]
