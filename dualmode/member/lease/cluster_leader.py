@@ -11,6 +11,7 @@ from dualmode import errors, limits
 from dualmode.api import etcdserverpb
 from dualmode.errors import PeerError
 from dualmode.member.replica.replica import Replica
+from dualmode.member.state import requests
 from dualmode.peer.renewal_lane import RenewalLane
 from dualmode.runtime import log
 
@@ -42,6 +43,9 @@ class ClusterLeader:
         self._now = now
         self._confirmed_until = -float("inf")
         self._confirmed_term = 0
+        #: The IDs for which `may_be_replaced` holds, at this term, applied index and last index.
+        self._replaced_ids: set[int] = set()
+        self._scanned_at = (0, 0, 0)
         self._calls: set[trio.CancelScope] = set()
         replica.leadership.on_leader.append(self._cancel_calls)
 
@@ -65,6 +69,17 @@ class ClusterLeader:
     @property
     def may_follow_etcd(self) -> bool:
         return self._replica.may_have_etcd_peers
+
+    def may_be_replaced(self, lease_id: int) -> bool:
+        node, applied_index = self._replica.node, self._replica.store.applied_index
+        position = (node.term, applied_index, node.last_index)
+        # The log of a former leader may have been replaced by a snapshot. Its decisions are dropped anyway.
+        if position != self._scanned_at and self._replica.is_leader:
+            entries = [one.data for one in node.core.log.scan(applied_index + 1, node.last_index + 1) if not one.type]
+            granted = requests.lease_ids(requests.LEASE_GRANT, entries)
+            self._replaced_ids = granted and granted & requests.lease_ids(requests.LEASE_REVOKE, entries)
+            self._scanned_at = position
+        return lease_id in self._replaced_ids
 
     async def confirm(self) -> None:
         await self._confirm(self._replica.pending.wait_until_readable)

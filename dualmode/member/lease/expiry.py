@@ -15,7 +15,7 @@ from dualmode import limits
 from dualmode.api import etcdserverpb
 from dualmode.errors import RpcError
 from dualmode.member.lease.interface import Leader, ProposeFor
-from dualmode.member.lease.lessor import Lessor
+from dualmode.member.lease.lessor import Lease, Lessor
 from dualmode.member.state.auth.caller import ANONYMOUS, Caller
 from dualmode.member.state.requests import RequestMessage
 from dualmode.runtime import log
@@ -32,7 +32,7 @@ _log = log.get("lease")
 
 
 class LeaseExpiry:
-    """The periodic expiry check. It is also the `Reply` for its own proposals.
+    """The periodic expiry check.
 
     `extend_seconds`, an election timeout, is added to every lease after an election. `propose_for` returns a caller
     that may revoke any lease, which is root while authentication is enabled.
@@ -100,37 +100,58 @@ class LeaseExpiry:
                 return
             for lease_id in self._lessor.expired(self._now(), capacity):
                 request = etcdserverpb.LeaseRevokeRequest(ID=lease_id)
-                self._start(request)
+                self._start(request, [lease_id])
             await trio.lowlevel.checkpoint()
 
     def _propose_checkpoints(self) -> None:
         due = self._lessor.due_checkpoints(self._now(), LEASE_CHECKPOINTS_PER_BATCH)
+        due = [one for one in due if not self._leader.may_be_replaced(one[0])]
         if due:
             checkpoints = [etcdserverpb.LeaseCheckpoint(ID=lease, remaining_TTL=remaining) for lease, remaining in due]
-            self._start(etcdserverpb.LeaseCheckpointRequest(checkpoints=checkpoints))
+            self._start(etcdserverpb.LeaseCheckpointRequest(checkpoints=checkpoints), [lease for lease, _ in due])
 
-    def _start(self, request: RequestMessage) -> None:
+    def _start(self, request: RequestMessage, lease_ids: list[int]) -> None:
+        leases = {lease_id: self._lessor.get(lease_id) for lease_id in lease_ids}
+        decision = _Decision(lambda: self._are_current(leases), self._finish)
         self._in_flight += 1
         try:
-            self._propose(request.SerializeToString(), request, self, self._propose_for())
+            self._propose(request.SerializeToString(), request, decision, self._propose_for())
         except RpcError:
             self._in_flight -= 1
             raise
 
+    def _are_current(self, leases: dict[int, Lease | None]) -> bool:
+        """Return whether an entry that is appended now is certain to find no other lease under one of these IDs."""
+        lessor, leader = self._lessor, self._leader
+        return all(lessor.get(one) is lease and not leader.may_be_replaced(one) for one, lease in leases.items())
+
+    def _finish(self) -> None:
+        self._in_flight -= 1
+        if self._in_flight == LEASE_REVOKES_IN_FLIGHT // 2:
+            self._wake.set()
+
+
+class _Decision:
+    """The `Reply` for a revocation or for checkpoints, which withdraws the proposal unless it `is_valid`."""
+
+    __slots__ = ("_finish", "_is_valid")
+
+    def __init__(self, is_valid: Callable[[], bool], finish: Callable[[], None]) -> None:
+        self._is_valid = is_valid
+        self._finish = finish
+
     @property
     def is_awaited(self) -> bool:
-        return True
+        return self._is_valid()
 
     @property
     def client(self) -> None:
         return None
 
     def reply(self, message: bytes) -> None:
-        """Record that a proposal was applied."""
-        self._in_flight -= 1
-        if self._in_flight == LEASE_REVOKES_IN_FLIGHT // 2:
-            self._wake.set()
+        """Record that the proposal was applied."""
+        self._finish()
 
     def fail(self, error: RpcError) -> None:
-        """Record that a proposal failed. If the lease still exists, the lessor reports it again later."""
+        """Record that the proposal failed. If the lease still exists, the lessor reports it again later."""
         self.reply(b"")

@@ -43,6 +43,9 @@ class Leader(Protocol):
     def may_follow_etcd(self) -> bool:
         """Whether an earlier leader may have been an etcd member."""
 
+    def may_be_replaced(self, lease_id: int) -> bool:
+        """Return whether this leader's log has both a revocation and a grant of the ID that are not applied yet."""
+
     async def confirm(self) -> None:
         """Confirm this member's leadership with a quorum and wait until all committed entries are applied.
 

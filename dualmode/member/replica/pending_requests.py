@@ -154,7 +154,8 @@ class PendingRequests:
     def propose_as_leader(self, message: bytes, request: Request, reply: Reply, caller: Caller = ANONYMOUS) -> None:
         """Propose a decision that is valid only in the leader's current term. Raises STOPPED or NOT_LEADER.
 
-        If the term ends before the entry is appended, `reply` fails with LEADER_CHANGED.
+        If the term ends before the entry is appended, `reply` fails with LEADER_CHANGED. The decision is withdrawn
+        unless `reply.is_awaited` at the moment at which it would be appended.
         """
         if self._is_stopped:
             raise errors.STOPPED

@@ -105,12 +105,15 @@ class IncomingProposals:
         return len(self.proposals)
 
     def take_batch(self) -> list[Proposal]:
-        """Remove and return the oldest proposals, limited in number and size so that applying them is brief."""
+        """Remove and return the oldest proposals, limited in number and size so that applying them is brief.
+
+        A leader's decision follows no client's request in a batch, so that it can be checked against the log alone.
+        """
         incoming = self.proposals
         size = count = 0
         for proposal in incoming[: self._per_batch]:
             size += len(proposal.data)
-            if count and size > self._bytes_per_batch:
+            if count and (size > self._bytes_per_batch or (proposal.term and not incoming[count - 1].term)):
                 break
             count += 1
         if count == len(incoming):

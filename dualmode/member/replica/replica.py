@@ -458,10 +458,11 @@ class Replica:
         if not self.leadership.takes_proposals:
             return
         node, pending = self.node, self.pending
-        if pending.incoming.has_bound:
+        has_bound = pending.incoming.has_bound
+        if has_bound:
             pending.fail(pending.incoming.take_outdated(self._led_term), errors.LEADER_CHANGED())
         batch = pending.incoming.take_batch()
-        if pending.incoming.may_be_given_up:
+        if has_bound or pending.incoming.may_be_given_up:
             batch = pending.without_given_up(batch)
         if not batch:
             return

@@ -143,6 +143,15 @@ def is_key_value_request(data: bytes) -> bool:
     return tag in (_PUT_TAG, _TXN_TAG, _DELETE_TAG)
 
 
+def lease_ids(kind: int, entries: list[bytes]) -> set[int]:
+    """Return the IDs in the entries of one `kind`, LEASE_GRANT or LEASE_REVOKE, without decoding the others."""
+    tag = _TAGS[kind]
+    found = [decode(data).request for data in entries if data.startswith(tag)]
+    return {
+        one.ID for one in found if isinstance(one, etcdserverpb.LeaseGrantRequest | etcdserverpb.LeaseRevokeRequest)
+    }
+
+
 class _Ids:
     """The cached encoding of a request ID's high bits. Consecutive IDs usually differ only in the low 14 bits.
 

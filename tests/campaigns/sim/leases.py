@@ -5,7 +5,10 @@ that it receives is guaranteed from the time of the request, measured by the fas
 not disappear before that unless the lease was revoked, and must disappear eventually.
 
 Each promise is also compared with the expiry time on the newest leader, because a later renewal would hide that a
-replaced leader has promised too much. Holders send some requests to such leaders on purpose.
+replaced leader has promised too much. Holders send some requests to such leaders on purpose. After each keep-alive, the
+checkpoints in the newest leader's log must allow the promise too, because an election would go by them.
+
+Holders also revoke a lease as it runs out, and grant its ID again. The new lease must not suffer the old one's expiry.
 """
 
 from __future__ import annotations
@@ -16,6 +19,7 @@ from dataclasses import dataclass
 import trio
 
 from dualmode.api import etcdserverpb as pb
+from dualmode.runtime.waking import next_multiple
 from tests.campaigns.sim.calls import checked_call
 from tests.campaigns.sim.node import MemberProcess, Node
 from tests.campaigns.sim.streams import ClientStream
@@ -25,6 +29,7 @@ from tests.campaigns.sim.world import World
 LEASED = b"l/"
 _RESPONSE_SECONDS = 2.0
 _ROUNDING_SECONDS = 1e-6
+_CHECKPOINT_TAG = pb.InternalRaftRequest(lease_checkpoint={}).SerializeToString()[:1]
 
 
 @dataclass(slots=True)
@@ -32,9 +37,12 @@ class HeldLease:
     """A client's knowledge of one lease."""
 
     lease_id: int
+    ttl_seconds: int
     #: The time until which the lease is guaranteed to be alive.
     until: float
     is_revoked: bool = False
+    #: Whether another lease has had its ID, or may have it now.
+    shares_id: bool = False
     renewals: int = 0
 
 
@@ -55,7 +63,7 @@ class LeaseHolder:
         """Run until the faults have ended."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._renew_on_rival_leaders)
-            await self._hold_leases()
+            await self._hold_leases(nursery)
 
     async def _renew_on_rival_leaders(self) -> None:
         """Renew the latest lease often, on any leader, during the short times in which there are several."""
@@ -80,26 +88,48 @@ class LeaseHolder:
         sent_at, request = trio.current_time(), pb.LeaseKeepAliveRequest(ID=lease.lease_id)
         found = await checked_call(self._world.oracle, process, "LeaseKeepAlive", request, timeout_seconds=0.1)
         if isinstance(found, pb.LeaseKeepAliveResponse) and found.TTL:
-            self._note_promise(lease, sent_at, found.TTL)
+            self._note_renewal(lease, sent_at, found.TTL)
 
-    async def _hold_leases(self) -> None:
+    async def _hold_leases(self, nursery: trio.Nursery) -> None:
         while not self._world.is_over.is_set():
-            lease = await self._grant()
+            lease = await self._grant(await self._world.any_voter(self._rng), self._rng.choice((1, 1, 2)))
+            self.held += [lease] if lease else []
             if lease is not None and await self._attach_key(lease):
                 await self._keep_alive(lease)
                 await self._query(lease)
-                if self._rng.random() < 0.2:
-                    await self._revoke(lease)
+                ending = self._rng.random()
+                if ending < 0.2:
+                    await self._revoke(lease, await self._world.any_voter(self._rng))
+                elif ending < 0.6:
+                    nursery.start_soon(self._replace, lease)
             await trio.sleep(self._rng.expovariate(1 / 0.2))
 
-    async def _grant(self) -> HeldLease | None:
-        sent_at, ttl = trio.current_time(), self._rng.choice((1, 1, 2))
-        process = await self._world.any_voter(self._rng)
-        granted = await checked_call(self._world.oracle, process, "LeaseGrant", pb.LeaseGrantRequest(TTL=ttl))
+    async def _replace(self, old: HeldLease) -> None:
+        """Revoke a lease just before the leader finds it expired, and hold a new lease with its ID."""
+        await trio.sleep_until(old.until)
+        if (leader := self._world.leader) is None or self._world.is_over.is_set():
+            return
+        term = leader.member.replica.node.term
+        checked_at = next_multiple(leader.member.settings.lease_expiry_interval_seconds)
+        await trio.sleep_until(checked_at - leader.node.network.delay_seconds - self._rng.choice((0.0003, 0.003)))
+        old.shares_id = True
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._revoke, old, leader)
+            await trio.sleep(0.0001)
+            new = await self._grant(leader, old.ttl_seconds, old.lease_id)
+        if new is not None:
+            # Only one leader's log is certain to have the two requests in their order.
+            new.shares_id, new.is_revoked = True, leader.member.replica.node.term != term
+            self.held.append(new)
+            if not new.is_revoked:
+                await self._keep_alive(new)
+
+    async def _grant(self, process: MemberProcess, ttl_seconds: int, lease_id: int = 0) -> HeldLease | None:
+        sent_at, request = trio.current_time(), pb.LeaseGrantRequest(ID=lease_id, TTL=ttl_seconds)
+        granted = await checked_call(self._world.oracle, process, "LeaseGrant", request)
         if not isinstance(granted, pb.LeaseGrantResponse):
             return None
-        lease = HeldLease(granted.ID, sent_at + granted.TTL / self._fastest)
-        self.held.append(lease)
+        lease = HeldLease(granted.ID, granted.TTL, sent_at + granted.TTL / self._fastest)
         self._world.trace.note("lease", f"{lease.lease_id:x} for {granted.TTL}")
         return lease
 
@@ -146,7 +176,7 @@ class LeaseHolder:
                         )
                     nursery.cancel_scope.cancel()
                     return False
-                self._note_promise(lease, sent_at, ttls[-1])
+                self._note_renewal(lease, sent_at, ttls[-1])
                 lease.renewals += 1
                 self._world.trace.note("renewed", f"{lease.lease_id:x}")
                 await trio.sleep(self._rng.choice((0.1, 0.2, 0.6)))
@@ -171,10 +201,30 @@ class LeaseHolder:
         if found.TTL > 0:  # At an etcd leader, a renewal that is still in flight would reset it to the granted TTL.
             self._note_promise(lease, sent_at, min(found.TTL, found.grantedTTL))
 
+    def _newest_leader(self) -> MemberProcess | None:
+        leader, term = self._world.leader, max(self._world.ledger.leaders, default=0)
+        return leader if leader is not None and leader.member.replica.node.term >= term else None
+
+    def _note_renewal(self, lease: HeldLease, sent_at: float, ttl_seconds: int) -> None:
+        """Record an acknowledged keep-alive, and check that a leader which was elected now would honour it."""
+        elected_at = max(self._world.ledger.led_since.values(), default=-math.inf)
+        follows_election = sent_at < elected_at + 2 * self._world.plan.election_seconds
+        if lease.shares_id and (lease.is_revoked or follows_election):
+            return  # A replaced leader may have renewed the other lease with this ID (docs/safety.md).
+        self._note_promise(lease, sent_at, ttl_seconds)
+        leader = self._newest_leader()
+        if leader is None or not leader.member.lessor.is_primary:
+            return
+        for seconds in _checkpoints(leader, lease.lease_id):
+            if seconds and trio.current_time() + seconds / leader.node.clock_rate < lease.until - _ROUNDING_SECONDS:
+                raise Violation(
+                    f"lease {lease.lease_id:x} was promised until {lease.until:.3f}, "
+                    f"but a successor of {leader.node.name} would find {seconds} s left"
+                )
+
     def _note_promise(self, lease: HeldLease, sent_at: float, ttl_seconds: int) -> None:
         lease.until = max(lease.until, sent_at + ttl_seconds / self._fastest - self._drift_seconds)
-        leader = self._world.leader
-        if leader is None or leader.member.replica.node.term < max(self._world.ledger.leaders, default=0):
+        if (leader := self._newest_leader()) is None:
             return
         known = leader.member.lessor.get(lease.lease_id)
         expiry = math.inf if known is None else leader.member.lessor.expiry(known) / leader.node.clock_rate
@@ -184,9 +234,8 @@ class LeaseHolder:
                 f"but expires at {expiry:.3f} on {leader.node.name}"
             )
 
-    async def _revoke(self, lease: HeldLease) -> None:
+    async def _revoke(self, lease: HeldLease, process: MemberProcess) -> None:
         lease.is_revoked = True
-        process = await self._world.any_voter(self._rng)
         await checked_call(self._world.oracle, process, "LeaseRevoke", pb.LeaseRevokeRequest(ID=lease.lease_id))
 
     def check(self) -> None:
@@ -197,6 +246,17 @@ class LeaseHolder:
                 raise Violation(
                     f"lease {lease.lease_id:x} expired at {ended_at:.3f}, but was guaranteed until {lease.until:.3f}"
                 )
+
+
+def _checkpoints(leader: MemberProcess, lease_id: int) -> list[int]:
+    """Return a lease's remaining TTLs in the leader's state and in its unapplied entries. 0 means the full TTL."""
+    node, known = leader.member.replica.node, leader.member.lessor.get(lease_id)
+    found = [known.remaining_seconds] if known else []
+    for entry in node.core.log.scan(leader.member.store.applied_index + 1, node.last_index + 1):
+        if not entry.type and entry.data.startswith(_CHECKPOINT_TAG):
+            checkpoints = pb.InternalRaftRequest.FromString(entry.data).lease_checkpoint.checkpoints
+            found += [one.remaining_TTL for one in checkpoints if lease_id == one.ID]
+    return found
 
 
 async def _then_cancel(event: trio.Event, nursery: trio.Nursery) -> None:

@@ -158,6 +158,9 @@ class FakeLeader:
         self.delay_seconds = 0.0
         self.time_to_live_result: Any = errors.NO_LEADER
 
+    def may_be_replaced(self, lease_id: int) -> bool:
+        return False
+
     async def confirm(self) -> None:
         await trio.lowlevel.checkpoint()
         self.confirmations += 1

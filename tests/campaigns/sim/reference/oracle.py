@@ -81,7 +81,7 @@ class Oracle:
         self._committed_index = self._applied_index = self._calls = 0
         self._short_leases: set[int] = set()
         self._hashes: dict[tuple[int, int], int] = {}
-        #: The time at which each lease was last revoked or expired.
+        #: The time at which each lease was revoked or expired, unless its ID has been granted again.
         self.lease_ends: dict[int, float] = {}
         #: The request that created each revision.
         self.writers: dict[int, Any] = {}
@@ -125,6 +125,7 @@ class Oracle:
             self.writers[self.revision] = request
         if isinstance(request, pb.LeaseGrantRequest):
             self._granted_at.setdefault(request.ID, self._now())
+            self.lease_ends.pop(request.ID, None)
             if request.TTL <= _SHORT_TTL_SECONDS:
                 self._short_leases.add(request.ID)
         elif isinstance(request, pb.LeaseRevokeRequest):
