@@ -70,9 +70,9 @@ FREE_SPACE_CHECK_SECONDS: Final = 0.2
 STALLED_DISK_ELECTION_TIMEOUTS: Final = 1.5
 #: One election timeout later it reports no leader, as a partitioned member would, so that its clients leave.
 HUNG_DISK_ELECTION_TIMEOUTS: Final = STALLED_DISK_ELECTION_TIMEOUTS + 1
-#: A member whose store has accepted no write for this many election timeouts falls silent too. Under a heavy load, a
-#: flush takes much longer than a write to the log.
-STALLED_STORE_ELECTION_TIMEOUTS: Final = 10
+#: A member whose store has accepted no write for this many election timeouts reports no leader too, except to
+#: keep-alives. Under a heavy load, a flush takes much longer than a write to the log.
+HUNG_STORE_ELECTION_TIMEOUTS: Final = 11
 
 #: While entries wait to be applied, applying and the other tasks take turns. The others get this many event-loop
 #: iterations, because a forwarded keep-alive takes several on each member, but no further one after this much time.
@@ -166,7 +166,7 @@ class Replica:
         self._slow_apply_seconds = settings.slow_apply_seconds
         self._stalled_ticks = round(STALLED_DISK_ELECTION_TIMEOUTS * node.core.config.election_ticks)
         self._hung_ticks = round(HUNG_DISK_ELECTION_TIMEOUTS * node.core.config.election_ticks)
-        self._stalled_store_ticks = STALLED_STORE_ELECTION_TIMEOUTS * node.core.config.election_ticks
+        self._hung_store_ticks = HUNG_STORE_ELECTION_TIMEOUTS * node.core.config.election_ticks
         #: For how many ticks committed entries have waited for the store, unless this member is the only voter.
         self._store_waiting_ticks = 0
         self._late_heartbeats = LateHeartbeats(settings.heartbeat_seconds, counters)
@@ -220,6 +220,7 @@ class Replica:
             take_back=self.pending.take_back,
             is_backlog_full=self._is_backlog_full,
             is_store_behind=self._is_store_behind,
+            can_apply=self._can_apply,
             proposal_ticks=max(1, round(settings.request_timeout_seconds / settings.heartbeat_seconds)),
             commit_notice_delay_seconds=settings.commit_notice_delay_seconds,
         )
@@ -236,8 +237,8 @@ class Replica:
 
     @property
     def is_cut_off_by_disk(self) -> bool:
-        """Whether a hung or full disk has kept this member silent for so long that the others have moved on."""
-        if self._store_waiting_ticks > self._stalled_store_ticks + self.node.core.config.election_ticks:
+        """Whether a hung or full disk has held this member up for so long that its clients should leave."""
+        if self._store_waiting_ticks > self._hung_store_ticks:
             return True
         return self._log_writer.waiting_ticks > self._hung_ticks and not self.has_sole_voter
 
@@ -264,7 +265,7 @@ class Replica:
     @property
     def has_leader_for_keep_alives(self) -> bool:
         """Whether a leader can renew leases for this member's clients. A follower forwards them without its disk."""
-        return self.has_leader_for_calls or (self.node.leader != 0 and not self.is_leader)
+        return self.has_leader_for_calls or (self.node.leader != 0 and not (self.is_leader and self._is_stalled))
 
     @property
     def conf_state(self) -> ConfState:
@@ -317,8 +318,6 @@ class Replica:
 
     @property
     def _is_stalled(self) -> bool:
-        if self._store_waiting_ticks > self._stalled_store_ticks:
-            return True
         # On a full disk, further writes stay out of the log, so that their clients can still withdraw them.
         return self._log_writer.is_disk_full or self._log_writer.waiting_ticks > self._stalled_ticks
 
@@ -327,6 +326,9 @@ class Replica:
 
     def _is_store_behind(self) -> bool:
         return self._is_applying_held and self.store.backend.is_flush_behind
+
+    def _can_apply(self) -> bool:
+        return self.store.backend.can_write
 
     def _process_inline(self) -> None:
         """Process pending work in the calling task, and wake the replica's own task only for what is left."""
@@ -416,8 +418,16 @@ class Replica:
         """Time the wait for the store. Nothing is appended meanwhile, so the log cannot reveal a hung disk."""
         if self._is_applying_held and not self.has_sole_voter and not self.store.backend.can_write:
             self._store_waiting_ticks += 1
+            if self._store_waiting_ticks % self._stalled_ticks == 0 and self.is_leader and not self._is_blocked:
+                self._offer_leadership(self._store_waiting_ticks // self._stalled_ticks)
         else:
             self._store_waiting_ticks = 0
+
+    def _offer_leadership(self, attempt: int) -> None:
+        """Start a transfer to each other voter in turn. A voter whose store cannot write either ignores it."""
+        others = [voter for voter in self.conf_state.voters if voter != self.node.id]
+        if others:
+            self.transfer_leadership(others[attempt % len(others)])
 
     # --- The write path ----------------------------------------------------------------------------------------
 
@@ -513,7 +523,7 @@ class Replica:
         if entries:
             if self.store.backend.can_write:
                 self._apply(entries)
-            elif self.store.backend.is_flush_behind:  # Unlike a full disk, that is no reason to fall silent yet.
+            elif self.store.backend.is_flush_behind:  # Unlike a full disk, that is no reason to fall silent.
                 node.report_applied(entries, entries[0].index - 1)
                 self._is_applying_held = True
             else:

@@ -76,6 +76,7 @@ def make_peer_messages(
         "take_back": lambda term, entries: None,
         "is_backlog_full": lambda: False,
         "is_store_behind": lambda: False,
+        "can_apply": lambda: True,
     } | options
     return PeerMessages(cast(RawNode, node), lambda: woken.append(None), transport, snapshots, **options), node, woken
 

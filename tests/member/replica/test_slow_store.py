@@ -7,6 +7,7 @@ import trio
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.raft import MessageType
+from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.storage.engines import choice
 from dualmode.storage.engines.sqlite import engine, flushing
 from tests.member.cluster.group import running_group, until
@@ -57,4 +58,38 @@ async def test_a_follower_whose_flush_never_ends_reports_no_leader_so_that_its_c
             await until(lambda: follower.replica.is_cut_off_by_disk, timeout_seconds=40)
             assert not follower.replica.has_leader
         await until(lambda: follower.replica.has_leader)
+        await group.assert_converged()
+
+
+@pytest.fixture
+def waiting_engines(monkeypatch):
+    """The list of the engines that accept no write, as if they waited for a flush."""
+    waiting = []
+    monkeypatch.setattr(choice, "resolve", lambda wanted: choice.SQLITE)
+    monkeypatch.setattr(engine.SqliteEngine, "can_write", property(lambda self: self not in waiting))
+    return waiting
+
+
+@pytest.mark.slow
+@pytest.mark.full
+async def test_leases_are_renewed_while_all_stores_wait_and_by_the_first_member_that_can_write(
+    tmp_path, waiting_engines
+):
+    async with running_group(tmp_path) as group:
+        leader, follower = await group.leader(), await group.follower()
+        await submit(leader, pb.LeaseGrantRequest(ID=1, TTL=600))
+        await group.assert_converged()
+        waiting_engines += [member.store.backend._engine for member in group.members.values()]
+        put = pb.PutRequest(key=b"key")
+        leader.replica.pending.propose(put.SerializeToString(), put, AwaitableReply())
+        try:
+            await until(lambda: leader.replica.is_cut_off_by_disk, seconds=40)
+            assert all(member.replica.has_leader_for_keep_alives for member in group.members.values())
+            assert await leader.lease.renew_as_leader([1]) == [600]
+
+            waiting_engines.remove(follower.store.backend._engine)
+            await until(lambda: follower.lessor.is_primary)
+            assert await follower.lease.renew_as_leader([1]) == [600]
+        finally:
+            waiting_engines.clear()
         await group.assert_converged()

@@ -336,7 +336,7 @@ async def test_a_member_whose_log_is_full_reports_no_leader(tmp_path: Path, mock
 
 
 @pytest.mark.parametrize("is_disk_full", [False, True])
-async def test_a_leader_outlasts_a_slow_flush_of_its_store_but_not_one_that_never_ends(
+async def test_a_leader_whose_flush_never_ends_keeps_sending_but_reports_no_leader(
     tmp_path: Path, mock_clock: trio.testing.MockClock, is_disk_full: bool
 ) -> None:
     """It appends nothing meanwhile, so no write to its log would reveal that the disk hangs."""
@@ -358,7 +358,7 @@ async def test_a_leader_outlasts_a_slow_flush_of_its_store_but_not_one_that_neve
             await put_and_settle(member)
             assert await sends_and_has_leader_after(9) == (True, True)
             patch.setattr(SqliteEngine, "is_flush_behind", not is_disk_full)
-            assert await sends_and_has_leader_after(4) == (False, False)
+            assert await sends_and_has_leader_after(4) == (True, False)
         assert await sends_and_has_leader_after(1) == (True, True)
         assert member.store.revision == revision + 1
 
