@@ -188,6 +188,15 @@ def _import(
     )
     if imported.members > 1:
         print_status(f"it is one of {imported.members} members, and needs a quorum of them to serve requests")
+    if imported.v2_keys:
+        print_status(
+            f"warning: the keys of the v2 API, such as {imported.v2_keys[0]!r}, were not imported; "
+            "see `dualmode help migrating`"
+        )
+    if (version := (imported.cluster_version or "").removesuffix(".0")) in ("3.4", "3.5"):
+        print_status(
+            f"to keep the way back to etcd {version}, start the member with --highest-cluster-version {version}"
+        )
 
 
 @offline

@@ -1,43 +1,129 @@
-"""Read the files of a stopped etcd member."""
+"""Read the files of a stopped etcd member, without changing them.
+
+    member/snap/db               the database, with the effects of the log up to its *consistent index*
+    member/snap/INDEX.snap.db    a database from the leader that a crash has kept from replacing `db`
+    member/snap/TERM-INDEX.snap  a log snapshot with the v2 store; etcd 3.8 writes none
+    member/wal/                  the write-ahead log
+
+Before 3.6, etcd takes its members and its cluster version from the v2 store and the log, not from the database.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
 from pathlib import Path
+from typing import Final
 
 from google.protobuf.message import DecodeError
 from google_crc32c import value as crc32c
 
 from dualmode.api import raftpb, snappb
-from dualmode.errors import StorageError
+from dualmode.config.option import Mode
+from dualmode.errors import StartError, StorageError
 from dualmode.member.directory.log_snapshot import LogSnapshot
-from dualmode.member.snapshots import v2_store
+from dualmode.member.offline.restoring import ProgressCallback, check_file
+from dualmode.member.offline.v2_keys import find_v2_keys
+from dualmode.member.state import requests
 from dualmode.peer.codec import conf_state_of
-from dualmode.peer.member import Member
-from dualmode.storage.wal import read_snapshots
+from dualmode.peer.identity_headers import release_of
+from dualmode.raft import EntryType
+from dualmode.storage.bbolt.files import MappedFile, open_mapped
+from dualmode.storage.bbolt.load import EtcdMeta
+from dualmode.storage.wal import LogEntry, read_snapshots
+from dualmode.storage.wal.files import segments_from
+from dualmode.storage.wal.recovery import read_segments
+from dualmode.storage.wal.replay import Replay
+
+_LAST_V2_RELEASE: Final = (3, 5)
 
 
-def find_base(snap_dir: Path, wal_dir: Path, consistent_index: int) -> LogSnapshot:
-    """Return the latest log snapshot at or before `consistent_index`, from which the log is replayed.
+@dataclass(frozen=True, slots=True)
+class EtcdData:
+    """The verified data of a stopped etcd member."""
 
-    Its index is 0 if the log is complete from the first entry. Raises StorageError if there is none.
+    database: MappedFile
+    meta: EtcdMeta
+    used_bytes: int
+    #: The log snapshot from which etcd would start. Without a `.snap` file it has no members, and `v2_store` is empty.
+    base: LogSnapshot
+    v2_store: bytes
+    #: The entries after `base`. Those that write keys lack their data, which can amount to gigabytes.
+    entries: list[LogEntry]
+    v2_keys: list[str]
+    #: The files of the log that continue the database.
+    segments: list[Path]
+
+    @property
+    def applied_entries(self) -> list[LogEntry]:
+        """The entries after `base` whose effects are in the database."""
+        return self.entries[: self.meta.consistent_index - self.base.index]
+
+    @property
+    def applied_term(self) -> int:
+        """The term of the last applied entry, which the database of etcd 3.4 does not record."""
+        applied = self.applied_entries
+        return applied[-1].term if applied else self.base.term
+
+
+@contextmanager
+def open_etcd_data(data_dir: Path, wal_dir: Path, progress: ProgressCallback) -> Iterator[EtcdData]:
+    """Verify and yield the data in `data_dir`, and keep etcd from opening it for the duration of the block.
+
+    Raises StartError if it is not a data directory of etcd, and StorageError if the data is damaged or in use.
     """
-    recorded = [record for record in read_snapshots(wal_dir) if record[0] <= consistent_index]
-    for index, term in sorted(recorded, reverse=True):
-        if not index:
-            return LogSnapshot()
-        if _snap_file(snap_dir, index, term).exists():
-            return LogSnapshot(index, term, conf_state_of(_read_snap(snap_dir, index, term).metadata.conf_state))
-    raise StorageError(f"{wal_dir}: no log snapshot at or before the applied index {consistent_index}")
+    snap_dir = data_dir / Mode.MEMBER / "snap"
+    if not (snap_dir / "db").is_file():
+        raise StartError(f"{data_dir} is not an etcd data dir: there is no database file {snap_dir / 'db'}")
+    with ExitStack() as stack:
+        database = stack.enter_context(open_mapped(snap_dir / "db", lock=True))
+        used_bytes = check_file(database, progress)
+        progress("reading the write-ahead log", None)
+        snapshots = sorted(read_snapshots(wal_dir))
+        if not snapshots:
+            raise StorageError(f"there is no write-ahead log in {wal_dir}: specify --wal-dir if it is stored elsewhere")
+        received = snap_dir / f"{snapshots[-1][0]:016x}.snap.db"
+        if snapshots[-1][0] > EtcdMeta.read(database.bbolt).consistent_index and received.exists():
+            database = stack.enter_context(open_mapped(received))
+            used_bytes = check_file(database, progress)
+        meta = EtcdMeta.read(database.bbolt)
+        applied = [record for record in snapshots if record[0] <= meta.consistent_index]
+        if not applied:
+            raise StorageError(f"{wal_dir}: no log snapshot at or before the applied index {meta.consistent_index}")
+        base, v2_store = _find_base(snap_dir, applied, database)
+        log = read_segments(
+            segments_from(wal_dir, base.index), lambda: Replay(base.index, base.term, keeps_data=_is_needed)
+        )
+        v2_keys = find_v2_keys(v2_store, log.entries, log.hard_state[2] if log.hard_state else 0)
+        segments = [path for _, _, path in segments_from(wal_dir, meta.consistent_index)]
+        yield EtcdData(database, meta, used_bytes, base, v2_store, log.entries, v2_keys, segments)
 
 
-def _snap_file(snap_dir: Path, index: int, term: int) -> Path:
+def _is_needed(entry: LogEntry) -> bool:
+    return entry.type != EntryType.NORMAL or not requests.is_key_value_request(entry.data)
+
+
+def _find_base(snap_dir: Path, snapshots: list[tuple[int, int]], database: MappedFile) -> tuple[LogSnapshot, bytes]:
+    """Return the latest of the log's `snapshots` from which etcd could start, and its v2 store."""
+    if release_of(dict(database.bbolt.items(b"cluster")).get(b"clusterVersion")) <= _LAST_V2_RELEASE:
+        with_v2_store = [one for one in snapshots if not one[0] or snap_file(snap_dir, *one).exists()]
+        snapshots = with_v2_store or snapshots
+    index, term = snapshots[-1]
+    if not snap_file(snap_dir, index, term).exists():
+        return LogSnapshot(index, term), b""
+    snapshot = _read_snap(snap_dir, index, term)
+    return LogSnapshot(index, term, conf_state_of(snapshot.metadata.conf_state)), snapshot.data
+
+
+def snap_file(snap_dir: Path, index: int, term: int) -> Path:
+    """Return the path of etcd's file for the log snapshot at `index`."""
     return snap_dir / f"{term:016x}-{index:016x}.snap"
 
 
 def _read_snap(snap_dir: Path, index: int, term: int) -> raftpb.Snapshot:
     """Read one of etcd's `.snap` files. Raises StorageError if the file is damaged."""
-    path = _snap_file(snap_dir, index, term)
+    path = snap_file(snap_dir, index, term)
     try:
         outer = snappb.snapshot.FromString(path.read_bytes())
         if crc32c(outer.data) != outer.crc:
@@ -51,12 +137,3 @@ def _read_snap(snap_dir: Path, index: int, term: int) -> raftpb.Snapshot:
     if (metadata.index, metadata.term) != (index, term):
         raise StorageError(f"{path}: the file name does not match its index {metadata.index} and term {metadata.term}")
     return snapshot
-
-
-def members_at(snap_dir: Path, base: LogSnapshot) -> Sequence[Member]:
-    """Return the members in the v2 store of a log snapshot, or none if it has no v2 store with members."""
-    data = _read_snap(snap_dir, base.index, base.term).data if base.index else b""
-    try:
-        return v2_store.decode(data).members
-    except StorageError:
-        return ()

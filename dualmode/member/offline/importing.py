@@ -1,8 +1,8 @@
 """Convert the data directory of a stopped etcd member, which then continues as the same member under dualmode.
 
 `member/snap/db` becomes the store, with etcd's consistent index as the applied index. The write-ahead log has the same
-format and is copied, starting from the latest log snapshot at or before that index. The first start then applies the
-remaining entries, as after any crash. They are decoded during the import, so that an invalid entry is found early.
+format, and its segments from that index on are copied. The first start then applies the remaining entries, as after any
+crash. They are decoded during the import, so that an invalid entry is found early.
 """
 
 from __future__ import annotations
@@ -13,16 +13,15 @@ from pathlib import Path
 from google.protobuf.message import DecodeError
 
 from dualmode.config.option import Mode
-from dualmode.errors import StartError, StorageError
+from dualmode.errors import StorageError
 from dualmode.member.directory import store_directories
 from dualmode.member.directory.log_snapshot import LogSnapshot
 from dualmode.member.directory.open_member import Bootstrap, OpenMember, open_member
 from dualmode.member.offline.copying import copy_files
-from dualmode.member.offline.etcd_data import find_base, members_at
-from dualmode.member.offline.etcd_membership import keep_voters, recover_attributes, recover_updates
+from dualmode.member.offline.etcd_data import EtcdData, open_etcd_data
+from dualmode.member.offline.etcd_membership import import_membership
 from dualmode.member.offline.restoring import (
     ProgressCallback,
-    check_file,
     check_is_unused,
     creating_member_dir,
     write_records,
@@ -31,14 +30,10 @@ from dualmode.member.state import requests
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.raft import EntryType
 from dualmode.storage.backend import Backend
-from dualmode.storage.bbolt.files import MappedFile, open_mapped
-from dualmode.storage.bbolt.load import EtcdMeta, LoadedDatabase, load
+from dualmode.storage.bbolt.load import LoadedDatabase, load
 from dualmode.storage.engines.choice import AUTO
+from dualmode.storage.failures import classify
 from dualmode.storage.mvcc.store import Store
-from dualmode.storage.wal.files import segments_from
-
-#: An import keeps the cluster's state and membership, unlike a restore, which replaces the members.
-_MEMBER_BUCKETS = (b"cluster", b"members", b"members_removed")
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,6 +45,8 @@ class Imported:
     member_id: int
     cluster_id: int
     waiting_entries: int
+    cluster_version: str | None  # None if the members had not agreed on one.
+    v2_keys: list[str]  # The keys of the v2 API, which were not imported.
 
 
 def import_data_dir(
@@ -65,31 +62,28 @@ def import_data_dir(
     Raises StartError for an unsuitable directory, and StorageError if the data is damaged or in use. A failure leaves
     nothing in `target`, and `source` is never modified.
     """
-    snap_dir = source / Mode.MEMBER / "snap"
-    old_wal_dir = source_wal_dir or source / Mode.MEMBER / "wal"
-    wal_dir = target_wal_dir or target / Mode.MEMBER / "wal"
-    if not (snap_dir / "db").is_file():
-        raise StartError(f"{source} is not an etcd data dir: there is no database file {snap_dir / 'db'}")
+    with open_etcd_data(source, source_wal_dir or source / Mode.MEMBER / "wal", progress) as data:
+        return import_data(data, target, target_wal_dir or target / Mode.MEMBER / "wal", progress, storage_engine)
+
+
+def import_data(data: EtcdData, target: Path, wal_dir: Path, progress: ProgressCallback, engine: str) -> Imported:
+    """Write `data` to the new data directory `target`, with its log in `wal_dir`. Raises as `import_data_dir` does."""
     check_is_unused(target, wal_dir)
-    with open_mapped(snap_dir / "db", lock=True) as mapped:
-        check_file(mapped, progress)
-        with creating_member_dir(target, wal_dir) as member_dir:
-            index = EtcdMeta.read(mapped.bbolt).consistent_index
-            base = find_base(snap_dir, old_wal_dir, index)
-            loaded = _make_store(mapped, store_directories.current(member_dir), storage_engine, base, progress)
-            progress("copying the write-ahead log", None)
-            _copy_log(old_wal_dir, wal_dir, base.index)
-            # The bootstrap settings are unused because a log exists.
-            opened = open_member(member_dir, wal_dir, Bootstrap("", {}, ""))
-            try:
-                members_at_base = members_at(snap_dir, base)
-                recover_attributes(opened, members_at_base)
-                if members_at_base or not base.index:
-                    recover_updates(opened, members_at_base, base.conf_state.learners)
-                members = len(Membership(opened.store))
-                return Imported(loaded, members, opened.member_id, opened.cluster_id, check_entries(opened, index))
-            finally:
-                opened.close()
+    with creating_member_dir(target, wal_dir) as member_dir:
+        loaded = _make_store(data, store_directories.current(member_dir), engine, progress)
+        progress("copying the write-ahead log", None)
+        try:
+            copy_files(data.segments, wal_dir)
+        except OSError as error:
+            raise classify("copy the write-ahead log to", wal_dir, error) from error
+        # The bootstrap settings are unused because a log exists.
+        opened = open_member(member_dir, wal_dir, Bootstrap("", {}, ""), segment_bytes=0)
+        try:
+            members, waiting = Membership(opened.store), check_entries(opened, data.meta.consistent_index)
+            version = members.cluster_version if members.knows_releases else None
+            return Imported(loaded, len(members), opened.member_id, opened.cluster_id, waiting, version, data.v2_keys)
+        finally:
+            opened.close()
 
 
 def check_entries(opened: OpenMember, consistent_index: int) -> int:
@@ -109,30 +103,21 @@ def check_entries(opened: OpenMember, consistent_index: int) -> int:
     return len(entries)
 
 
-def _make_store(
-    mapped: MappedFile, directory: Path, engine: str, base: LogSnapshot, progress: ProgressCallback
-) -> LoadedDatabase:
+def _make_store(data: EtcdData, directory: Path, engine: str, progress: ProgressCallback) -> LoadedDatabase:
     backend = Backend.open(directory, new_engine=engine)
     try:
-        loaded = load(mapped.bbolt, backend, write_records(mapped, backend, "importing records", progress))
-        index, term = loaded.meta.consistent_index, loaded.meta.term
+        records = write_records(data.database, backend, "importing records", progress)
+        progress("indexing the keys", None)
+        loaded = load(data.database.bbolt, backend, records)
+        index, term = data.meta.consistent_index, data.applied_term
         loaded.write_state(backend, index, term)
         store = Store(backend)
         store.begin_batch()
-        for bucket in _MEMBER_BUCKETS:
-            for key, value in mapped.bbolt.items(bucket):
-                store.bucket_put(bucket, key, value)
-        keep_voters(store, loaded.meta.conf_state, base)
-        if base.index:
-            base.write(store)
+        membership = import_membership(store, data)
+        if index:
+            # A start reads all entries after this point into memory, and etcd keeps up to 100,000 applied ones.
+            LogSnapshot(index, term, membership.conf_state()).write(store)
         store.end_batch(index, term)
     finally:
         backend.close()
     return loaded
-
-
-def _copy_log(source: Path, target: Path, index: int) -> None:
-    try:
-        copy_files([path for _, _, path in segments_from(source, index)], target)
-    except OSError as error:
-        raise StorageError(f"cannot copy the write-ahead log from {source}: {error}") from error

@@ -135,11 +135,11 @@ def _is_empty(directory: Path) -> bool:
         return False
 
 
-def check_file(mapped: MappedFile, progress: ProgressCallback) -> None:
-    """Verify the structure of the whole file. Raises StorageError."""
+def check_file(mapped: MappedFile, progress: ProgressCallback) -> int:
+    """Verify the structure of the whole file, and return the bytes in use. Raises StorageError."""
     progress("checking the file", None)
     try:
-        check(mapped.bbolt, lambda count: progress("checking the file", count))
+        return check(mapped.bbolt, lambda count: progress("checking the file", count))
     except StorageError as error:
         raise StorageError(f"snapshot file integrity check failed: {mapped.path}: {error}") from None
 

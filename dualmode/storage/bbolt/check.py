@@ -23,8 +23,8 @@ _IN_USE, _FREE = 1, 2
 _PROGRESS_ELEMENTS: Final = 4096
 
 
-def check(file: BboltFile, progress: Callable[[int], None] = lambda elements: None) -> None:
-    """Verify the whole file. Raises `StorageError` with the number of the first invalid page.
+def check(file: BboltFile, progress: Callable[[int], None] = lambda elements: None) -> int:
+    """Verify the whole file, and return the bytes in use. Raises `StorageError` for the first invalid page.
 
     `progress` is called periodically with the number of elements checked so far.
     """
@@ -37,6 +37,7 @@ def check(file: BboltFile, progress: Callable[[int], None] = lambda elements: No
         unreached = seen.find(0)
         if unreached >= 0:
             raise StorageError(f"page {unreached}: unreachable unfreed")
+    return seen.count(_IN_USE) * file.meta.page_size
 
 
 def _check_buckets(file: BboltFile, seen: bytearray, progress: Callable[[int], None]) -> None:

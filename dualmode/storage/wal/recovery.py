@@ -68,19 +68,24 @@ def read_snapshots(directory: str | os.PathLike[str]) -> list[tuple[int, int]]:
 
     A snapshot without such a record must not be used. Raises `StorageError` if the log is damaged or unreadable.
     """
+    replay = read_segments(newest_run(list_segments(Path(directory))), lambda: Replay(-1, 0, keep_entries=False))
+    committed = replay.hard_state[2] if replay.hard_state else 0
+    return [snapshot for snapshot in replay.snapshots if snapshot[0] <= committed]
+
+
+def read_segments(names: list[tuple[int, int, Path]], begin: Callable[[], Replay]) -> Replay:
+    """Return the replay of the listed segments, without locking or changing them. Raises `StorageError`."""
     segments: list[SegmentFile] = []
     try:
-        for sequence, index, path in newest_run(list_segments(Path(directory))):
+        for sequence, index, path in names:
             try:
                 segments.append(SegmentFile(sequence, index, path, os.open(path, os.O_RDONLY | os.O_CLOEXEC)))
             except OSError as error:
                 raise classify("read", path, error) from error
-        replay, _, _ = replay_segments(segments, lambda: Replay(-1, 0, keep_entries=False))
+        return replay_segments(segments, begin)[0]
     finally:
         for segment in segments:
             os.close(segment.descriptor)
-    committed = replay.hard_state[2] if replay.hard_state else 0
-    return [snapshot for snapshot in replay.snapshots if snapshot[0] <= committed]
 
 
 def truncate_torn_tail(segment: SegmentFile, damage: Damage) -> str:

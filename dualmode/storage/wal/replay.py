@@ -5,6 +5,8 @@ An entry replaces the one with the same index and all later ones, as when a new 
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from dualmode.storage.wal.records import (
     CRC,
     ENTRY,
@@ -31,7 +33,14 @@ from dualmode.storage.wal.scan import (
 class Replay:
     """The state of a log, built by passing its segments to `take` in order."""
 
-    def __init__(self, snapshot_index: int = 0, snapshot_term: int = 0, keep_entries: bool = True) -> None:
+    def __init__(
+        self,
+        snapshot_index: int = 0,
+        snapshot_term: int = 0,
+        keep_entries: bool = True,
+        keeps_data: Callable[[LogEntry], bool] | None = None,
+    ) -> None:
+        """The entries that `keeps_data` rejects are kept without their data, which saves memory."""
         self.snapshot_index = snapshot_index
         #: The caller's value is overridden by the entry at `snapshot_index`, if the log still has it.
         self.snapshot_term = snapshot_term
@@ -48,6 +57,7 @@ class Replay:
         self._state_end = 0
         self.head_complete = False  # Whether the latest segment has its checksum and metadata records.
         self._keep_entries = keep_entries
+        self._keeps_data = keeps_data
         #: The checksums before and after a misplaced snapshot record; see `_crc_after_misplaced`.
         self._misplaced: tuple[int, int] | None = None
         #: Whether an entry has been read. A snapshot record does not constrain the first entry's index: it is written
@@ -166,4 +176,6 @@ class Replay:
             del entries[keep:]
         if entries and entries[-1].term > entry.term:
             raise Damage(record.offset, f"entry {entry.index} has an older term than the one before it", record.end)
+        if self._keeps_data is not None and not self._keeps_data(entry):
+            entry = LogEntry(entry.type, entry.term, entry.index, b"")
         entries.append(entry)

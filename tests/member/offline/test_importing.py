@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import fcntl
+import shutil
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -22,7 +24,7 @@ from dualmode.peer.member import Member
 from dualmode.raft import ConfState, Entry, EntryType, HardState
 from dualmode.storage.wal import WriteAheadLog
 from tests.member.harness import running_member
-from tests.member.snapshots.etcd_dir import MEMBER, EtcdDir
+from tests.member.snapshots.etcd_dir import MEMBER, EtcdDir, put_entry
 
 
 @pytest.fixture
@@ -241,3 +243,47 @@ def test_conf_state_json_matches_etcd() -> None:
     for damaged in (b"", b"[]", b'{"voters":1}', b'{"voters":["x"]}', b"[" * 100_000):
         with pytest.raises(StorageError, match="invalid confState"):
             decode_conf_state(damaged)
+
+
+def _imported_keys(etcd, target):
+    import_data_dir(etcd.path, target)
+    with closing(open_member(target / "member", target / "member" / "wal", Bootstrap("", {}, ""))) as opened:
+        return len(list(opened.store.select(b"k", b"l"))), opened.raft_storage.first_index()
+
+
+def _write_log_after_snapshot(etcd, index, last):
+    """Replace the log with that of a member which has received a snapshot at `index`."""
+    shutil.rmtree(etcd.wal_dir)
+    metadata = etcdserverpb.Metadata(NodeID=MEMBER.id, ClusterID=1).SerializeToString()
+    with closing(WriteAheadLog.create(etcd.wal_dir, metadata, segment_bytes=0)) as log:
+        log.save_snapshot(index, 2)
+        log.append([put_entry(one) for one in range(index + 1, last + 1)], HardState(2, 0, last))
+
+
+def test_a_trimmed_log_is_imported_without_snap_files(etcd, target):
+    etcd.write(10, 10, 10)
+    etcd.write_database(10, version=b"3.7.0")
+    _write_log_after_snapshot(etcd, 8, 10)
+    assert _imported_keys(etcd, target) == (7, 11)
+
+
+def test_the_first_start_reads_no_entry_that_etcd_had_applied(etcd, target):
+    etcd.write(9, 12, 12)
+    assert _imported_keys(etcd, target) == (6, 10)
+
+
+def test_a_database_that_etcd_had_received_but_not_installed_is_imported(etcd, target):
+    etcd.write(5, 5, 5)
+    old = (etcd.snap_dir / "db").read_bytes()
+    etcd.write_database(9)
+    (etcd.snap_dir / "db").rename(etcd.snap_dir / f"{9:016x}.snap.db")
+    (etcd.snap_dir / "db").write_bytes(old)
+    etcd.write_snap(9)
+    _write_log_after_snapshot(etcd, 9, 9)
+    assert _imported_keys(etcd, target) == (6, 10)
+
+
+def test_a_member_that_only_the_database_lists_does_not_count_toward_the_quorum(tmp_path, target):
+    etcd = EtcdDir(tmp_path / "etcd", others=[Member(7, ("http://former-cluster:2380",))])
+    etcd.write(10, 10, 10, 8)
+    assert [member.id for member in _imported_members(etcd, target)] == [MEMBER.id]
