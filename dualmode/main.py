@@ -83,11 +83,14 @@ def _run_as(program: str, run_mode: Runner | None) -> int:
         return complete(program, requested)
     if program in ("etcdctl", "etcdutl"):
         return _ctl(sys.argv[1:], program)
-    return main(sys.argv[1:], os.environ, run_mode)
+    return main(sys.argv[1:], os.environ, run_mode, is_etcd=program == "etcd")
 
 
-def main(argv: Sequence[str], environ: Mapping[str, str], run_mode: Runner | None = None) -> int:
-    """Run the subcommand in `argv` and return the exit code. `run_mode` replaces `start.run`."""
+def main(argv: Sequence[str], environ: Mapping[str, str], run_mode: Runner | None = None, is_etcd: bool = False) -> int:
+    """Run the subcommand in `argv` and return the exit code.
+
+    `run_mode` replaces `start.run`. `is_etcd` says that the program was invoked as `etcd`.
+    """
     command, arguments = split_command(argv)
     try:
         if command in TOOLS:
@@ -96,7 +99,7 @@ def main(argv: Sequence[str], environ: Mapping[str, str], run_mode: Runner | Non
             raise ConfigError([f"'{argv[0]}' is not a valid flag, did you mean `dualmode {meant}`?"])
         from dualmode import start
 
-        return start.serve(command, arguments, environ, run_mode or start.run)
+        return start.serve(command, arguments, environ, run_mode or start.run, is_etcd)
     except ConfigError as error:
         _print_config_errors(error.faults)
         return EXIT_CONFIGURATION
@@ -117,6 +120,8 @@ def split_command(argv: Sequence[str]) -> tuple[str, list[str]]:
 
         if (flags := without_start(argv[1:])) is not None:
             return argv[0], flags
+        if list(argv[1:]) in (["-h"], ["--help"]):
+            return argv[0], ["--help"]
     if argv and (argv[0] in TOOLS or argv[0] in _MODES):
         return argv[0], list(argv[1:])
     return "", list(argv)

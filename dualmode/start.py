@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dualmode import datadir
-from dualmode.config.help import help_text, version_text
+from dualmode.config.help import etcd_help_text, help_text, version_text
 from dualmode.config.load import Loaded, load
 from dualmode.config.option import Mode
 from dualmode.config.resolve import data_dir
@@ -49,11 +49,13 @@ class ChosenMode:
     notices: list[str]
 
 
-def serve(command: str, arguments: Sequence[str], environ: Mapping[str, str], run_mode: Runner) -> int:
+def serve(
+    command: str, arguments: Sequence[str], environ: Mapping[str, str], run_mode: Runner, is_etcd: bool = False
+) -> int:
     """Run a member or a proxy, as the command or the data directory determines, and return the exit code."""
     loaded = load(command, arguments, environ)
     if loaded.has_flag("help"):
-        print(help_text(loaded.command))
+        print(etcd_help_text(Mode(loaded.command or Mode.MEMBER)) if is_etcd else help_text(loaded.command))
         return 0
     if loaded.has_flag("version"):
         print(version_text())

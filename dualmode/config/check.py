@@ -307,9 +307,15 @@ def _at_least_one(name: str, modes: tuple[Mode, ...]) -> None:
             yield f"--{name} must be at least 1 (set to {values[name]})"
 
 
-for _name in ("max-txn-ops", "max-learners"):
-    _at_least_one(_name, MEMBER)
+_at_least_one("max-txn-ops", MEMBER)
 _at_least_one("max-request-bytes", BOTH)
+
+
+@_register("max-learners", "cluster-hosts", "replace-lost-member")
+def _joining_needs_a_learner(values: Values) -> Errors:
+    for name in ("cluster-hosts", "replace-lost-member"):
+        if values[name] and not values["max-learners"]:
+            yield f"--max-learners must be at least 1 with --{name}, because a member joins as a learner"
 
 
 @_register("memory-limit-bytes", modes=BOTH)

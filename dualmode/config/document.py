@@ -25,7 +25,7 @@ Flags override environment variables, which override the configuration file. (et
 `dualmode config [member|proxy] [flags]` prints every value with its source and starts nothing; add `-w json` for JSON.
 
 - **Flags** take one or two dashes, as `--flag=value` or `--flag value`. A boolean flag alone means true; to disable it,
-  write `--pre-vote=false`. If a flag is repeated, the last value wins.
+  write `--pre-vote=false`. If a flag is repeated, the last value wins, except that `--feature-gates` add up.
 - **Environment**: `--initial-cluster` is `DUALMODE_INITIAL_CLUSTER` or, with lower precedence, `ETCD_INITIAL_CLUSTER`.
   Empty variables are ignored. Unknown ones cause only a warning, because Kubernetes sets names such as
   `ETCD_SERVICE_HOST`. Scripts use some names for their own purposes, so these are ignored too: the variables for

@@ -14,6 +14,7 @@ from dualmode.config.given import RawValue, ReadResult, Source, hint
 from dualmode.config.ineffective import graded
 from dualmode.config.option import Option
 from dualmode.config.redaction import is_secret_flag, redacted
+from dualmode.config.wrapping import unwrap
 
 
 def parse_flags(arguments: Sequence[str], options: Mapping[str, Option]) -> ReadResult:
@@ -58,6 +59,27 @@ def parse_flags(arguments: Sequence[str], options: Mapping[str, Option]) -> Read
                 continue
         result.given.append(RawValue(option, text, Source("flag", f"--{name}")))
     return result
+
+
+def join_repeated(flags: Sequence[RawValue], names: Sequence[str]) -> list[RawValue]:
+    """Return `flags` with the values of each repeated list among `names` joined."""
+    joined = list(flags)
+    for name in names:
+        repeats = [raw for raw in flags if raw.option.name == name]
+        if len(repeats) > 1:
+            joined.append(_joined(repeats))
+    return joined
+
+
+def _joined(repeats: Sequence[RawValue]) -> RawValue:
+    """Return one list with all the values, or else the first value whose quotes are invalid, so that it is reported."""
+    texts = []
+    for raw in repeats:
+        try:
+            texts.append(unwrap(raw.text))
+        except ValueError:
+            return raw
+    return RawValue(repeats[-1].option, ",".join(texts), repeats[-1].source)
 
 
 def _report_flag_as_value(name: str, text: str, options: Mapping[str, Option], result: ReadResult) -> None:

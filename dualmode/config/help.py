@@ -7,7 +7,7 @@ import textwrap
 from typing import Final
 
 from dualmode.config.option import DUALMODE, Mode, Option
-from dualmode.config.options import GROUPS
+from dualmode.config.options import GROUPS, OPTIONS
 from dualmode.runtime.installation import is_compiled
 from dualmode.version import ETCD_VERSION, __version__
 
@@ -91,7 +91,21 @@ def help_text(topic: str) -> str:
         return _CONFIG
     if topic not in tuple(Mode):
         return _OVERVIEW
-    mode = Mode(topic)
+    return f"{_options_of(Mode(topic))}\n\n{_ignored(Mode(topic))}"
+
+
+def etcd_help_text(mode: Mode) -> str:
+    """Return the help of the program named `etcd`. Each accepted flag begins a line, because scripts search for it."""
+    lines = [_options_of(mode), "", "Other flags of etcd:"]
+    for option in OPTIONS:
+        if mode in option.modes and not option.is_obsolete:
+            names = option.names if option.ignored else option.aliases
+            text = "Accepted, but ignored." if option.ignored else f"The same as --{option.name}."
+            lines += [f"  --{name}\n{_INDENT}{text}" for name in names]
+    return "\n".join([*lines, "", "`dualmode help` lists the other commands."])
+
+
+def _options_of(mode: Mode) -> str:
     parts = [
         _MODE_INTRODUCTIONS[mode],
         "Write --flag=value or --flag value. To disable a boolean flag, write --flag=false.",
@@ -99,8 +113,7 @@ def help_text(topic: str) -> str:
     for group in GROUPS:
         options = [option for option in group.options if mode in option.modes and not option.ignored]
         if options:
-            parts.append("\n".join([f"{group.title}:", *(_option(option, topic) for option in options)]))
-    parts.append(_ignored(mode))
+            parts.append("\n".join([f"{group.title}:", *(_option(option, mode) for option in options)]))
     return "\n\n".join(parts)
 
 

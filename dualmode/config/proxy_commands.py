@@ -18,7 +18,8 @@ from dualmode.config.wrapping import unwrap
 #: etcd's proxy commands, with the flags that each implies for `dualmode proxy`.
 ETCD_COMMANDS: Final[dict[str, tuple[str, ...]]] = {"grpc-proxy": (), "gateway": ("--mode=tcp",)}
 
-_REPEATABLE: Final = ("endpoints", "cipher-suites")
+#: The lists whose values add up if those commands repeat the flag.
+REPEATABLE: Final = ("endpoints", "cipher-suites")
 #: Options that a proxy also accepts, but whose presence shows that an environment was written for a member.
 _MEMBER_IDENTITY: Final = ("name", "data-dir", "advertise-client-urls")
 #: Options that a member accepts but an etcd member does not, so that their ETCD_* variables are meant for the proxy.
@@ -35,18 +36,6 @@ def without_start(arguments: Sequence[str]) -> list[str] | None:
         option = None if is_value else BY_NAME.get(word.lstrip("-"))
         is_value = option is not None and not option.kind.is_bool
     return None
-
-
-def join_repeated(flags: Sequence[RawValue]) -> list[RawValue]:
-    """Return `flags` with the values of each repeated list flag joined, as etcd's proxy commands do."""
-    joined = list(flags)
-    for name in _REPEATABLE:
-        repeats = [raw for raw in flags if raw.option.name == name]
-        if len(repeats) > 1:
-            joined.append(
-                RawValue(repeats[-1].option, ",".join(unwrap(raw.text) for raw in repeats), repeats[-1].source)
-            )
-    return joined
 
 
 def without_member_variables(environment: ReadResult) -> ReadResult:

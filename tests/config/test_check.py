@@ -30,7 +30,7 @@ _CLIENT = "--advertise-client-urls=http://127.0.0.1:1 --listen-client-urls="
         ("--listen-metrics-urls=http://a:1", "expected IP in URL for binding (http://a:1)"),
         ("--listen-client-http-urls=http://a:1", "expected IP in URL for binding (http://a:1)"),
         (f"{_CLIENT}http://a:1", "expected IP in URL for binding (http://a:1)"),
-        (f"{_CLIENT}", "--listen-client-urls must name at least one URL"),
+        (f"{_CLIENT},", "--listen-client-urls must name at least one URL"),
         (
             "--listen-client-urls=http://127.0.0.1:1",
             "--advertise-client-urls is required when --listen-client-urls is set explicitly",
@@ -43,7 +43,7 @@ _CLIENT = "--advertise-client-urls=http://127.0.0.1:1 --listen-client-urls="
             "--advertise-client-urls=http://:1",
             '--advertise-client-urls "http://:1" must be "host:port" (unexpected empty host (http://:1))',
         ),
-        ("--initial-advertise-peer-urls=", "--initial-advertise-peer-urls must name at least one URL"),
+        ("--initial-advertise-peer-urls=''", "--initial-advertise-peer-urls must name at least one URL"),
         ("--name=", "--name must not be empty"),
         ("--name=a=b", "--name must not be empty or contain '=' or ','"),
         (
@@ -105,7 +105,7 @@ _CLIENT = "--advertise-client-urls=http://127.0.0.1:1 --listen-client-urls="
         ("--peer-cert-allowed-hostname=a", "allowed names require --peer-client-cert-auth"),
         ("--auto-tls --self-signed-cert-validity=0", "--self-signed-cert-validity must be at least 1 (year)"),
         ("--max-txn-ops=0", "--max-txn-ops must be at least 1"),
-        ("--max-learners=0", "--max-learners must be at least 1"),
+        ("--max-learners=0 --replace-lost-member", "--max-learners must be at least 1"),
         ("--max-request-bytes=0", "--max-request-bytes must be at least 1"),
         ("--unlimited-clients=backup,10.0.0.300", '"10.0.0.300" is not a valid IP address or network'),
         ("--unlimited-clients=10.1.0.0/33", '"10.1.0.0/33" is not a valid IP address or network'),
