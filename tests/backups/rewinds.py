@@ -21,7 +21,7 @@ from dualmode.backups.format.folded_snapshots import revision_in
 from dualmode.backups.format.names import SourceHealth
 from dualmode.backups.format.segments import Contents, Segment, encode
 from dualmode.backups.planning.expiry import uncovered_chains
-from dualmode.backups.planning.points import AtRevision, AtTime
+from dualmode.backups.planning.points import AtRevision, AtTime, parse_point
 from dualmode.backups.planning.relations import Origin
 from dualmode.backups.recording.follower import Follower, Reading, last_rows
 from dualmode.backups.recording.full_backup import take
@@ -252,6 +252,9 @@ class RewindWorld(World):
             return
         self.counts["restores with changes" if state.chain else "restores"] += 1
         assert {record.key: record for record in records} == self._truth(state), f"{state} differs from the model"
+        with Past(self.main, self.identity) as later:
+            again = later.find(parse_point(state.exact_point, self.now))
+        assert (again.entry, self._truth(again)) == (state.entry, self._truth(state)), f"{again} is not {state}"
         if point is None and not self.may_hide_a_fork:
             self._check_is_uncontradicted(past, state)
         if isinstance(point, AtRevision):

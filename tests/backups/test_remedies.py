@@ -67,7 +67,7 @@ def test_an_unknown_name_and_a_time_between_backups(site, capsys):
     site.take()
     follow(site.run("accept", "other", status=1))
     assert name in capsys.readouterr().out
-    follow(site.run("prepare", "--dry-run", "--to", format_time(site.now - 1)))
+    follow(site.run("prepare", "--dry-run", "--to", format_time(site.now - 1)).partition("warning: ")[2])
     assert "revision 2 created a" in capsys.readouterr().out
 
 

@@ -99,6 +99,20 @@ def describe_loss(plan: Plan, state: PastState) -> list[str]:
     return lines
 
 
+def describe_earlier_users(plan: Plan, state: PastState) -> list[str]:
+    """Return a line if `state` is the last one in a backup, and the changes of an earlier backup reach it too."""
+    history = plan.histories.by_name.get(state.entry.record.history)
+    if history is None or state.revision != state.entry.record.revision:
+        return []
+    location = shell_word(plan.histories.listing.location)
+    return [
+        "Users and roles are those of that backup, which was taken after that write. For those from before it, run "
+        f"`dualmode backup prepare {location} --to {route.state_at(state.revision).exact_point}`."
+        for route in plan.routes[history]
+        if route.first < state.revision <= route.last
+    ][:1]
+
+
 def describe_replaced(histories: Histories, state: PastState) -> list[str]:
     """Return a line for each current history in a location that a restore of `state` leaves."""
     return [

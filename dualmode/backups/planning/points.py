@@ -47,9 +47,11 @@ _FORMS: Final = 'the name of a backup, a revision, or a time such as "2027-01-05
 
 @dataclass(frozen=True, slots=True)
 class AtBackup:
-    """The state in one backup."""
+    """A state that is built from one backup, and therefore has its users and roles."""
 
     stem: str
+    #: A revision in the backup or in the changes after it, or 0 for the last one in the backup.
+    revision: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,12 +78,15 @@ def parse_point(text: str, now: float, zones: Mapping[str, int] | None = None) -
     machine's time zone. Other names are refused, because one such as CST stands for several zones.
     """
     text = " ".join(text.split())
-    if name := parse_name(text) or parse_stem(text):
-        return AtBackup(name.stem)
+    backup, separator, revision = text.partition("@")
+    if name := parse_name(backup) or parse_stem(backup):
+        if separator and not _is_revision(revision):
+            raise ValueError("expected a revision after @")
+        return AtBackup(name.stem, int(revision or 0))
     if re.search("[0-9] ?M(?![A-Za-z])", text):
         raise ValueError('the time is ambiguous, because M can mean minutes or months; write "15m ago" or "30d ago"')
     text = text.lower()
-    if re.fullmatch("[0-9]{1,19}", text) and int(text):
+    if _is_revision(text):
         return AtRevision(int(text))
     if re.fullmatch(r"@[0-9]{1,11}(\.[0-9]+)?", text):
         return AtTime(float(text[1:]))
@@ -95,6 +100,10 @@ def parse_point(text: str, now: float, zones: Mapping[str, int] | None = None) -
         if all(unit in _UNIT_SECONDS for _, unit in amounts):
             return AtTime(now - sum(float(count) * _UNIT_SECONDS[unit] for count, unit in amounts))
     raise ValueError(f"expected {_FORMS}")
+
+
+def _is_revision(text: str) -> bool:
+    return bool(re.fullmatch("[0-9]{1,19}", text) and int(text))
 
 
 def _unix_time(match: re.Match[str], zones: Mapping[str, int]) -> float:

@@ -33,6 +33,12 @@ class PastState(NamedTuple):
         """The chain that has its last write, or None if the backup has it."""
         return self.runs[-1].chain if self.runs else None
 
+    @property
+    def exact_point(self) -> str:
+        """The value of --to that selects this state, whichever backups are added to its location."""
+        backup, record = self.entry
+        return backup.name if self.revision == record.revision else f"{backup.name}@{self.revision}"
+
     def segments(self) -> Iterator[tuple[Segment, int]]:
         """Yield the segments that it needs, oldest first, each with the revision after which its rows count."""
         reached = self.entry.record.revision

@@ -46,7 +46,7 @@ def choose(
 
     `target` is the location that will receive the state, and may be empty. Each of `sources` must yield a state, unless
     it is a location of the same cluster that only lacks that point. A file takes precedence over all locations, and
-    `candidate` selects the locations that have that backup. The errors are those of `Past.find`.
+    a backup in `candidate` or `point` selects the locations that have it. The errors are those of `Past.find`.
     """
     for source in sources:
         try:
@@ -56,6 +56,8 @@ def choose(
     pasts = [target, *sources] if target else list(sources)
     pasts = [past for past in pasts if past.file_name] or pasts
     pasts = [past for past in pasts if any(one.name == candidate for one in past.histories.listing.backups)] or pasts
+    if isinstance(point, AtBackup):
+        pasts = [past for past in pasts if any(one.stem == point.stem for one, _ in past.histories.entries)] or pasts
     if len(pasts) == 1:
         return Choice(pasts[0], pasts[0].find(point, candidate)), []
     found: list[Choice] = []

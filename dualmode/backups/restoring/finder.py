@@ -6,6 +6,7 @@ from contextlib import suppress
 
 from dualmode.backups.errors import AmbiguousBackupsError, DamagedBackupError, UnrestorablePointError
 from dualmode.backups.format.folded_snapshots import compacted_revision
+from dualmode.backups.format.listing import RecordedBackup
 from dualmode.backups.planning.chains import Chain
 from dualmode.backups.planning.histories import History
 from dualmode.backups.planning.plan import Plan
@@ -34,8 +35,8 @@ class Finder:
             return self._dated(self._unforked(self._plan.newest(candidate), is_newest=True))
         histories = searched_histories(self._histories, candidate)
         match point:
-            case AtBackup(stem):
-                state = self._at_backup(histories, stem)
+            case AtBackup(stem, revision):
+                state = self._at_backup(histories, stem, revision)
             case AtRevision(revision):
                 state = self._in_named_chain(histories[0], candidate, revision) or self._at_revision(
                     histories, revision
@@ -49,11 +50,27 @@ class Finder:
             self._comparer.check_is_unforked(state, history, is_newest, self._compares_backups)
         return state
 
-    def _at_backup(self, histories: list[History], stem: str) -> PastState:
-        for entry in (entry for history in histories for entry in history.entries):
-            if entry.backup.stem == stem:
-                return PastState.of(entry)
+    def _at_backup(self, histories: list[History], stem: str, revision: int) -> PastState:
+        for history in histories:
+            for entry in history.entries:
+                if entry.backup.stem == stem:
+                    return self._built_from(history, entry, revision or entry.record.revision)
         raise UnrestorablePointError(self._histories.describe_missing(stem))
+
+    def _built_from(self, history: History, entry: RecordedBackup, revision: int) -> PastState:
+        """Return the state at `revision` from this backup. No other replaces it, because its users may differ."""
+        if revision == entry.record.revision:
+            return PastState.of(entry)
+        if revision < entry.record.revision and self._oldest_revision(entry) <= revision:
+            return PastState(entry, revision, None)
+        routes = (route for route in self._plan.routes[history] if route.entry == entry)
+        if states := [route.state_at(revision) for route in routes if route.first < revision <= route.last]:
+            return states[0] if len({state.chain for state in states}) == 1 else self._unforked(states[0])
+        causes = "".join(f"{cause}. " for cause in self._plan.damage_in(history, entry.record.revision, revision))
+        raise UnrestorablePointError(
+            f"{causes}{entry.backup} does not lead to revision {revision}. With --to {revision}, other backups are "
+            "searched too, whose users and roles may differ"
+        )
 
     def _in_named_chain(self, history: History, candidate: str, revision: int) -> PastState | None:
         """Return the state in a chain of the earlier backup `candidate`, whatever writes the later ones have."""
@@ -104,8 +121,11 @@ class Finder:
         """Return the oldest state in the first intact backup after `revision`. Later ones have compacted no less."""
         for entry in history.usable_entries:
             if entry.record.revision > revision and entry.backup.name not in self._plan.unusable:
-                return PastState(entry, compacted_revision(self._reader.snapshot(entry.backup).bbolt), None)
+                return PastState(entry, self._oldest_revision(entry), None)
         return None
+
+    def _oldest_revision(self, entry: RecordedBackup) -> int:
+        return compacted_revision(self._reader.snapshot(entry.backup).bbolt)
 
     def _at_time(self, histories: list[History], time: float) -> PastState:
         """Return the last state up to `time`, unless another history was being backed up around that time too."""

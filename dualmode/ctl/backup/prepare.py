@@ -21,8 +21,8 @@ from dualmode.backups.locations.addresses import open_location
 from dualmode.backups.locations.directory import Directory, give_to_owner
 from dualmode.backups.locations.interface import Location, shell_word
 from dualmode.backups.planning.histories import Histories
-from dualmode.backups.planning.plan_reports import describe_loss, describe_replaced
-from dualmode.backups.planning.points import Point
+from dualmode.backups.planning.plan_reports import describe_earlier_users, describe_loss, describe_replaced
+from dualmode.backups.planning.points import AtRevision, Point
 from dualmode.backups.planning.routes import PastState
 from dualmode.backups.planning.selection import optional_encrypted
 from dualmode.backups.restoring.choice import choose
@@ -106,7 +106,8 @@ def _prepare(
             raise type(error)(adapted(given | {"candidate": candidate}, str(error))) from None
         print_warnings([adapted(given, warning) for warning in past.warnings(state, to)])
         replaced = [line for one in locations for line in describe_replaced(one, state)]
-        lines += [f"Chose {state}.", *describe_loss(past.plan, state), *replaced]
+        users = describe_earlier_users(past.plan, state) if isinstance(to, AtRevision) else []
+        lines += [f"Chose {state}.", *users, *describe_loss(past.plan, state), *replaced]
         print(adapted(given, "\n".join(lines)), flush=True)
         if not output:
             locations.insert(0, _destination(own, Path(target), dry_run))
@@ -115,6 +116,11 @@ def _prepare(
             past, state, recipients, time.time(), output, locations, reserve_bytes=reserve_bytes, is_dry_run=dry_run
         )
     _report(prepared, output, locations[0].listing.location, dry_run)
+    if dry_run:
+        # The newest state is not pinned, so that it includes the writes that are backed up until the real command.
+        point = to and (state.revision if past.file_name else state.exact_point)
+        command = _command(target, given | {"dry-run": False, "candidate": candidate, "to": point})
+        print(f"To carry this out, run `{command}`.\nNothing was written.")
 
 
 def _adapt_advice(searched: Sequence[Location], target: str, flags: Mapping[str, object], message: str) -> str:
@@ -122,16 +128,21 @@ def _adapt_advice(searched: Sequence[Location], target: str, flags: Mapping[str,
 
     A plan knows only its own location, so its command would write there, even for --from, --output or --dry-run.
     """
-    words = [target]
+    for location in searched:
+        advised = f"`dualmode backup prepare {shell_word(location)} --to "
+        message = message.replace(advised, f"`{_command(target, flags)} --to ")
+    return message
+
+
+def _command(target: str, flags: Mapping[str, object]) -> str:
+    """Return this command for a shell, with those of `flags` that are set."""
+    words = ["dualmode", "backup", "prepare", target]
     for name, value in flags.items():
         if value is True:
             words.append(f"--{name}")
         elif value is not False and value not in (None, ""):
             words += [f"--{name}", str(value)]
-    command = "`dualmode backup prepare {} --to ".format
-    for location in searched:
-        message = message.replace(command(shell_word(location)), command(shlex.join(words)))
-    return message
+    return shlex.join(words)
 
 
 def _source(text: str) -> str:
@@ -183,7 +194,6 @@ def _report(prepared: Prepared, output: Path | None, location: Location, is_dry_
         )
     if is_dry_run:
         print(f"The state has {counted(keys.total, 'key')}, and can be stored in {output or location}.")
-        print("Nothing was written.")
         return
     print(f"Prepared {output or prepared.name}: {counted(keys.total, 'key')} at revision {prepared.revision}.")
     if not output:
@@ -222,6 +232,6 @@ PREPARE: Final = Command(
         ),
         path("output", "Write the result to this new file, and leave LOCATION unchanged.", "output"),
         reserve_flag("0, but with --dry-run the same as for `backup take`"),
-        boolean("dry-run", "Do all the work and every check, but discard the result."),
+        boolean("dry-run", "Do all the work and every check, discard the result, and print the real command."),
     ],
 )

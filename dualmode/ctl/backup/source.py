@@ -35,7 +35,8 @@ TO: Final = Flag(
     "to",
     _point,
     None,
-    'The point to return to: the name of a backup, a revision, or a time such as "2027-01-05 09:30Z" or "15m ago".',
+    "The point to return to: the name of a backup, a revision, BACKUP@REVISION, or a time such as "
+    '"2027-01-05 09:30Z" or "15m ago".',
 )
 
 

@@ -148,7 +148,7 @@ def _stored_state(target: _Target, key: bytes, range_end: bytes, skip_hash_check
     if past.file_name:
         return state, f"--to {found.revision}" if target.point else ""
     if isinstance(target.point, AtBackup) or found.revision == found.entry.record.revision:
-        return state, f"--to {name}"
+        return state, f"--to {found.exact_point}"
     return state, f"--to {found.revision}" + f" --candidate {name}" * (len(past.histories.by_name) > 1)
 
 

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import errno
 import os
+import re
+import shlex
+import shutil
 import tempfile
 
 import pytest
@@ -83,3 +86,59 @@ def test_a_time_whose_state_is_known_has_no_warning(site, is_continuous):
     time = site.now + (-1 if is_continuous else 1)
     site.take()
     assert "warning" not in site.run("prepare", "--dry-run", "--to", format_time(time))
+
+
+def repeated(site, rehearsal):
+    """Run the command that a dry run has printed, and return its output."""
+    [command] = re.findall("To carry this out, run `dualmode backup prepare (.*)`", rehearsal)
+    source, *flags = shlex.split(command)
+    return site.run("prepare", *flags, source=source)
+
+
+def test_its_command_restores_from_the_same_backup_when_a_later_one_has_the_same_revision(site):
+    """Deleting a role makes no revision, so only the earlier backup has the role."""
+    site.write("a")
+    chain = site.begin_chain()
+    site.write("b", chain)
+    chain.upload()
+    later = site.take()
+    rehearsal = site.run("prepare", "--dry-run", "--to", "3s ago")
+    assert f"from {chain.backup.name} and its changes" in rehearsal
+    by_revision = site.run("prepare", "--dry-run", "--to", 3)
+    assert f"from {later.name}" in by_revision
+    assert f"--to {chain.backup.name}@3`" in by_revision
+    site.write("c", chain)
+    site.take()
+    assert f"from {chain.backup.name} and its changes" in repeated(site, rehearsal)
+    assert site.restored() == "ab"
+
+
+@pytest.mark.parametrize("source", ["location", "file", "other location"])
+@pytest.mark.parametrize("revision", [3, 4])
+def test_its_command_keeps_the_source_and_the_other_flags(site, tmp_path, source, revision):
+    site.write("abc")
+    file, output = site.take(), tmp_path / "an output.db"
+    flags = {"location": (), "file": ("--from", tmp_path / "saved"), "other location": ("--from", tmp_path / "copy")}
+    shutil.copy(file, tmp_path / "saved")
+    shutil.copytree(site.directory, tmp_path / "copy")
+    rehearsal = site.run("prepare", "--dry-run", "--to", revision, "--output", output, *flags[source])
+    assert f"Prepared {output}: {revision - 1} keys" in repeated(site, rehearsal)
+
+
+def test_its_command_for_the_newest_state_includes_later_writes(site):
+    site.write("a")
+    chain = site.begin_chain()
+    rehearsal = site.run("prepare", "--dry-run")
+    site.write("b", chain)
+    repeated(site, rehearsal)
+    assert site.restored() == "ab"
+
+
+def test_a_revision_of_a_named_backup_is_never_taken_from_another(site):
+    site.write("a")
+    first = site.take()
+    site.write("b")
+    site.take()
+    assert "does not lead to revision 3" in site.run("prepare", "--to", f"{first.name}@3", status=1)
+    for suffix in ("@", "@0", "@x", "@-1"):
+        assert "a revision after @" in site.run("prepare", "--to", first.name + suffix, status=1)
