@@ -10,11 +10,11 @@ import trio
 from google.protobuf.message import DecodeError
 
 from dualmode import errors
-from dualmode.api import etcdserverpb, leasepb
+from dualmode.api import etcdserverpb
 from dualmode.edge.tls import ClientTls, ClientTlsOptions
 from dualmode.errors import Code, ErrorResponseError, PeerError, RpcError, TlsError, reason_of
 from dualmode.peer import renewal_batches
-from dualmode.peer.connections import PeerConnections, Response
+from dualmode.peer.connections import PeerConnections, lease_error
 from dualmode.peer.dial import DEFAULT_DIALER, Dialer
 from dualmode.peer.failures import is_tls_failure
 from dualmode.peer.http_clients import PeerHttpClients, request_url
@@ -23,6 +23,7 @@ from dualmode.peer.interface import KvHash
 from dualmode.peer.member import Member
 from dualmode.peer.member_state import DIGEST_PATH, STATE_PATH, WATCHES_PATH, ClientWatches, MemberState
 from dualmode.peer.renewal_lane import RenewalLane
+from dualmode.peer.ttl_queries import TtlQueries
 from dualmode.runtime.frozen import frozen
 from dualmode.runtime.lazy_imports import lazily
 
@@ -38,8 +39,6 @@ PEER_RESPONSE_BYTES: Final = 64 * 1024 * 1024
 CONCURRENT_CALLS: Final = 32
 #: Single keep-alives in flight to an etcd leader, each on its own connection: 6,400 per second at a round trip of 5 ms.
 CONCURRENT_RENEWALS: Final = 32
-#: A leader that did not accept a batch is offered one again after this time, since it may have been replaced.
-UNBATCHED_SECONDS: Final = 60.0
 
 Parsed = TypeVar("Parsed")
 
@@ -77,6 +76,7 @@ class PeerClient:
         self._max_response_bytes = max_response_bytes
         tls = tls or ClientTls(ClientTlsOptions(protocols=("http/1.1",)))
         self._lease_connections = PeerConnections(tls, dialer, max_response_bytes)
+        self._ttl_queries = TtlQueries(self._lease_connections.request)
         self._renewal_slots = trio.Semaphore(CONCURRENT_RENEWALS)
         self._unbatched_url, self._unbatched_until = "", 0.0
         self._call_slots = trio.Semaphore(CONCURRENT_CALLS)
@@ -122,8 +122,8 @@ class PeerClient:
             if refusal is None:
                 return
             if refusal.status_code != 404:
-                raise _lease_error(url, refusal)
-            self._unbatched_url, self._unbatched_until = url, trio.current_time() + UNBATCHED_SECONDS
+                raise lease_error(url, refusal)
+            self._unbatched_url, self._unbatched_until = url, trio.current_time() + renewal_batches.UNBATCHED_SECONDS
         if lane.lease_ids:
             lane.complete(await self._keep_alive_each(url, lane.lease_ids))
 
@@ -158,24 +158,14 @@ class PeerClient:
         try:
             return etcdserverpb.LeaseKeepAliveResponse.FromString(response.content).TTL
         except DecodeError:
-            raise _lease_error(url, response) from None
+            raise lease_error(url, response) from None
 
     async def time_to_live(self, url: str, lease_id: int, with_keys: bool) -> etcdserverpb.LeaseTimeToLiveResponse:
         """Query the leader for a lease's remaining TTL. Raises LEASE_NOT_FOUND if there is no such lease.
 
         The caller limits the number of concurrent calls and their duration.
         """
-        inner = etcdserverpb.LeaseTimeToLiveRequest(ID=lease_id, keys=with_keys)
-        body = leasepb.LeaseInternalRequest(LeaseTimeToLiveRequest=inner).SerializeToString()
-        response = await self._lease_connections.request(b"POST", url, b"/leases/internal", body)
-        if response.status_code == 404:
-            raise errors.LEASE_NOT_FOUND
-        if response.status_code != 200:
-            raise _lease_error(url, response)
-        try:
-            return leasepb.LeaseInternalResponse.FromString(response.content).LeaseTimeToLiveResponse
-        except DecodeError:
-            raise _lease_error(url, response) from None
+        return await self._ttl_queries.query(url, lease_id, with_keys)
 
     async def hash_kv(
         self,
@@ -329,11 +319,6 @@ async def _read(url: str, response: httpx.Response, max_bytes: int) -> _Response
         if len(content) > max_bytes:
             raise PeerError(f"{url}: the response exceeds {max_bytes} bytes")
     return _Response(url, response.status_code, response.headers.get(CLUSTER.decode(), ""), bytes(content))
-
-
-def _lease_error(url: str, response: Response) -> PeerError:
-    text = response.content[:200].decode(errors="replace").strip()
-    return PeerError(f"{url}: unexpected response to a lease request: {response.status_code} {text}")
 
 
 def _parsed(make: Callable[[], Parsed], url: str) -> Parsed:

@@ -43,6 +43,12 @@ class Response(NamedTuple):
     content: bytes
 
 
+def lease_error(url: str, response: Response) -> PeerError:
+    """Return the error for a response that refuses a lease request or is malformed."""
+    text = response.content[:200].decode(errors="replace").strip()
+    return PeerError(f"{url}: unexpected response to a lease request: {response.status_code} {text}")
+
+
 class ClosedError(PeerError):
     """The peer closed or reset the connection."""
 

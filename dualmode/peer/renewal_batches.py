@@ -12,6 +12,8 @@ from typing import Final
 PATH: Final = b"/dualmode/leases"
 #: Maximum number of leases in one batch.
 MAX_LEASES: Final = 256
+#: A leader that did not accept a batch is offered one again after this time, since it may have been replaced.
+UNBATCHED_SECONDS: Final = 60.0
 
 #: The lease does not exist. Clients receive this value as the TTL.
 NOT_FOUND: Final = 0

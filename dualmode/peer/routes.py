@@ -17,7 +17,7 @@ from dualmode.edge.mux import MuxBuilder
 from dualmode.errors import PeerError, RpcError, UnknownMessageError
 from dualmode.http.interface import Fields, Pairs, RequestHead
 from dualmode.http.routing import BodylessRoute, Link, Mux, Route, Sink
-from dualmode.peer import renewal_batches
+from dualmode.peer import renewal_batches, ttl_batches
 from dualmode.peer.codec import decode_message
 from dualmode.peer.data_dir_identity import MISMATCH
 from dualmode.peer.exit_notice import EXIT_PATH, ExitNotice
@@ -68,6 +68,7 @@ def peer_mux(transport: PeerTransport, service: PeerService, more: Mapping[str, 
     builder.path(b"/leases", Endpoint(endpoints.keep_alive, b"POST"))
     builder.path(renewal_batches.PATH, RenewalRoute(service, endpoints.keep_alive_batch))
     builder.path(b"/leases/internal", Endpoint(endpoints.time_to_live, b"POST"))
+    builder.path(ttl_batches.PATH, Endpoint(endpoints.time_to_live_batch, b"POST"))
     builder.path(STATE_PATH.encode(), Endpoint(endpoints.state))
     builder.path(DIGEST_PATH.encode(), Endpoint(endpoints.digest))
     builder.path(WATCHES_PATH.encode(), Endpoint(endpoints.watches))
@@ -326,6 +327,30 @@ class PeerEndpoints:
         inner.header.SetInParent()
         response = leasepb.LeaseInternalResponse(LeaseTimeToLiveResponse=inner)
         return 200, bytes(response.SerializeToString()), "application/protobuf"
+
+    async def time_to_live_batch(self, head: RequestHead, body: bytes) -> tuple[int, bytes, str]:
+        """Report the TTLs of a batch of leases to a dualmode follower."""
+        lease_ids = renewal_batches.decode(body)
+        if lease_ids is None:
+            raise _EndpointError(400, "error unmarshalling request")
+        results: dict[int, ttl_batches.Ttl] = {}
+
+        async def query(lease_id: int) -> None:
+            results[lease_id] = await self._ttl_of(lease_id)
+
+        # Concurrent queries share the confirmation by a quorum that each of them may need.
+        async with trio.open_nursery() as nursery:
+            for lease_id in dict.fromkeys(lease_ids):
+                nursery.start_soon(query, lease_id)
+        return 200, ttl_batches.encode([results[lease_id] for lease_id in lease_ids]), _BINARY
+
+    async def _ttl_of(self, lease_id: int) -> ttl_batches.Ttl:
+        try:
+            found = etcdserverpb.LeaseTimeToLiveResponse.FromString(await self._service.time_to_live(lease_id, False))
+        except RpcError as refused:
+            is_missing = refused == errors.LEASE_NOT_FOUND
+            return ttl_batches.Ttl(renewal_batches.NOT_FOUND if is_missing else renewal_batches.RETRY)
+        return ttl_batches.Ttl(found.grantedTTL, found.TTL, found.header.revision)
 
     def _requested_revision(self, head: RequestHead, body: bytes) -> int:
         """Return the revision at which a member of this cluster wants to compare data. Raises `_EndpointError`."""

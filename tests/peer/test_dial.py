@@ -41,7 +41,7 @@ async def test_raft_streams_raft_posts_and_peer_calls_reach_a_unix_socket(addres
             client = PeerClient(None)
             assert await client.state(url) is None
             with pytest.raises(RpcError, match="lease not found"):
-                await client.time_to_live(url, 1, False)
+                await client.time_to_live(url, 1, True)
             await all_received.wait()
             await client.close()
             nursery.cancel_scope.cancel()

@@ -47,8 +47,9 @@ from dualmode.runtime.fair_queue import Party
 LEADER_WAIT_SECONDS: Final = 1.0
 #: Batches of renewals that may wait for the leader's disk. Every member has more in flight, so the rest stay free.
 BATCHES_WAITING_FOR_LOG: Final = CONCURRENT_BATCHES // 2
-#: TTL queries in flight to the leader, each on its own connection.
-CONCURRENT_TTL_QUERIES: Final = 8
+#: TTL queries in flight to the leader, without and with keys. The former share requests, and the latter can be large.
+CONCURRENT_TTL_QUERIES: Final = 256
+CONCURRENT_KEY_QUERIES: Final = 8
 #: TTL queries that may wait for the leader. Further ones need a place in the `Reserve`.
 WAITING_TTL_QUERIES: Final = 10_000
 
@@ -115,6 +116,7 @@ class LeaseService:
         self._max_stream_renewals = max_stream_renewals
         self._batches_waiting_for_log = 0
         self._ttl_slots = trio.Semaphore(CONCURRENT_TTL_QUERIES)
+        self._key_slots = trio.Semaphore(CONCURRENT_KEY_QUERIES)
         self._ttl_capacity = max_ttl_queries
         self._ttl_reserve = Reserve(max_ttl_queries)
 
@@ -363,7 +365,7 @@ class LeaseService:
         self._ttl_capacity -= 1
         try:
             with trio.move_on_after(self._request_timeout_seconds):
-                async with self._ttl_slots:
+                async with self._key_slots if request.keys else self._ttl_slots:
                     while (response := await self._try_query(request)) is None:  # noqa: ASYNC110
                         await trio.sleep(limits.LEADER_RETRY_SECONDS)
         finally:

@@ -17,7 +17,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.errors import Code
 from dualmode.http.routing import PeerIdentity
 from dualmode.member.lease.renewals import CONCURRENT_BATCHES
-from dualmode.member.lease.service import CONCURRENT_TTL_QUERIES
+from dualmode.member.lease.service import CONCURRENT_KEY_QUERIES
 from dualmode.peer.renewal_batches import MAX_LEASES, NOT_FOUND, RETRY
 from tests.member.lease.fakes import FakeCall, FakeStream, LeaseHarness
 
@@ -233,7 +233,10 @@ async def test_a_missing_lease_is_reported_although_the_leader_is_always_behind(
     assert received_ttls(stream) == [(1, 60), (2, NOT_FOUND)]
 
 
-async def test_waiting_ttl_queries_are_limited_without_locking_out_other_clients(autojump_clock: Any) -> None:
+@pytest.mark.parametrize(("keys", "round_trips"), [(False, 1), (True, math.ceil(82 / CONCURRENT_KEY_QUERIES))])
+async def test_waiting_ttl_queries_are_limited_without_locking_out_other_clients(
+    autojump_clock: Any, keys: bool, round_trips: int
+) -> None:
     """Of one client's 100 queries, 81 are admitted: the limit of 80, plus one from a per-client reserve."""
     leases, calls = LeaseHarness(is_primary=False, max_ttl_queries=80), [FakeCall() for _ in range(101)]
     for call in calls:
@@ -246,12 +249,12 @@ async def test_waiting_ttl_queries_are_limited_without_locking_out_other_clients
     leases.leader.time_to_live = query  # type: ignore[method-assign]
     async with trio.open_nursery() as nursery:
         for call in calls:
-            leases.service.time_to_live(call, pb.LeaseTimeToLiveRequest(ID=9).SerializeToString())
+            leases.service.time_to_live(call, pb.LeaseTimeToLiveRequest(ID=9, keys=keys).SerializeToString())
             nursery.start_soon(call.run_spawned)
             await trio.testing.wait_all_tasks_blocked()
     assert calls[-1].message is not None, "another client is not limited"
     assert [call.error for call in calls if call.message is None] == [errors.TOO_MANY_REQUESTS] * 19
-    assert trio.current_time() == pytest.approx(math.ceil(82 / CONCURRENT_TTL_QUERIES) * 0.1)
+    assert trio.current_time() == pytest.approx(round_trips * 0.1)
 
 
 @pytest.mark.parametrize("limit", [1, 5, 100])
