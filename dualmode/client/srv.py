@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
 from dualmode.errors import PeerError
+from dualmode.urls import Url
 
 
 class SrvRecord(NamedTuple):
@@ -50,3 +51,25 @@ async def look_up(name: str) -> list[tuple[str, int]]:
 def service_name(service: str, suffix: str, domain: str) -> str:
     """Return etcd's SRV name for a service. The optional suffix distinguishes clusters in one domain."""
     return f"_{service}{'-' + suffix if suffix else ''}._tcp.{domain}"
+
+
+async def look_up_client_urls(
+    domain: str, suffix: str, allows_plaintext: bool, lookup: RecordLookup
+) -> list[tuple[Url, SrvRecord]]:
+    """Return a cluster's client URLs with their records, those with TLS first. Raises PeerError if there are none."""
+    found: list[tuple[Url, SrvRecord]] = []
+    problems: list[str] = []
+    services = [("etcd-client-ssl", "https")]
+    if allows_plaintext:
+        services.append(("etcd-client", "http"))
+    for service, scheme in services:
+        try:
+            records = await lookup(service_name(service, suffix, domain))
+        except PeerError as error:
+            problems.append(str(error))
+        else:
+            found += [(Url(scheme, record.host, record.port), record) for record in records]
+    if not found:
+        hint = "" if allows_plaintext else " (--insecure-discovery also accepts records for plain HTTP)"
+        raise PeerError("; ".join(problems or [f"no SRV records for {domain}"]) + hint)
+    return found

@@ -169,20 +169,15 @@ def _may_repeat(path: str) -> bool:
 def _discovered(options: GlobalOptions) -> list[str]:
     import trio
 
-    from dualmode.client.srv import look_up, service_name
+    from dualmode.client.srv import look_up_client_urls, look_up_records
     from dualmode.errors import PeerError
 
-    found: list[str] = []
-    for scheme, service in (("https", "etcd-client-ssl"), ("http", "etcd-client")):
-        if scheme == "https" or options.insecure_discovery:
-            try:
-                places = trio.run(look_up, service_name(service, options.discovery_srv_name, options.discovery_srv))
-            except PeerError:
-                continue
-            found += [f"{scheme}://{host}:{port}" for host, port in places]
-    if not found:
-        raise CommandError(f"no etcd client SRV records found for {options.discovery_srv}")
-    return found
+    domain, suffix = options.discovery_srv, options.discovery_srv_name
+    try:
+        found = trio.run(look_up_client_urls, domain, suffix, options.insecure_discovery, look_up_records)
+    except PeerError as error:
+        raise CommandError(f"no etcd client SRV records found for {domain}: {error}") from None
+    return [str(url) for url, _ in found]
 
 
 def command(function: Callable[..., Coroutine[Any, Any, int | None]]) -> Callable[..., int | None]:

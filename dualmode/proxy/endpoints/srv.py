@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from dualmode.client.srv import RecordLookup, SrvRecord, service_name
+from dualmode.client.srv import RecordLookup, look_up_client_urls
 from dualmode.config.settings import ProxySettings
 from dualmode.errors import PeerError, StartError
 from dualmode.urls import Url
@@ -67,23 +67,8 @@ def _by_weight(weighted: list[Remote], draw: Draw) -> Remote:
 
 async def by_records(settings: ProxySettings, lookup: RecordLookup) -> list[Remote]:
     """Look up the members' SRV records, including plaintext ones if allowed. Raises StartError if there are none."""
-    found: list[Remote] = []
-    problems: list[str] = []
-    services = [("etcd-client-ssl", "https")]
-    if settings.allows_insecure_srv:
-        services.append(("etcd-client", "http"))
-    for service, scheme in services:
-        try:
-            records = await lookup(service_name(service, settings.srv_name, settings.srv_domain))
-        except PeerError as error:
-            problems.append(str(error))
-        else:
-            found += [_remote(scheme, record) for record in records]
-    if not found:
-        hint = "" if settings.allows_insecure_srv else " (--insecure-discovery also accepts records for plain HTTP)"
-        raise StartError("; ".join(problems or [f"no SRV records for {settings.srv_domain}"]) + hint)
-    return found
-
-
-def _remote(scheme: str, record: SrvRecord) -> Remote:
-    return Remote(Url(scheme, record.host, record.port), record.priority, record.weight)
+    try:
+        found = await look_up_client_urls(settings.srv_domain, settings.srv_name, settings.allows_insecure_srv, lookup)
+    except PeerError as error:
+        raise StartError(str(error)) from None
+    return [Remote(url, record.priority, record.weight) for url, record in found]

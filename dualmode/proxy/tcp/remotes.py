@@ -29,11 +29,6 @@ class Remotes:
         """The remotes that are tried first, in the configured order."""
         return [remote for remote in self._remotes if remote not in self._probe_at]
 
-    @property
-    def inactive(self) -> list[Remote]:
-        """The remotes that are waiting for a successful probe."""
-        return [remote for remote in self._remotes if remote in self._probe_at]
-
     def pick(self, draw: Draw, tried: Collection[Remote] = ()) -> Remote | None:
         """Select a remote that is not in `tried`, an active one if possible, or return None if there is none."""
         untried = [remote for remote in self._remotes if remote not in tried]

@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 import trio
 
+import dualmode
 from dualmode.client.etcd import EtcdClient
 from dualmode.config.settings import DiscoverySettings
 from dualmode.errors import PeerError, StartError
@@ -125,3 +126,17 @@ async def test_an_invalid_cluster_size_is_rejected(tmp_path: Path) -> None:
         settings = make_settings(endpoints=(parse_url(server.url),), token="abc")
         with pytest.raises(StartError, match="size key is bad"):
             await members_by_service("m0", 1, ["http://10.0.0.1:2380"], settings)
+
+
+@pytest.mark.parametrize("is_auth_enabled", [False, True])
+async def test_a_discovery_user_works_whether_or_not_the_service_requires_one(is_auth_enabled: bool) -> None:
+    with dualmode.Member(bcrypt_cost=4) as service:
+        async with dualmode.AsyncClient(service.url) as etcd:
+            await etcd.put("/_etcd/registry/t/_config/size", "1")
+            if is_auth_enabled:
+                await etcd.users.add("root", "secret")
+                await etcd.users.grant_role("root", "root")
+                await etcd.users.enable()
+        settings = make_settings(endpoints=(parse_url(service.url),), user="root", password="secret")
+        with trio.fail_after(20):
+            assert await members_by_service("m1", 1, ["http://m1:2380"], settings) == {"m1": ("http://m1:2380",)}

@@ -165,9 +165,9 @@ async def test_a_failed_remote_is_skipped_until_it_recovers(echoes: list[Echo]) 
     async with serving(first.remote, second.remote) as running:
         first.stop()
         assert [await running.server_name() for _ in range(3)] == ["b", "b", "b"]
-        assert running.gateway.remotes.inactive == [first.remote]
+        assert running.gateway.remotes.active == [second.remote]
         await first.start()
-        await until(lambda: not running.gateway.remotes.inactive)
+        await until(lambda: first.remote in running.gateway.remotes.active)
         assert {await running.server_name() for _ in range(2)} == {"a", "b"}
 
 

@@ -42,7 +42,7 @@ def test_an_inactive_remote_is_skipped_until_it_is_reachable() -> None:
     assert remotes.failed(B, 10.0)
     assert not remotes.failed(B, 11.0), "the remote was already inactive"
     assert set(picked_names(remotes, 6)) == {"a", "c"}
-    assert (remotes.active, remotes.inactive) == ([A, C], [B])
+    assert remotes.active == [A, C]
     assert remotes.reached(B)
     assert not remotes.reached(B)
     assert Counter(picked_names(remotes, 6)) == {"a": 2, "b": 2, "c": 2}
