@@ -61,6 +61,7 @@ _COMMANDS: Final = {
     "undo": "undo.UNDO",
     "top": "top.TOP",
     "completion": "completion.COMPLETION",
+    "options": "options.OPTIONS",
     "version": "version.ETCDCTL_VERSION",
 }
 

@@ -8,7 +8,7 @@ from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import duration
 from dualmode.ctl.commands.completion import COMPLETION
 from dualmode.ctl.commands.data_dirs import CHECK_DATA_DIR, DEFRAG_DATA_DIR, MIGRATE, copy_command
-from dualmode.ctl.commands.snapshots import HASH_KV, STATUS, restore_command
+from dualmode.ctl.commands.snapshots import HASH_KV, RESTORE, STATUS
 from dualmode.ctl.commands.version import ETCDUTL_VERSION
 from dualmode.ctl.errors import bad_arguments
 from dualmode.ctl.invocation.call import Call
@@ -27,13 +27,13 @@ UTL: Final = Command(
     #: All global flags are accepted, but help shows only the relevant ones.
     shared_flags=[
         *(flag if flag.name in ("write-out", "print-as") else flag.hidden() for flag in GLOBAL_FLAGS),
-        duration("timeout", "Ignored: a file that is in use is refused immediately.").hidden(),
+        duration("timeout", "Ignored: a file that is in use is refused immediately."),
     ],
     commands=[
         Command(
             "snapshot",
             help="Inspect and restore snapshot files.",
-            commands=[STATUS, restore_command(needs_data_dir=True), _SAVE],
+            commands=[STATUS, RESTORE, _SAVE],
         ),
         *(HASH_KV, DEFRAG_DATA_DIR, copy_command("backup"), CHECK_DATA_DIR, MIGRATE, COMPLETION, ETCDUTL_VERSION),
     ],

@@ -36,6 +36,7 @@ class Imported:
     cluster_id: int = 0xCD
     waiting_entries: int = 5
     members: int = 3
+    v2_keys: tuple[str, ...] = ()
 
 
 class FakeOfflineTools:

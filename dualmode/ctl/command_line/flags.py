@@ -129,6 +129,11 @@ def path(name: str, help: str, role: PathRole = "input", **options: Any) -> Flag
     return Flag(name, _parse_path, None, help, role=role, **options)
 
 
+def optional_dir(name: str, help: str, role: PathRole = "input", **options: Any) -> Flag:  # noqa: A002
+    """Define a flag whose value is a directory's Path, or None if it is not given or, as in etcd's tools, is empty."""
+    return Flag(name, lambda text: _parse_path(text) if text else None, None, help, role=role, **options)
+
+
 def duration(name: str, help: str, default: float = 0.0) -> Flag:  # noqa: A002
     """Define a flag that takes a Go duration and yields seconds."""
     return Flag(name, lambda text: parse_duration(text) / SECOND, default, help)

@@ -24,13 +24,15 @@ def help_of(invocation: Invocation) -> str:
         (name, subcommand.help) for name, subcommand in sorted(command.commands.items()) if not subcommand.is_hidden
     ]
     lines += _table("Commands", [(name, description.partition("\n")[0]) for name, description in subcommands])
-    lines += _table("Flags", _flag_rows((*invocation.own_flags, HELP)))
-    lines += _table("Global flags", _flag_rows(invocation.global_flags))
+    lines += flag_table("Flags", (*invocation.own_flags, HELP))
+    lines += flag_table("Global flags", invocation.global_flags)
     return "\n".join(lines)
 
 
-def _flag_rows(flags: Iterable[Flag]) -> list[tuple[str, str]]:
-    return [(_label_with_placeholder(flag), flag.help + _default_note(flag)) for flag in flags if not flag.is_hidden]
+def flag_table(title: str, flags: Iterable[Flag]) -> Iterable[str]:
+    """Return the lines of a section of the help that describes `flags`."""
+    rows = [(_label_with_placeholder(flag), flag.help + _default_note(flag)) for flag in flags if not flag.is_hidden]
+    return _table(title, rows)
 
 
 def _default_note(flag: Flag) -> str:

@@ -21,7 +21,7 @@ from dualmode.ctl.backup.take import TAKE
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import UsageError, boolean, path, period, text
 from dualmode.ctl.commands.data_dirs import copy_command
-from dualmode.ctl.commands.snapshots import restore_command, restore_snapshot
+from dualmode.ctl.commands.snapshots import RESTORE, restore_snapshot
 from dualmode.ctl.errors import Exit, bad_arguments
 from dualmode.ctl.invocation.call import Call
 from dualmode.ctl.output.go_strings import format_size
@@ -145,7 +145,7 @@ BACKUP: Final = Command(
             flags=[
                 IDENTITY,
                 text("candidate", "Name of the backup to restore if LOCATION has several candidates for the newest."),
-                *restore_command().flags,
+                *RESTORE.flags,
             ],
         ),
     ],

@@ -8,7 +8,7 @@ from typing import Final
 
 from dualmode import datadir
 from dualmode.ctl.command_line.commands import Command
-from dualmode.ctl.command_line.flags import boolean, path, text
+from dualmode.ctl.command_line.flags import boolean, optional_dir, path, text
 from dualmode.ctl.errors import CommandError, bad_arguments
 from dualmode.ctl.invocation.data_dirs import DataDirs
 from dualmode.ctl.invocation.offline_commands import offline
@@ -52,8 +52,10 @@ def copy_command(name: str) -> Command:
         flags=[
             path("data-dir", "Data dir of the stopped member.", is_required=True),
             path("backup-dir", "Data dir to create.", "output", is_required=True),
-            path("wal-dir", "The member's WAL directory, if it is not in the data dir."),
-            path("backup-wal-dir", "WAL directory to create, if it should not be in the new data dir.", "output"),
+            optional_dir("wal-dir", "The member's WAL directory, if it is not in the data dir."),
+            optional_dir(
+                "backup-wal-dir", "WAL directory to create, if it should not be in the new data dir.", "output"
+            ),
             boolean("with-v3", "Accepted for compatibility with etcdutl; must be true.", default=True),
         ],
         help="Copy the data dir of a stopped member. The copy starts as a new single-member cluster.",
@@ -106,7 +108,7 @@ CHECK_DATA_DIR: Final = Command(
             _check_v2_store,
             flags=[
                 path("data-dir", "Data dir of the stopped member.", is_required=True),
-                path("wal-dir", "The member's WAL directory, if it is not in the data dir."),
+                optional_dir("wal-dir", "The member's WAL directory, if it is not in the data dir."),
             ],
             help="Check for data of etcd's v2 API, which a dualmode member never has.",
         )

@@ -142,6 +142,6 @@ GET: Final = Command(
         boolean("keys-only", "Return the keys without their values."),
         boolean("count-only", "Return only the number of keys. Requires -w fields."),
         boolean("print-value-only", "Print the values without their keys. Requires -w simple."),
-        boolean("stream", "Ignored: ordinary reads support large responses.").hidden(),
+        boolean("stream", "Ignored: ordinary reads support large responses."),
     ],
 )

@@ -8,7 +8,7 @@ from typing import Final
 from dualmode.api import etcdserverpb as pb
 from dualmode.client.status import CallError
 from dualmode.ctl.command_line.commands import Command
-from dualmode.ctl.command_line.flags import boolean, path
+from dualmode.ctl.command_line.flags import boolean, optional_dir
 from dualmode.ctl.command_line.numbers import parse_int
 from dualmode.ctl.commands.endpoints import cluster_flag, endpoints_of
 from dualmode.ctl.errors import CommandError, Exit, as_command_error, bad_arguments, check_count
@@ -70,7 +70,7 @@ DEFRAG: Final = Command(
     "defrag",
     _defrag,
     help="Reclaim unused disk space on the endpoints.",
-    flags=[cluster_flag(), path("data-dir", "Defragment this stopped member's data directory instead.")],
+    flags=[cluster_flag(), optional_dir("data-dir", "Defragment this stopped member's data directory instead.")],
 )
 
 

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from dualmode.config.urls import parse_initial_cluster, parse_urls
 from dualmode.ctl.command_line.commands import Command
-from dualmode.ctl.command_line.flags import Flag, UsageError, boolean, number, path, text
+from dualmode.ctl.command_line.flags import Flag, UsageError, boolean, number, optional_dir, text
 from dualmode.ctl.errors import CommandError, Exit, bad_arguments, check_count
 from dualmode.ctl.invocation.call import Call
 from dualmode.ctl.invocation.data_dirs import DataDirs
@@ -34,6 +34,7 @@ _JSON: Final = ("hash", "revision", "totalKey", "totalSize", "version")
 #: A larger bump would leave too few 64-bit revisions for later writes.
 _MAX_BUMP: Final = 1 << 62
 _DEFAULT_DATA_DIR: Final = "{name}.etcd"
+_DEFAULT_PEER_URL: Final = "http://localhost:2380"
 
 
 def _parse_engine(name: str) -> str:
@@ -222,57 +223,48 @@ def _warn_of_lost_leases(loaded: Any) -> None:
         print_status(f"warning: some keys are attached to lease {lease:x}, which does not exist; they will not expire")
 
 
-def restore_command(needs_data_dir: bool = False) -> Command:
-    """Return the `restore` command. etcdutl requires --data-dir; otherwise it defaults to NAME.etcd."""
-    urls = "http://localhost:2380"
-    return Command(
-        "restore",
-        restore_snapshot,
-        "FILE",
-        roles=["input"],
-        flags=[
-            path(
-                "data-dir",
-                "Data dir to create (default NAME.etcd).",
-                "output",
-                is_required=needs_data_dir,
-                default_path=_DEFAULT_DATA_DIR,
-            ),
-            path("wal-dir", "WAL directory to create, if it should not be in the data dir.", "output"),
-            _STORAGE_ENGINE,
-            text("name", "Name of the restored member.", "default"),
-            text(
-                "initial-cluster",
-                "NAME=PEER-URL of every member of the new cluster, separated by commas.",
-                f"default={urls}",
-            ),
-            text(
-                "initial-cluster-token", "Token that distinguishes the new cluster from other clusters.", "etcd-cluster"
-            ),
-            text(
-                "initial-advertise-peer-urls", "Peer URLs at which the other members reach the restored member.", urls
-            ),
-            boolean("skip-hash-check", "Do not verify the SHA-256. Required for a file copied from an etcd data dir."),
-            number(
-                "bump-revision",
-                "Increase the latest revision by this amount. Requires --mark-compacted.",
-                0,
-                0,
-                _MAX_BUMP,
-            ),
-            number(
-                "minimum-revision",
-                "Increase --bump-revision as far as is needed to reach this revision, and raise the Raft term above "
-                "the lost cluster's.",
-                0,
-                0,
-                _MAX_BUMP,
-            ),
-            boolean("mark-compacted", "Mark the bumped revision as compacted, so that watchers resynchronize."),
-            number("initial-memory-map-size", "Accepted for compatibility with etcdutl; has no effect."),
-        ],
-        help="Create the data dir of a new cluster's member from FILE. Run this once for each member.",
-    )
+RESTORE: Final = Command(
+    "restore",
+    restore_snapshot,
+    "FILE",
+    roles=["input"],
+    flags=[
+        optional_dir("data-dir", "Data dir to create (default NAME.etcd).", "output", default_path=_DEFAULT_DATA_DIR),
+        optional_dir("wal-dir", "WAL directory to create, if it should not be in the data dir.", "output"),
+        _STORAGE_ENGINE,
+        text("name", "Name of the restored member.", "default"),
+        text(
+            "initial-cluster",
+            "NAME=PEER-URL of every member of the new cluster, separated by commas.",
+            f"default={_DEFAULT_PEER_URL}",
+        ),
+        text("initial-cluster-token", "Token that distinguishes the new cluster from other clusters.", "etcd-cluster"),
+        text(
+            "initial-advertise-peer-urls",
+            "Peer URLs at which the other members reach the restored member.",
+            _DEFAULT_PEER_URL,
+        ),
+        boolean("skip-hash-check", "Do not verify the SHA-256. Required for a file copied from an etcd data dir."),
+        number(
+            "bump-revision",
+            "Increase the latest revision by this amount. Requires --mark-compacted.",
+            0,
+            0,
+            _MAX_BUMP,
+        ),
+        number(
+            "minimum-revision",
+            "Increase --bump-revision as far as is needed to reach this revision, and raise the Raft term above "
+            "the lost cluster's.",
+            0,
+            0,
+            _MAX_BUMP,
+        ),
+        boolean("mark-compacted", "Mark the bumped revision as compacted, so that watchers resynchronize."),
+        number("initial-memory-map-size", "Accepted for compatibility with etcdutl; has no effect."),
+    ],
+    help="Create the data dir of a new cluster's member from FILE. Run this once for each member.",
+)
 
 
 STATUS: Final = Command(
@@ -304,13 +296,13 @@ SNAPSHOT: Final = Command(
             help="Save a snapshot of one dualmode or etcd endpoint to FILE.",
         ),
         STATUS,
-        restore_command(),
+        RESTORE,
         Command(
             "export",
             _export,
             "DATA-DIR FILE",
             roles=["input", "output"],
-            flags=[path("wal-dir", "The member's WAL directory, if it is not in the data dir.")],
+            flags=[optional_dir("wal-dir", "The member's WAL directory, if it is not in the data dir.")],
             help="Write the data of a stopped dualmode member to FILE, as a snapshot that etcd can restore.",
         ),
         Command(
@@ -319,8 +311,10 @@ SNAPSHOT: Final = Command(
             "DATA-DIR NEW-DATA-DIR",
             roles=["input", "output"],
             flags=[
-                path("wal-dir", "etcd's WAL directory, if it is not in the data dir."),
-                path("new-wal-dir", "WAL directory to create, if it should not be in the new data dir.", "output"),
+                optional_dir("wal-dir", "etcd's WAL directory, if it is not in the data dir."),
+                optional_dir(
+                    "new-wal-dir", "WAL directory to create, if it should not be in the new data dir.", "output"
+                ),
                 _STORAGE_ENGINE,
             ],
             help="Convert the data dir of a stopped etcd member, which keeps its identity in the cluster.",

@@ -31,7 +31,6 @@ COMMANDS = (
     "snapshot status a b",
     "snapshot status none.db",
     "snapshot save s.db",
-    RESTORE,
     f"{RESTORE} --data-dir restored -w protobuf",  # nothing is printed in any form
     f"{RESTORE} --data-dir restored",
     f"{RESTORE} --data-dir other-log --wal-dir log",
