@@ -2,14 +2,17 @@
 
 import re
 import signal
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
+from types import SimpleNamespace
 
 import grpc
 import httpx
 import pytest
 
 import dualmode
+from dualmode.api import etcdserverpb
 from dualmode.api.methods import ROWS
 from dualmode.main import main
 from dualmode.proxy.operator_page import PAGE_CALLS
@@ -145,6 +148,23 @@ def test_a_mistake_is_reported_instead_of_a_url(member, capsys, argument, error)
     printed = capsys.readouterr()
     assert error in printed.err
     assert not printed.out
+
+
+@pytest.mark.full
+def test_a_port_with_only_grpc_is_healthy_and_lacks_the_overview():
+    """etcd has such a port with --listen-client-http-urls. Status 404 makes the page list the members itself."""
+    status = etcdserverpb.StatusResponse(header={"cluster_id": 1, "member_id": 1}, leader=1).SerializeToString()
+    methods = {"Status": grpc.unary_unary_rpc_method_handler(lambda request, context: status)}
+    server = grpc.server(
+        ThreadPoolExecutor(2), [grpc.method_handlers_generic_handler("etcdserverpb.Maintenance", methods)]
+    )
+    port = server.add_insecure_port("127.0.0.1:0")
+    server.start()
+    try:
+        with page_client(SimpleNamespace(url=f"127.0.0.1:{port}")) as page:
+            assert [page.get(path).status_code for path in ("/health", "/status/members")] == [200, 404]
+    finally:
+        server.stop(0).wait()
 
 
 def test_exactly_the_calls_of_the_page_are_served():

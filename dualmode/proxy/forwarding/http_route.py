@@ -81,7 +81,16 @@ class HttpForwardRoute(BodylessRoute):
 
     body_limit = STREAMED
 
-    def __init__(self, upstreams: Upstreams, transports: HttpTransports, departed_clients: DepartedClients) -> None:
+    def __init__(
+        self,
+        upstreams: Upstreams,
+        transports: HttpTransports,
+        departed_clients: DepartedClients,
+        *,
+        is_optional: bool = False,
+    ) -> None:
+        """With `is_optional`, a request gets status 404 instead of retries if the endpoint serves only gRPC."""
+        self._is_optional = is_optional
         self._upstreams = upstreams
         self._transports = transports
         self._departed_clients = departed_clients
@@ -148,6 +157,9 @@ class HttpForwardRoute(BodylessRoute):
                 break
             if exchange.is_health_check and await self._speaks_only_grpc(connection):
                 exchange.respond(health(self._upstreams))
+                return
+            if self._is_optional and await self._speaks_only_grpc(connection):
+                exchange.refuse(HTTPStatus.NOT_FOUND, "the endpoint serves only gRPC", Code.NOT_FOUND)
                 return
             # If the endpoint is down, its gRPC connection is about to fail too. Wait, so that the retry goes elsewhere.
             with trio.move_on_after(PROXY_LOSS_SECONDS):
