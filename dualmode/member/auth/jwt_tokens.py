@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import jwt
+import jwt.warnings
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 from cryptography.hazmat.primitives.serialization import (
@@ -23,7 +24,6 @@ from cryptography.hazmat.primitives.serialization import (
     load_pem_public_key,
 )
 from cryptography.x509 import load_pem_x509_certificate
-from jwt.warnings import InsecureKeyLengthWarning
 
 from dualmode import errors
 from dualmode.config.durations import SECOND, parse_duration
@@ -178,7 +178,8 @@ class JwtTokens:
         self._now = now
         self._engine = jwt.PyJWT()
         # The length of the shared secret is the operator's choice, so do not warn about it for every token.
-        warnings.filterwarnings("ignore", category=InsecureKeyLengthWarning)
+        if category := getattr(jwt.warnings, "InsecureKeyLengthWarning", None):  # since PyJWT 2.11
+            warnings.filterwarnings("ignore", category=category)
         #: Maps a verified token to its user and expiry time, least recently used first.
         self._checked: dict[str, tuple[Caller, float]] = {}
 
