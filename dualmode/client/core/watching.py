@@ -44,13 +44,20 @@ class _Feed(SharedReading[Item]):
     def _items(self, events: list[Event]) -> list[Item]:
         """Return the items for the events of one response."""
 
+    def _progress_items(self, revision: int) -> list[Item]:
+        """Return the items for a notification that the watch has reached `revision` without further events."""
+        return []
+
     async def _read(self, deadline: float | None) -> bool:
         undelivered_revision = self._responses.next_revision
         try:
             response = await self._responses.next(deadline)
             if response is None:
                 return False
-            self.waiting.extend(self._items([event_of(one) for one in response.events]))
+            if response.events:
+                self.waiting.extend(self._items([event_of(one) for one in response.events]))
+            elif self._responses.next_revision > undelivered_revision:
+                self.waiting.extend(self._progress_items(self._responses.next_revision - 1))
             return True
         except BaseException as error:
             if not raised_while_waiting(error, deadline) and not self.waiting:
@@ -71,6 +78,13 @@ class RevisionFeed(_Feed[Revision]):
     def _items(self, events: list[Event]) -> list[Revision]:
         # A server splits a revision over several responses only for a watch that asks for fragments.
         return [Revision(revision, tuple(same)) for revision, same in groupby(events, lambda event: event.revision)]
+
+
+class ProgressFeed(RevisionFeed):
+    """A RevisionFeed that also yields a revision without events when the watch has passed it."""
+
+    def _progress_items(self, revision: int) -> list[Revision]:
+        return [Revision(revision, ())]
 
 
 class Responses:

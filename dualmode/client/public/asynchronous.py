@@ -18,7 +18,7 @@ from dualmode.client.core.link import DriverLink
 from dualmode.client.core.renewals import renewal
 from dualmode.client.core.snapshots import save_snapshot
 from dualmode.client.core.tracing import Trace
-from dualmode.client.core.watching import Feed, RevisionFeed
+from dualmode.client.core.watching import Feed, ProgressFeed, RevisionFeed
 from dualmode.client.public.readers import AsyncObserver, AsyncPages, AsyncRevisionWatch, AsyncWatch
 from dualmode.client.public.users import AsyncUsers
 from dualmode.client.recipes import queue, stm
@@ -418,13 +418,24 @@ class AsyncClient:
         from_revision: int | None = 0,
         previous: bool = False,
         without: str | None = "",
+        after_revision: int | None = None,
+        progress: bool = False,
     ) -> AsyncRevisionWatch:
         """Watch as `watch` does, but yield each revision's events together, as a Revision.
 
-        A program that has handled a Revision can save its `revision`, and later continue from the next one.
+        A program that has handled a Revision can save its `revision`, and later pass that as `after_revision` instead
+        of `from_revision`. The watch then starts with the next revision, and raises CompactedError if the cluster is at
+        an earlier one, as after a restore. With `progress`, an idle watch also yields a Revision without events when
+        the member reports a later revision.
         """
+        seen_revision = checked_revision(after_revision)
+        if after_revision is not None:
+            if from_revision:
+                raise ValueError("pass either `from_revision` or `after_revision`, not both")
+            from_revision = seen_revision + 1
         fields = _watch_fields(key, prefix, end, from_revision, previous, without)
-        return AsyncRevisionWatch(RevisionFeed(self.cluster, **fields))
+        feed_class = ProgressFeed if progress else RevisionFeed
+        return AsyncRevisionWatch(feed_class(self.cluster, seen_revision=seen_revision, **fields))
 
     def mirror(self, prefix: Text, *, on_change: OnChange | None = None) -> AsyncMirror:
         """Return a local copy of the keys that start with `prefix`, kept current in the background.

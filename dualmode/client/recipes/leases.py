@@ -14,7 +14,7 @@ import threading
 import time
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AbstractAsyncContextManager, suppress
-from typing import Any, Final, ParamSpec, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NoReturn, ParamSpec, Self, TypeVar
 
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb
@@ -184,6 +184,14 @@ class AsyncLease:
         if not self.id:
             raise RuntimeError(NOT_GRANTED)
         return self.id
+
+    if not TYPE_CHECKING:  # A type checker should still reject the `await`.
+
+        def __await__(self) -> NoReturn:
+            raise TypeError(
+                "a lease cannot be awaited: use `async with etcd.lease(ttl) as lease`, "
+                "or `lease = await etcd.lease(ttl).grant()`"
+            )
 
     def __repr__(self) -> str:
         if self.is_alive:

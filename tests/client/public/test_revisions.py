@@ -1,5 +1,7 @@
 """`watch_revisions` yields whole revisions, so that a program can save its position."""
 
+import pytest
+
 import dualmode
 
 
@@ -27,3 +29,37 @@ async def test_an_async_watch_groups_the_events_that_pass_its_filter(shared_memb
         deleted = await etcd.delete_prefix("grouped/")
         revision, events = await anext(revisions)
     assert (revision, [event.previous.text for event in events]) == (deleted.revision, ["1", "2"])
+
+
+def test_a_saved_revision_is_not_repeated_and_one_that_the_cluster_has_lost_raises(url):
+    with dualmode.Client(url) as etcd:
+        saved = etcd.put("saved/1", "").revision
+        with etcd.watch_revisions("saved/", prefix=True, after_revision=saved) as revisions:
+            latest = etcd.put("saved/2", "").revision
+            assert revisions.next(timeout=30).revision == latest
+        with pytest.raises(dualmode.CompactedError, match="restored"):
+            etcd.watch_revisions("saved/", prefix=True, after_revision=latest + 1000).next(timeout=30)
+        with etcd.watch_revisions("saved/", prefix=True, from_revision=latest + 1000):
+            pass  # This argument may name a future revision.
+        with pytest.raises(ValueError, match="not both"):
+            etcd.watch_revisions("saved/", from_revision=1, after_revision=1)
+
+
+@pytest.mark.slow
+def test_the_progress_of_a_quiet_prefix_outlasts_a_compaction():
+    with dualmode.Member(watch_progress_notify_interval="100ms") as member, member.client() as etcd:
+        saved = etcd.put("quiet", "1").revision
+        with (
+            etcd.watch_revisions("quiet", after_revision=saved, progress=True) as revisions,
+            etcd.watch_revisions("quiet", after_revision=saved) as only_events,
+        ):
+            latest = max(etcd.put("other", "").revision for _ in range(3))
+            while saved < latest:
+                saved, events = revisions.next(timeout=30)
+                assert events == ()
+            with pytest.raises(TimeoutError):  # The further notifications have the same revision.
+                revisions.next(timeout=0.5)
+            assert etcd.put("quiet", "2").revision == only_events.next(timeout=30).revision
+        etcd.compact(latest)
+        with etcd.watch_revisions("quiet", after_revision=saved, progress=True) as revisions:
+            assert revisions.next(timeout=30).events[0].text == "2"

@@ -137,3 +137,12 @@ def test_on_lost_may_close_the_client(run, etcd: Server) -> None:
         assert done == ["stopped"]
 
     run(program)
+
+
+async def test_awaiting_a_lease_names_a_call_that_works(shared_member):
+    async with dualmode.AsyncClient(shared_member.url) as etcd:
+        with pytest.raises(TypeError, match=r"await etcd\.lease\(ttl\)\.grant\(\)"):
+            await etcd.lease(60)
+        lease = await etcd.lease(60).grant()
+        assert lease.is_alive
+        await lease.revoke()
