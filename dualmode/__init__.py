@@ -40,8 +40,8 @@ if TYPE_CHECKING:
     from dualmode.client.recipes.mirror import AsyncMirror as AsyncMirror
     from dualmode.client.recipes.registration import AsyncRegistration as AsyncRegistration
     from dualmode.client.recipes.stm import AsyncSTM as AsyncSTM
-    from dualmode.client.status import CallError
     from dualmode.client.status import CompactedError as CompactedError
+    from dualmode.client.status import EtcdError as EtcdError
     from dualmode.client.transactions import Condition as Condition
     from dualmode.client.transactions import Delete as Delete
     from dualmode.client.transactions import Get as Get
@@ -66,7 +66,6 @@ if TYPE_CHECKING:
     from dualmode.errors import Code as Code
     from dualmode.errors import StartError as StartError
 
-    EtcdError = CallError
 
 #: The module and the attribute that each public name refers to.
 _PUBLIC = {
@@ -93,7 +92,7 @@ _PUBLIC = {
     "Condition": ("client.transactions", "Condition"),
     "Delete": ("client.transactions", "Delete"),
     "DeleteResult": ("client.values", "DeleteResult"),
-    "EtcdError": ("client.status", "CallError"),
+    "EtcdError": ("client.status", "EtcdError"),
     "Event": ("client.values", "Event"),
     "Get": ("client.transactions", "Get"),
     "Hold": ("client.public.synchronous", "Hold"),

@@ -40,24 +40,36 @@ CONNECTION_REFUSED: Final = "Connection refused"
 _PICKLED: Final = frozenset({"may_have_left", "is_from_intermediary", "trailers", "__notes__"})
 
 
-class CallError(RpcError):
+class EtcdError(RpcError):
     """A failed call. `code` is a Code, and `message` is etcd's text or describes the connection failure.
 
     If `may_have_left` is False, the request provably did not reach the cluster and can safely be sent again.
     """
 
-    def __init__(self, code: Code, message: str, *, may_have_left: bool = True, trailers: Pairs = ()) -> None:
+    __module__ = "dualmode"  # Tracebacks and pickles use the public name.
+
+    def __init__(
+        self,
+        code: Code,
+        message: str,
+        *,
+        may_have_left: bool = True,
+        trailers: Pairs = (),
+        is_silence: bool = False,
+        is_other_cluster: bool = False,
+        is_from_intermediary: bool = False,
+    ) -> None:
         super().__init__(code, message)
         self.may_have_left = may_have_left
         self.trailers = trailers
         #: The WatchResponse with which the server cancelled a watch.
         self.response: Any = None
         #: Whether the call failed for lack of any response, rather than through a refusal or a reported error.
-        self.is_silence = code == Code.DEADLINE_EXCEEDED
+        self.is_silence = is_silence or code == Code.DEADLINE_EXCEEDED
         #: Whether the client refused the endpoint because it belongs to another cluster.
-        self.is_other_cluster = False
+        self.is_other_cluster = is_other_cluster
         #: Whether the response was not a member's verdict, so that `code` says nothing about the request.
-        self.is_from_intermediary = False
+        self.is_from_intermediary = is_from_intermediary
         #: After silence, the error of an earlier attempt that failed for another reason.
         self.earlier_failure: CallError | None = None
 
@@ -85,11 +97,17 @@ class CallError(RpcError):
         return {name: value for name, value in vars(self).items() if name in _PICKLED}
 
 
-class CompactedError(CallError):
+#: Its name inside dualmode, where it contrasts with the RpcError that a server's own handler raises.
+CallError = EtcdError
+
+
+class CompactedError(EtcdError):
     """The requested history was compacted, or was discarded by a restore.
 
     `revision` is the oldest revision to resume from, or 0 if the server did not report one.
     """
+
+    __module__ = "dualmode"
 
     def __init__(self, revision: int = 0, *, trailers: Pairs = ()) -> None:
         super().__init__(errors.COMPACTED.code, errors.COMPACTED.message, trailers=trailers)
@@ -109,10 +127,6 @@ class RollbackError(CompactedError):
             "read the keys again and start a new watch"
         )
         self.args = (self.message,)
-
-
-CallError.__module__ = CompactedError.__module__ = "dualmode"
-CallError.__name__ = CallError.__qualname__ = "EtcdError"
 
 
 def from_trailers(http_status: int, fields: Pairs, trailers: Pairs) -> CallError | None:
@@ -147,9 +161,7 @@ def from_trailers(http_status: int, fields: Pairs, trailers: Pairs) -> CallError
 
 def of_intermediary(code: Code, message: str, *, may_have_left: bool = True, trailers: Pairs = ()) -> CallError:
     """Return the error for a response that is no member's verdict. It is an outage, whatever code gRPC gives it."""
-    error = CallError(code, message, may_have_left=may_have_left, trailers=trailers)
-    error.is_from_intermediary = True
-    return error
+    return CallError(code, message, may_have_left=may_have_left, trailers=trailers, is_from_intermediary=True)
 
 
 def from_reset(error_code: int, may_have_left: bool) -> CallError:
@@ -179,10 +191,13 @@ def describe_failure(error: BaseException) -> str:
 
 def lost(reason: str, may_have_left: bool, *, is_silence: bool = False) -> CallError:
     """Return the error of a call whose connection failed."""
-    error = CallError(Code.UNAVAILABLE, str(reason), may_have_left=may_have_left)
-    error.is_silence = is_silence or cause_of(reason) is Cause.SILENCE
-    error.is_other_cluster = cause_of(reason) is Cause.OTHER_CLUSTER
-    return error
+    return CallError(
+        Code.UNAVAILABLE,
+        str(reason),
+        may_have_left=may_have_left,
+        is_silence=is_silence or cause_of(reason) is Cause.SILENCE,
+        is_other_cluster=cause_of(reason) is Cause.OTHER_CLUSTER,
+    )
 
 
 def cancelled() -> CallError:

@@ -17,7 +17,7 @@ from typing import Any, Final, NoReturn, Unpack
 
 from dualmode.client.public.asynchronous import AsyncClient
 from dualmode.client.public.synchronous import Client
-from dualmode.client.status import CallError as EtcdError
+from dualmode.client.status import EtcdError
 from dualmode.embed import monitoring
 from dualmode.embed.launcher import LAUNCHER
 from dualmode.embed.member import START_TIMEOUT_SECONDS, Member, kept_alive_by, wait_until

@@ -513,8 +513,7 @@ def _traced(path: str, server: ServerEndpoint, metadata: Pairs) -> Any:
 
 def with_advice(code: Code, message: str, server: ServerEndpoint, *, is_other_cluster: bool = False) -> CallError:
     """Return a new error about `server`, with its remedy as a note."""
-    error = CallError(code, message)
-    error.is_other_cluster = is_other_cluster
+    error = CallError(code, message, is_other_cluster=is_other_cluster)
     if remedy := advice(error, server.tls is None):
         error.add_note(remedy)
     return error
