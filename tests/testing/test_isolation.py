@@ -21,13 +21,38 @@ def test_replays(etcd):
     etcd.put("b", "1")
     assert etcd.watch("b", from_revision=1).next(30).text == "1"
 """
-EMPTY_COMPACTION = """
-import pytest
 
-@pytest.mark.parametrize("repetition", range(2))
-def test_compacts_without_writing(etcd, repetition):
-    etcd.compact(1)
+
+@pytest.mark.slow
+def test_a_leaked_watch_does_not_pass_a_compaction_on_to_later_tests(tmp_path: Path) -> None:
+    output = run_pytest(LEAKED_WATCH, tmp_path)
+    assert "3 passed" in output, output
+
+
+DEFAULTS = """
+def test_option(pytestconfig):
+    for name in ("--etcd-endpoints", "etcd_endpoints"):
+        assert pytestconfig.getoption(name, default="x") == pytestconfig.getoption(name, "x") == {!r}
+    assert pytestconfig.getoption("--dualmode-endpoints", "x") != "x"
 """
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("options", "expected"), [((), "x"), (("--dualmode-endpoints=a:1",), "a:1")])
+def test_the_former_option_has_the_callers_default(options: tuple[str, ...], expected: str, tmp_path: Path) -> None:
+    output = run_pytest(DEFAULTS.format(expected), tmp_path, *options)
+    assert "1 passed" in output, output
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("status_page", [True, False])
+def test_a_member_reports_its_watches_with_and_without_the_status_page(status_page: bool) -> None:
+    with dualmode.Member(enable_status_page=status_page) as member, member.client() as etcd:
+        assert not has_watchers(member.url, {}, 60)
+        with etcd.watch("a"):
+            assert has_watchers(member.url, {}, 60)
+
+
 SEPARATE_WAL = """
 import pytest
 
@@ -40,6 +65,14 @@ def test_writes(etcd, value):
     assert etcd.get("a") is None
     etcd.put("a", value)
 """
+
+
+@pytest.mark.slow
+def test_a_member_with_its_own_wal_directory_is_emptied(tmp_path: Path) -> None:
+    output = run_pytest(SEPARATE_WAL.format(str(tmp_path / "wal")), tmp_path)
+    assert "2 passed" in output, output
+
+
 #: Each test leaves a call that never ends, which a graceful shutdown would wait for.
 SAME_PROCESS = """
 import os, socket, urllib.request, pytest
@@ -66,46 +99,21 @@ def test_has_a_new_member(etcd, etcd_member, repetition):
     etcd.users.add_role("reader")
     etcd.users.add("ann", "secret")
 """
-DEFAULTS = """
-def test_option(pytestconfig):
-    for name in ("--etcd-endpoints", "etcd_endpoints"):
-        assert pytestconfig.getoption(name, default="x") == pytestconfig.getoption(name, "x") == {!r}
-    assert pytestconfig.getoption("--dualmode-endpoints", "x") != "x"
-"""
-
-
-@pytest.mark.slow
-def test_a_leaked_watch_does_not_pass_a_compaction_on_to_later_tests(tmp_path: Path) -> None:
-    output = run_pytest(LEAKED_WATCH, tmp_path)
-    assert "3 passed" in output, output
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(("options", "expected"), [((), "x"), (("--dualmode-endpoints=a:1",), "a:1")])
-def test_the_former_option_has_the_callers_default(options: tuple[str, ...], expected: str, tmp_path: Path) -> None:
-    output = run_pytest(DEFAULTS.format(expected), tmp_path, *options)
-    assert "1 passed" in output, output
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("status_page", [True, False])
-def test_a_member_reports_its_watches_with_and_without_the_status_page(status_page: bool) -> None:
-    with dualmode.Member(enable_status_page=status_page) as member, member.client() as etcd:
-        assert not has_watchers(member.url, {}, 60)
-        with etcd.watch("a"):
-            assert has_watchers(member.url, {}, 60)
-
-
-@pytest.mark.slow
-def test_a_member_with_its_own_wal_directory_is_emptied(tmp_path: Path) -> None:
-    output = run_pytest(SEPARATE_WAL.format(str(tmp_path / "wal")), tmp_path)
-    assert "2 passed" in output, output
 
 
 @pytest.mark.full
 def test_a_member_starts_over_in_its_process_without_waiting_for_clients(tmp_path: Path) -> None:
     output = run_pytest(SAME_PROCESS, tmp_path)
     assert "8 passed" in output, output
+
+
+EMPTY_COMPACTION = """
+import pytest
+
+@pytest.mark.parametrize("repetition", range(2))
+def test_compacts_without_writing(etcd, repetition):
+    etcd.compact(1)
+"""
 
 
 @pytest.mark.slow

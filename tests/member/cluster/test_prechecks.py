@@ -14,7 +14,7 @@ from dualmode.errors import RpcError
 from dualmode.member.server import MemberServer
 from dualmode.member.state import missing_checks, requests
 from dualmode.member.state.alarms import NOSPACE
-from dualmode.member.state.kv.transaction import parse_transaction
+from dualmode.member.state.kv.transaction import RANGE, TXN, parse_transaction
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.rpc.metadata import CallMetadata
 from tests.member.auth.harness import MESSAGE_NAMES, password_hash
@@ -26,6 +26,13 @@ def in_txn(**operation: Any) -> Any:
     return pb.TxnRequest(success=[pb.RequestOp(**operation)])
 
 
+MISSING_CHECKS = (
+    missing_checks.NESTED_PERMISSIONS
+    | missing_checks.PUT_PERMISSIONS
+    | missing_checks.NESTED_SPACE
+    | missing_checks.PERMISSIONS_UNDER_ALARM
+    | missing_checks.RANGES
+)
 NESTED_PUT = in_txn(request_txn=in_txn(request_put=pb.PutRequest(key=b"x")))
 
 
@@ -33,9 +40,9 @@ NESTED_PUT = in_txn(request_txn=in_txn(request_put=pb.PutRequest(key=b"x")))
 async def member(tmp_path: Path) -> AsyncIterator[MemberServer]:
     """A member whose log records the missing checks of an etcd 3.5.1 peer."""
     async with running_member(tmp_path) as running:
-        missing, reply = sum((1, 2, 4, 8, 16)), AwaitableReply()
-        data = missing_checks.encode(missing, 5)
-        running.replica.pending.propose_encoded(data, 5, missing, reply)
+        request_id, reply = 5, AwaitableReply()
+        data = missing_checks.encode(MISSING_CHECKS, request_id)
+        running.replica.pending.propose_encoded(data, request_id, MISSING_CHECKS, reply)
         await reply.result()
         yield running
 
@@ -107,7 +114,7 @@ async def test_ranges_in_a_write_transaction_fail_on_all_members_or_none(member:
     with pytest.raises(RpcError) as caught:
         await txn(member, with_range(1000))
     assert caught.value == errors.FUTURE_REVISION
-    assert [transaction.success[1].kind for transaction in logged] == [1, 4, 4]  # the kinds RANGE, TXN and TXN
+    assert [transaction.success[1].kind for transaction in logged] == [RANGE, TXN, TXN]
 
 
 @pytest.mark.plain
