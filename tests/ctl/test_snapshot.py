@@ -37,6 +37,7 @@ class Imported:
     waiting_entries: int = 5
     members: int = 3
     v2_keys: tuple[str, ...] = ()
+    cluster_version: str = "3.6.0"
 
 
 class FakeOfflineTools:
