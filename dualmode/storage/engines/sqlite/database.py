@@ -44,6 +44,8 @@ _SETTINGS: Final = """
 _HEADER: Final = b"SQLite format 3\x00" + _PAGE_BYTES.to_bytes(2, "big") + b"\x02\x02"
 #: A statement handles many blocks, because each statement must regain the GIL. SQLite may allow only 999 parameters.
 STATEMENT_BLOCKS: Final = 64
+#: Blocks are read as the columns of one row, because each row releases the GIL. Damage can change a value's type.
+_BLOCK_COLUMN: Final = "(SELECT CAST(data AS BLOB) FROM blocks WHERE id = ?)"
 #: The pages that one transaction returns to the file system.
 _VACUUM_PAGES: Final = 1024
 #: How long a checkpoint waits for a read, which another program may have left open.
@@ -124,9 +126,9 @@ class Database:
     def read_blocks(self, ids: Sequence[int], is_flushing: bool = False) -> dict[int, Block]:
         """Return up to `STATEMENT_BLOCKS` verified blocks by ID. A flush reads them through its own connection."""
         connection = self._writer if is_flushing else self._reader
-        query = f"SELECT {_concatenated_blocks(len(ids))}"
+        query = f"SELECT {', '.join([_BLOCK_COLUMN] * len(ids))}"
         try:
-            found = blocks.decode_intact(connection.execute(query, ids).fetchone()[0])
+            found = blocks.decode_intact(b"".join(filter(None, connection.execute(query, ids).fetchone())))
         except sqlite3.Error as error:
             raise self._translate("read", error) from error
         for block_id in ids:
@@ -268,17 +270,6 @@ def _insert(connection: sqlite3.Connection, table: str, rows: Sequence[tuple[Any
 
 def _placeholders(count: int) -> str:
     return ", ".join("?" * count)
-
-
-def _concatenated_blocks(count: int) -> str:
-    """Return an SQL expression for the data of `count` blocks, whose IDs are its parameters.
-
-    In SQLite 3.34, for example, the result of `group_concat` ends at the first zero byte. The expression is balanced,
-    because each `||` copies its operands.
-    """
-    if count <= 1:
-        return "ifnull((SELECT CAST(data AS BLOB) FROM blocks WHERE id = ?), '')"  # Damage can change the type.
-    return f"({_concatenated_blocks(count // 2)}) || ({_concatenated_blocks(count - count // 2)})"
 
 
 def _parse_entries(listed: bytes) -> Iterator[Entry]:

@@ -12,6 +12,7 @@ import pytest
 
 from dualmode.errors import CorruptionError
 from dualmode.storage.backend import Backend
+from dualmode.storage.engines.sqlite import database
 from tests.storage.engines.writing import put_rows
 
 PAGE_BYTES = 4096
@@ -93,23 +94,19 @@ def test_blocks_that_a_view_kept_are_deleted_after_a_restart(file):
     assert read_all(file.parent) == ROWS
 
 
-class TruncatingConcatenation(list):
-    """The aggregate `group_concat(value, separator)` of SQLite 3.34, whose result ends at the first zero byte."""
+def test_blocks_never_pass_through_text(file, monkeypatch):
+    """SQLite's operations on text are undefined for zero bytes. In version 3.34, `group_concat` stops at the first."""
 
-    def step(self, value, separator):
-        self.append(separator.encode() + value if self else value)
+    def cut_text(cursor, row):
+        return tuple(one[0].partition(b"\x00")[0] if isinstance(one, list) else one for one in row)
 
-    def finalize(self):
-        return b"".join(self).partition(b"\x00")[0]
-
-
-def test_the_sqlite_of_older_distributions_reads_whole_blocks(file, monkeypatch):
-    def connect(*arguments, **options):
-        connection = sqlite3.Connection(*arguments, **options)
-        connection.create_aggregate("group_concat", 2, TruncatingConcatenation)
+    def connect(*arguments):
+        connection = original(*arguments)
+        connection.text_factory, connection.row_factory = lambda text: [text], cut_text
         return connection
 
-    monkeypatch.setattr(sqlite3, "connect", connect)
+    original = database._connect
+    monkeypatch.setattr(database, "_connect", connect)
     changed = dict.fromkeys(list(ROWS)[::10], b"\x00\xff")
     with closing(Backend.open(file.parent)) as backend:
         put_rows(backend, changed)
