@@ -146,7 +146,7 @@ class LogCompactor:
         if self._due is None and self._store.applied_index > self.newest.index:
             self._due = self._mark()
             self._written_bytes = self._trimmed_at_bytes = self._log_writer.written_bytes
-            self._wake.set()
+        self._wake.set()
 
     def _needs_snapshot(self, entries: int) -> bool:
         """Return whether a log snapshot is due. Bytes count as well as entries, because the log is held in memory."""
@@ -157,6 +157,7 @@ class LogCompactor:
         """Take log snapshots until cancelled. Raises `StorageError` for any failure other than a full disk."""
         while True:
             await self._wake.wait()
+            await self._delete_released_if_short()
             due = self._due
             if due is not None:
                 began = trio.current_time()
@@ -175,6 +176,11 @@ class LogCompactor:
         self.newest = snapshot
         self._written_bytes = self._log_writer.written_bytes
 
+    async def _delete_released_if_short(self) -> None:
+        """Delete the segments that only --max-wals has kept. That needs no flush, and a flush may need their space."""
+        if not self._has_space():
+            await self._log_writer.release(0, 1)
+
     async def _take(self, snapshot: LogSnapshot) -> None:
         is_waiting = False
         while True:
@@ -189,6 +195,7 @@ class LogCompactor:
                         error=str(error),
                     )
                 is_waiting = True
+                await self._delete_released_if_short()
                 await trio.sleep(self._disk_full_retry_seconds)
         await self._until_writable()
         # Otherwise a newer snapshot from the leader has replaced the store, or is about to.

@@ -179,7 +179,7 @@ async def test_old_segments_are_kept_as_configured_while_there_is_space(
 ):
     replica = Replica(nursery, wal_segments_kept=max_wals, has_space=lambda: has_space)
     await replica.apply_and_wait(100)
-    assert [min(count, 1000) for _, count in replica.releases] == [kept]
+    assert {min(count, 1000) for _, count in replica.releases} == {kept}
 
 
 @pytest.mark.parametrize("is_installed_first", [False, True])
@@ -207,3 +207,16 @@ async def test_a_snapshot_can_be_requested_after_any_entry(autojump_clock, nurse
         replica.compactor.shorten()
         await replica.apply_and_wait(0)
         assert (LogSnapshot.read(replica).index, replica.entries_in_memory) == (index, min(index, kept))
+
+
+@pytest.mark.parametrize("new_entries", [0, 1, 100])
+async def test_a_full_disk_loses_its_unneeded_segments_without_a_flush(autojump_clock, nursery, new_entries):
+    """With 100 entries, the disk fills while a flush is running."""
+    replica = Replica(nursery, has_space=lambda: not replica.is_full)
+    await replica.apply_and_wait(100)
+    replica.apply(new_entries)
+    await wait_all_tasks_blocked()
+    replica.is_full = True
+    replica.compactor.shorten()
+    await trio.sleep(2)
+    assert (replica.marks, replica.releases[-1]) == ([100], (0, 1))
