@@ -406,11 +406,15 @@ def measured(names: Sequence[str]) -> dict[str, float]:
 
 
 def check_queue_writes() -> bool:
-    """Print the disk writes of a queue in stores of two sizes, and return whether they are within the limit."""
-    found = {megabytes: queue_writes.bytes_per_job(megabytes, QUEUE_JOBS) for megabytes in QUEUE_STORE_MEGABYTES}
-    for megabytes, written in found.items():
+    """Print the disk writes of each queue in stores of two sizes, and return whether they are within the limit."""
+    found = {
+        f"{name} beside {megabytes} MB": queue_writes.bytes_per_job(queue, megabytes, QUEUE_JOBS)
+        for name, queue in queue_writes.QUEUES.items()
+        for megabytes in QUEUE_STORE_MEGABYTES
+    }
+    for name, written in found.items():
         result = "ok" if written <= QUEUE_BYTES_PER_JOB else "TOO MANY"
-        click.echo(f"queue beside {megabytes} MB: {written:.0f} bytes per job, allowed {QUEUE_BYTES_PER_JOB}: {result}")
+        click.echo(f"{name}: {written:.0f} bytes per job, allowed {QUEUE_BYTES_PER_JOB}: {result}")
     return max(found.values()) <= QUEUE_BYTES_PER_JOB
 
 

@@ -10,7 +10,7 @@ import tempfile
 import time
 from pathlib import Path
 from random import Random
-from typing import Final
+from typing import Final, NamedTuple
 
 import click
 import psutil
@@ -19,8 +19,24 @@ from dualmode.storage.backend import Backend
 from dualmode.storage.layout import RECORDS_FROM
 from dualmode.storage.mvcc.store import Store
 
-_JOB_BYTES, _OTHER_VALUE_BYTES, _QUEUED_JOBS = 50, 1000, 10
+_JOB_BYTES, _OTHER_VALUE_BYTES = 50, 1000
 _IDLE_SECONDS: Final = 1.0
+
+
+class Queue(NamedTuple):
+    """A way of using a queue."""
+
+    waiting_jobs: int = 10
+    #: The jobs of each hundred that are never deleted.
+    staying_percent: int = 0
+    has_random_names: bool = False
+
+
+QUEUES: Final = {
+    "queue": Queue(),
+    "queue with leftovers": Queue(staying_percent=1),
+    "queue with random names": Queue(waiting_jobs=200, has_random_names=True),
+}
 
 
 def _settled_bytes() -> int:
@@ -32,9 +48,11 @@ def _settled_bytes() -> int:
     return written
 
 
-def bytes_per_job(other_megabytes: int, jobs: int) -> float:
+def bytes_per_job(queue: Queue, other_megabytes: int, jobs: int) -> float:
     """Return the bytes written for each of `jobs`, in a store that also has `other_megabytes` of values."""
     rng = Random(1)
+    count = jobs + queue.waiting_jobs
+    names = rng.sample(range(10**8), count) if queue.has_random_names else range(count)
     with tempfile.TemporaryDirectory() as root, contextlib.closing(Backend.open(Path(root, "store"))) as backend:
         store = Store(backend)
         for first in range(0, other_megabytes * 1_000_000 // _OTHER_VALUE_BYTES, 100):
@@ -45,8 +63,9 @@ def bytes_per_job(other_megabytes: int, jobs: int) -> float:
         before = _settled_bytes()
         for job in range(jobs):
             store.begin_batch()
-            store.put(b"queue/%08d" % (job + _QUEUED_JOBS), rng.randbytes(_JOB_BYTES))
-            store.delete_range(b"queue/%08d" % job, b"")
+            store.put(b"queue/%08d" % names[job + queue.waiting_jobs], rng.randbytes(_JOB_BYTES))
+            if job % 100 >= queue.staying_percent:
+                store.delete_range(b"queue/%08d" % names[job], b"")
             store.end_batch(store.applied_index + 1, 1)
             store.select(b"queue/", b"queue0", limit=1)
         return (_settled_bytes() - before) / jobs
@@ -58,4 +77,5 @@ def bytes_per_job(other_megabytes: int, jobs: int) -> float:
 def main(sizes: tuple[int, ...], jobs: int) -> None:
     """Measure the bytes that the store writes for each job of a queue, beside other keys."""
     for megabytes in sizes:
-        click.echo(f"beside {megabytes:,} MB: {bytes_per_job(megabytes, jobs):,.0f} bytes per job")
+        for name, queue in QUEUES.items():
+            click.echo(f"{name} beside {megabytes:,} MB: {bytes_per_job(queue, megabytes, jobs):,.0f} bytes per job")

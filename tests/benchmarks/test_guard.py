@@ -21,7 +21,7 @@ def test_the_performance_guard_fails_on_a_twofold_slowdown_or_on_excess_disk_wri
     monkeypatch.setattr(
         guard, "measured", lambda names: {name: 3.0 * (factor if name == "applied puts" else 1.0) for name in names}
     )
-    monkeypatch.setattr(guard.queue_writes, "bytes_per_job", lambda megabytes, jobs: job_bytes)
+    monkeypatch.setattr(guard.queue_writes, "bytes_per_job", lambda queue, megabytes, jobs: job_bytes)
     guard.RECORD.write_text(json.dumps(recorded))
     result = CliRunner().invoke(guard.main, [])
     assert result.exit_code == code

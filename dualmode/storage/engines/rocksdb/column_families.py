@@ -125,18 +125,19 @@ class Database:
         """Return an unpositioned cursor for the main family and one for the records family."""
         return self.main.iter(options), self.records.iter(options)
 
-    def gap_around(self, key: bytes) -> tuple[bytes, bytes] | None:
-        """Return an interval [low, high) around `key`, or right after it, in which the main family has no row.
+    def rows_from(self, key: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """Yield consecutive rows of the main family, beginning with the last one up to `key` or else the next one.
 
-        Returns None if no row follows, the search takes too long or a read fails. A cursor is valid in no such case.
+        It ends early if a step takes too long or a read fails, so its end does not show that no row follows.
         """
         options = ReadOptions()
         options.set_max_skippable_internal_keys(_GAP_SEARCH_ROWS)
         cursor = self.main.iter(options)
         cursor.seek_for_prev(key)
-        low: bytes = cursor.key() + b"\x00" if cursor.valid() else key
-        cursor.seek(low)
-        return (low, cursor.key()) if cursor.valid() else None
+        cursor.seek(cursor.key() if cursor.valid() else key)
+        while cursor.valid():
+            yield cursor.key(), cursor.value()
+            cursor.next()
 
     def _family(self, low: bytes, high: bytes) -> Any:
         if low >= RECORDS_FROM:
@@ -158,10 +159,12 @@ class Database:
         """Delete one row of the main family."""
         self.main.delete(key)
 
-    def delete_range(self, low: bytes, high: bytes) -> None:
-        """Delete the rows in [low, high) of the main family."""
+    def replace_range(self, low: bytes, high: bytes, rows: list[tuple[bytes, bytes]]) -> None:
+        """Replace the rows in [low, high) of the main family with `rows`, atomically."""
         batch = self.new_batch()
         batch.rows.delete_range(low, high)
+        for key, value in rows:
+            batch.rows.put(key, value)
         self.write(batch)
 
     def ingest(self, paths: list[str], key: bytes) -> None:

@@ -152,9 +152,9 @@ class FlushControl:
 
     def _cover_tombstones(self) -> None:
         """Cover the runs of tombstones with range deletions, for the reason that `tombstones.py` gives."""
-        # This deletes nothing. A cursor has just found no row in these intervals, and only this thread writes rows.
-        for low, high in self.tombstones.runs(self._database.gap_around):
-            self._database.delete_range(low, high)
+        # This changes no row. A cursor has just read these intervals to their ends, and only this thread writes rows.
+        for low, high, rows in self.tombstones.runs(self._database.rows_from):
+            self._database.replace_range(low, high, rows)
 
     def _try_write(self, write: Callable[[], object]) -> bool:
         try:

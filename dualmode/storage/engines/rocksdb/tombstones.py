@@ -6,7 +6,8 @@ not report those steps. They are estimated here from a sample of the deleted row
 
 A flush alone would not remove them cheaply. RocksDB drops a tombstone only in the last level, and each new file spans
 nearly all rows, so getting there rewrites the store. Each long run of tombstones is therefore first covered with one
-range deletion. The flush then omits the whole run, and its small file can wait for others.
+range deletion, and the live rows inside it, such as a queue's failed jobs, are put again in the same batch. The flush
+then omits the run's tombstones, and its small file can wait for others.
 
 The estimate only decides when to flush and where to look for runs. No result of a read depends on it.
 """
@@ -14,9 +15,11 @@ The estimate only decides when to flush and where to look for runs. No result of
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Final
 from zlib import crc32
+
+from dualmode.storage.engines.interface import Row
 
 #: A table file is compacted early if half of this many adjacent rows are tombstones.
 STORE_DELETION_WINDOW_ROWS: Final = 1024
@@ -25,6 +28,14 @@ _SAMPLE_ROWS: Final = 31
 #: The sampled rows in the shortest run that is worth a range deletion, and the most places at which to look for runs.
 _RUN_SAMPLES: Final = 8
 _MAX_PROBES: Final = 64
+#: A run ends where this many live rows have no sampled row between them.
+_RUN_ENDING_ROWS: Final = 64
+#: The search occupies the event loop, so it reads only this much. Each live row counts with a fixed cost and its size.
+_SEARCH_BYTES: Final = 8 * 1024 * 1024
+_ROW_COST_BYTES: Final = 1024
+
+#: The bounds of an interval [low, high), and all live rows in it.
+Run = tuple[bytes, bytes, list[Row]]
 
 
 def is_sampled(row: bytes) -> bool:
@@ -64,19 +75,25 @@ class Tombstones:
         if steps >= STORE_DELETION_WINDOW_ROWS:
             self.steps += steps
 
-    def runs(self, gap_around: Callable[[bytes], tuple[bytes, bytes] | None]) -> list[tuple[bytes, bytes]]:
-        """Return the intervals from `gap_around` (see `Database.gap_around`) that hold many deleted rows."""
-        sample, place = self._sample, 0
+    def runs(self, rows_from: Callable[[bytes], Iterator[Row]]) -> list[Run]:
+        """Return the intervals in which most rows are deleted. `rows_from` is `Database.rows_from`."""
+        sample, place, left_bytes = self._sample, 0, _SEARCH_BYTES
         stride = max(_RUN_SAMPLES, len(sample) // _MAX_PROBES)
-        found: list[tuple[bytes, bytes]] = []
-        while place < len(sample):
-            gap = gap_around(sample[place])
-            if gap is None:
-                break
-            end = bisect_left(sample, gap[1])
-            if end - bisect_left(sample, gap[0]) >= _RUN_SAMPLES:
-                found.append(gap)
-            place = max(end, place + stride)
+        found: list[Run] = []
+        while place < len(sample) and left_bytes > 0:
+            rows: list[Row] = []
+            end, count = place, 0  # The run has the samples before `end`, and ends at `rows[count]`.
+            for row in rows_from(sample[place]):
+                passed = bisect_left(sample, row[0])
+                if passed > end:
+                    end, count = passed, len(rows)
+                rows.append(row)
+                left_bytes -= _ROW_COST_BYTES + len(row[0]) + len(row[1])
+                if len(rows) - count > _RUN_ENDING_ROWS or left_bytes <= 0:
+                    break
+            if end - place >= _RUN_SAMPLES:
+                found.append((min(sample[place], rows[0][0]), rows[count][0], rows[:count]))
+            place = end if end - place >= _RUN_SAMPLES else place + stride
         return found
 
     def clear(self) -> None:

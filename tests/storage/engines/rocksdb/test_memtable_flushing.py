@@ -43,8 +43,8 @@ class FakeDatabase:
         self.running_flushes = 1
         self.memory_bytes = 0
 
-    def gap_around(self, key: bytes) -> None:
-        return None
+    def rows_from(self, key: bytes):
+        return iter(())
 
     def delete(self, key: bytes) -> None:
         if self.is_stopped:

@@ -87,3 +87,25 @@ def test_the_estimate_counts_distinct_rows_and_ignores_a_few(rows, steps):
     tombstones.note_deletions(list(filter(is_sampled, rows)))
     tombstones.note_scan(b"q/", b"q0")
     assert tombstones.steps == pytest.approx(steps, rel=0.25)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("spacing", [4, 100])
+def test_keys_that_stay_among_the_deleted_ones_survive_and_keep_no_tombstones(filled, spacing):
+    backend, database = filled.backend, filled.backend._engine._database
+    database.main.set_options({"disable_auto_compactions": "true"})
+    apply(filled, lambda: [filled.delete_range(key, b"") for number, key in enumerate(KEYS) if number % spacing])
+    rows = backend.rows(b"", b"R")
+    assert flushes_after(filled, lambda store: [store.select(b"q/", b"q0", limit=1) for _ in range(2)])
+    backend.flush()
+    assert sum(file["num_deletions"] for file in database.main.live_files()) < 500  # of 4,500 or more
+    backend.compact(b"", b"R")
+    assert backend.rows(b"", b"R") == rows
+
+
+def test_a_run_never_extends_beyond_the_last_row_that_was_read():
+    tombstones, live = Tombstones(), [(key + b"+", b"") for key in KEYS[:2000:100]]
+    tombstones.note_deletions(list(filter(is_sampled, KEYS)))
+    [(low, high, rows)] = tombstones.runs(lambda key: (row for row in live if row[0] >= key))
+    assert high <= live[-1][0]
+    assert rows == [row for row in live if low <= row[0] < high]
