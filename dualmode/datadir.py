@@ -5,14 +5,15 @@
     <data-dir>/member/store/          the store, in RocksDB or SQLite
     <data-dir>/member/snap/           snapshots being received from the leader
     <data-dir>/member/snap/db/        a directory where etcd expects its database file, so that etcd fails
+    <data-dir>/member/outdated-*/     the originals of conversions from and to etcd; see `member/conversion`
     <data-dir>/member.old/            the data that an unattended member last replaced
     <data-dir>/repairs.json           when it did so because of damage
     <data-dir>/restoring/             a backup that it is restoring
     <data-dir>/proxy/                 the proxy's persistent state
 
 etcd and dualmode share the WAL format but not the store. Either program could read the other's WAL, create an empty
-store and report good health, so both directions are blocked: dualmode refuses a directory without its marker, and etcd
-cannot open `snap/db`.
+store and report good health, so both directions are blocked: dualmode converts or refuses a directory without its
+marker, and etcd cannot open `snap/db`.
 """
 
 from __future__ import annotations
@@ -43,6 +44,7 @@ from dualmode.storage.failures import classify
 _FORMATS: Final = {choice.ROCKSDB: 1, choice.SQLITE: 4}
 FORMAT: Final = max(_FORMATS.values())
 MARKER: Final = "dualmode.json"
+CONVERSION_PLAN: Final = "conversion-plan.json"
 OLD_MEMBER: Final = "member.old"
 REPAIRS: Final = "repairs.json"
 RESTORING: Final = "restoring"
@@ -60,7 +62,7 @@ This data directory belongs to dualmode. etcd and etcdutl cannot read it.
 etcd expects its database file at member/snap/db. That path is a directory on purpose: without it, etcd would start
 here with an empty store. Do not remove it.
 
-To get an etcd snapshot of this data, stop the member and run:
+To return to etcd, stop the member and run `dualmode back-to-etcd` with its options. For a snapshot, run:
 
     dualmode snapshot export DATA-DIR snapshot.db
 """
@@ -84,6 +86,16 @@ class DirectoryListing:
     def has_member_data(self) -> bool:
         """Whether a dualmode member has stored data here, even if that is now damaged."""
         return self.marker is not None or "store" in self.member_names
+
+    @property
+    def has_etcd_data(self) -> bool:
+        """Whether the member's database is etcd's."""
+        return self.has_bbolt and self.marker is None
+
+    @property
+    def needs_conversion(self) -> bool:
+        """Whether a member can start here only after converting etcd's data, or finishing a conversion."""
+        return Mode.PROXY not in self.names and (self.has_etcd_data or CONVERSION_PLAN in self.member_names)
 
 
 def identify(listing: DirectoryListing) -> Mode | None:
@@ -150,6 +162,11 @@ def unexpected(listing: DirectoryListing) -> list[str]:
 
 
 def _check_member(listing: DirectoryListing) -> None:
+    if CONVERSION_PLAN in listing.member_names:
+        raise StartError(
+            f"the conversion of {listing.path} was interrupted. To finish it, run `dualmode back-to-etcd` with the "
+            "member's options, or start the member without --cluster-hosts and --convert-etcd-data=false"
+        )
     if listing.marker is None:
         if listing.has_bbolt or (listing.has_log and not listing.has_etcd_guard):
             log = "" if listing.wal_dir is None else f" --wal-dir {listing.wal_dir}"

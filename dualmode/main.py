@@ -184,6 +184,15 @@ def _config(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
     return EXIT_SUCCESS
 
 
+def _back_to_etcd(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
+    from dualmode.runtime import platform
+
+    platform.require_posix("convert a data directory")
+    from dualmode import back_to_etcd
+
+    return back_to_etcd.main(arguments, environ)
+
+
 def _certs(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
     from dualmode.ctl.tls.certs import main as certs_main
 
@@ -229,6 +238,7 @@ def _load_data_dirs() -> DataDirs:
 
 #: The subcommands other than the two modes.
 TOOLS: dict[str, Callable[[Sequence[str], Mapping[str, str]], int]] = {
+    "back-to-etcd": _back_to_etcd,
     "backup": lambda arguments, environ: _ctl(["backup", *arguments], "dualmode"),
     "certs": _certs,
     "cluster": _cluster,

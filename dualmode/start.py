@@ -107,7 +107,7 @@ def choose(loaded: Loaded) -> ChosenMode:
 
     Raises `ConfigError` with all configuration errors, or `StartError` if the data directory is unusable.
     """
-    _apply_packaged_data_dir(loaded)
+    apply_packaged_data_dir(loaded)
     directory = data_dir(loaded.values, loaded.command)
     wal_dir = loaded.values["wal-dir"]
     datadir.check_name(loaded.values.as_given("data-dir"), directory)
@@ -120,6 +120,8 @@ def choose(loaded: Loaded) -> ChosenMode:
         mode = Mode.MEMBER
         with suppress(IncompleteDataError):  # An unattended member repairs that.
             datadir.check_mode(listing, mode)
+    elif listing.needs_conversion and loaded.command != Mode.PROXY and _may_convert(loaded):
+        mode = Mode.MEMBER
     elif loaded.command:
         mode = Mode(loaded.command)
         datadir.check_mode(listing, mode)
@@ -134,7 +136,11 @@ def choose(loaded: Loaded) -> ChosenMode:
     return ChosenMode(mode, settings, loaded.notices_for(mode) + notices)
 
 
-def _apply_packaged_data_dir(loaded: Loaded) -> None:
+def _may_convert(loaded: Loaded) -> bool:
+    return bool(loaded.values["convert-etcd-data"]) and loaded.values["proxy"] == "off"
+
+
+def apply_packaged_data_dir(loaded: Loaded) -> None:
     """Use the data directory of an image or a unit if it holds the member's data, or if the user has chosen none.
 
     Up to 0.3.0 the packages passed that directory as a flag, so a member may have its data there although a variable or

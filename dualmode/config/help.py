@@ -39,6 +39,8 @@ Usage:
                              convert the data directory of a stopped etcd member
   dualmode snapshot export DATA-DIR FILE
                              save a snapshot of a stopped dualmode member
+  dualmode back-to-etcd [flags]
+                             convert a stopped member's data directory in place, for etcd
   dualmode link-etcd         provide the commands etcd, etcdctl and etcdutl
   dualmode version           print dualmode's version and the etcd version it reports
   dualmode help member       list a member's options (or: help proxy, help backup, help ctl, ...)

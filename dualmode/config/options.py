@@ -75,6 +75,9 @@ GROUPS: Final = (
                    "Engine of a new data directory. With auto, that is RocksDB if the package rocksdict is installed, "
                    "and SQLite otherwise. An existing data directory keeps its engine, and naming the other one is an "
                    "error.", since=DUALMODE),
+            Option("convert-etcd-data", BOOL, "true",
+                   "Convert a data directory of etcd in place, and continue as the same member. If this is false, or "
+                   "with --cluster-hosts, such a directory is refused.", since=DUALMODE),
             Option("wal-segment-bytes", COUNT, "0",
                    "Size in bytes of each preallocated WAL file. 0 selects 64 MB, or less on a small disk.",
                    since=DUALMODE),
@@ -234,7 +237,8 @@ GROUPS: Final = (
                    aliases=("experimental-max-learners",)),
             Option("highest-cluster-version", choice("3.4", "3.5", "3.6", "3.7"), "3.6",
                    "etcd version that this member reports to its peers. It caps the cluster version, so etcd members "
-                   "of that version can still join.", since=DUALMODE),
+                   "of that version can still join. Unless it is set, a member that has converted etcd's data "
+                   "directory keeps the cluster version.", since=DUALMODE),
             Option("autopilot-promote-after", DURATION, "0",
                    "Automatically promote a learner that has been connected and caught up for this long. 0 disables "
                    "promotion.", since=DUALMODE),

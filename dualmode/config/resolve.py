@@ -89,6 +89,7 @@ def member_settings(values: Values) -> MemberSettings:
         core=_core(values, directory),
         wal_dir=Path(values["wal-dir"] or directory / Mode.MEMBER / "wal"),
         storage_engine=values["storage-engine"],
+        converts_etcd_data=values["convert-etcd-data"],
         wal_segment_bytes=values["wal-segment-bytes"],
         stop_serving_on_defragmentation=is_enabled(values, "StopGRPCServiceOnDefrag", "stop-grpc-service-on-defrag"),
     )
@@ -126,6 +127,7 @@ def _core(values: Values, directory: Path) -> CoreSettings:
         max_learners=values["max-learners"],
         strict_reconfig_check=values["strict-reconfig-check"],
         highest_cluster_version=values["highest-cluster-version"],
+        is_version_chosen=values.is_given("highest-cluster-version"),
         downgrade_check_seconds=_seconds(values, "downgrade-check-time"),
         autopilot=AutopilotSettings(
             _seconds(values, "autopilot-promote-after"), _seconds(values, "autopilot-remove-after")

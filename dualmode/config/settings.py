@@ -170,6 +170,11 @@ class ClusterSettings:
         is_mutual = bool(self.peer_tls.trusted_ca_file) and all(url.is_tls for url in self.peer_urls)
         return is_mutual or (self.unattended is not None and self.unattended.allows_insecure_peers)
 
+    @property
+    def peer_server_name(self) -> str:
+        """The name that peers' certificates must have instead of their host's: as in etcd, that of SRV discovery."""
+        return "" if self.peer_tls.trusted_ca_file else self.discovery.srv_domain
+
 
 @frozen
 class AuthSettings:
@@ -245,6 +250,7 @@ class CoreSettings:
     max_learners: int = limits.MAX_LEARNERS
     strict_reconfig_check: bool = True
     highest_cluster_version: str = "3.6"  # the etcd version that this member reports to its peers
+    is_version_chosen: bool = field(default=False, compare=False)  # whether that is more than the default
     downgrade_check_seconds: float = limits.VERSION_CHECK_SECONDS
     autopilot: AutopilotSettings = AutopilotSettings()
     initial_corrupt_check: bool = True
@@ -278,6 +284,7 @@ class MemberSettings:
     storage_engine: str
     wal_segment_bytes: int  # 0: chosen from the disk size
     stop_serving_on_defragmentation: bool  # whether the gRPC health service then reports NOT_SERVING
+    converts_etcd_data: bool = True
     ineffective_options: tuple[str, ...] = field(default=(), compare=False)  # for the diagnosis
     unused_volume: Path | None = None  # a container's volume that is meant for data, but does not hold `data_dir`
     password_variable: str = ""  # the name of a variable that is meant to enable authentication, but has no effect

@@ -51,8 +51,8 @@ def run() -> None:
         for variable in packaged.VARIABLES:
             os.environ.pop(variable, None)
     selection, config_file = None, ""
-    if command not in main.TOOLS:
-        loaded = load(command, arguments, os.environ)
+    if command not in main.TOOLS or command == "back-to-etcd":  # That command needs the member's directory and user.
+        loaded = load("member" if command in main.TOOLS else command, arguments, os.environ)
         selection, config_file = _select_data_dir(loaded), loaded.values["config-file"]
     paths = tools.named_paths(command, arguments, os.environ)
     for path in tools.unmounted_outputs(paths):

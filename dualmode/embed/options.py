@@ -18,6 +18,7 @@ class MemberOptions(TypedDict, total=False):
     snapshot_catchup_entries: int
     max_wals: int
     storage_engine: Literal["auto", "rocksdb", "sqlite"]
+    convert_etcd_data: bool
     wal_segment_bytes: int
     quota_backend_bytes: int
     max_txn_ops: int

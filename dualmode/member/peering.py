@@ -22,7 +22,7 @@ from dualmode.member.cluster.peer_service import MemberPeerService
 from dualmode.member.cluster.quorum_space import follow_quorum_space
 from dualmode.member.cluster.version_monitor import VersionMonitor
 from dualmode.member.server import MemberServer
-from dualmode.peer.data_dir_identity import REPLACE
+from dualmode.peer.data_dir_identity import REPLACE, RETURNED
 from dualmode.peer.member import Member
 from dualmode.peer.routes import peer_mux
 from dualmode.peer.transport import PeerTransport
@@ -250,7 +250,7 @@ class Peering:
         raise OtherHistoryError(
             "the cluster of this data directory no longer exists: most of its members were restored from a backup or "
             f"reinitialised since this member last ran. To join the new cluster, {REPLACE}. To keep this member's data "
-            "instead, stop the other members and start this one once with --force-new-cluster"
+            f"instead, stop the other members and start this one once with --force-new-cluster. {RETURNED}"
         )
 
     async def receive_snapshot(self, message: Message, file: Path) -> None:

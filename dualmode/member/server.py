@@ -17,7 +17,7 @@ from dualmode.member.auth.method_rules import after_pending_login, guarded
 from dualmode.member.auth.passwords import Passwords, VerifiedPasswords
 from dualmode.member.auth.service import AuthService
 from dualmode.member.cluster.announcing import Announcer
-from dualmode.member.cluster.etcd_members import EtcdMembers
+from dualmode.member.cluster.etcd_members import EtcdMembers, missing_in
 from dualmode.member.cluster.prechecks import PrecheckingProposer
 from dualmode.member.cluster.service import ClusterService
 from dualmode.member.concurrency.election import ElectionService
@@ -297,6 +297,8 @@ class MemberServer:
     def _make_services(self, peer_client: PeerClient | None) -> None:
         """Create the services that clients call."""
         self.peer_client = peer_client or PeerClient(None)
+        if self.settings.is_version_chosen:
+            self.replica.applier.missing_checks.expected = missing_in(f"{self.settings.highest_cluster_version}.0")
         self.prechecks = PrecheckingProposer(self.replica.pending, self.replica.applier)
         self.leader_streams = LeaderStreams()
         self._keep_alive_streams = LeaderStreams()

@@ -21,6 +21,8 @@ from dualmode.edge.tls import ClientTls
 from dualmode.http.routing import Mux
 from dualmode.member.cluster.admission import JOIN_PATH, Admissions
 from dualmode.member.cluster.peer_urls import warn_if_not_listening
+from dualmode.member.conversion.at_start import warn_if_version_will_rise, with_kept_version
+from dualmode.member.conversion.peers import ReturnHandler
 from dualmode.member.diagnosis.leaks import Leaks
 from dualmode.member.diagnosis.monitor import Monitor
 from dualmode.member.diagnosis.observer import Observer
@@ -37,10 +39,12 @@ from dualmode.member.startup.opening import Opened
 from dualmode.member.startup.reporter import report_route
 from dualmode.member.startup.reports import REPORT_PATH
 from dualmode.member.startup.starter_interface import Addresses, Starter, Supervision
+from dualmode.member.state.cluster.membership import Membership
 from dualmode.member.watch.revocation import WatchRevoker
 from dualmode.peer.client import PeerClient
 from dualmode.peer.dial import Dialer, local_address, peer_client_tls
 from dualmode.peer.interface import MemberIdentity
+from dualmode.peer.return_notice import RETURN_PATH
 from dualmode.peer.routes import Endpoint
 from dualmode.peer.transport import PeerTransport
 from dualmode.runtime import installation, log
@@ -158,8 +162,6 @@ async def _diagnosing(
 def _listening(settings: MemberSettings, addresses: Addresses) -> Iterator[_Network]:
     """Bind the listeners and load the certificates. The listeners are closed when the block ends."""
     cluster, flusher = settings.cluster, Flusher()
-    # As in etcd, members found by SRV discovery must have certificates for that domain.
-    server_name = cluster.discovery.srv_domain if not cluster.peer_tls.trusted_ca_file else ""
     serving = Serving(
         settings.serving,
         settings.data_dir,
@@ -175,7 +177,7 @@ def _listening(settings: MemberSettings, addresses: Addresses) -> Iterator[_Netw
             settings.data_dir / "fixtures" / "peer",
             urls,
             lambda text: _log.warning(text),
-            server_name,
+            cluster.peer_server_name,
         )
         serving.certificates.follow(stream_tls, call_tls)
         dialer = Dialer(settings.core.election_seconds, _source_address(cluster), check_target=addresses.check)
@@ -196,7 +198,8 @@ async def _run_member(
     """Run a member on its open data until it is cancelled or removed, and close the data."""
     opened = data.member
     try:
-        core = replace(settings.core, snapshot_bytes=segment_bytes(settings.wal_dir))
+        core = with_kept_version(settings, Membership(opened.store))
+        core = replace(core, snapshot_bytes=segment_bytes(settings.wal_dir))
         peer_urls = tuple(map(str, settings.cluster.advertise_peer_urls))
         transport = PeerTransport(
             MemberIdentity(opened.member_id, opened.cluster_id, peer_urls, ETCD_VERSION, data_dirs=data.data_dirs),
@@ -221,7 +224,7 @@ async def _run_member(
         network.serving.follow_memory_limit(lambda limit_bytes: member.scale_caches(cache_scale(limit_bytes)))
         supervision = starter.supervise(member, data)
         peering = Peering(member, transport, data.remotes, supervision.admits)
-        peer_mux = _peer_mux(settings.cluster, member, peering, supervision, starter.addresses)
+        peer_mux = _peer_mux(settings.cluster, member, peering, supervision, starter.addresses, data.tracker)
         parts = (member, peering, supervision, peer_mux, data.tracker, network.serving, observer)
         await until_cancelled(partial(_serve_until_stopped, settings, *parts, ready))
     finally:
@@ -229,14 +232,26 @@ async def _run_member(
 
 
 def _peer_mux(
-    cluster: ClusterSettings, member: MemberServer, peering: Peering, supervision: Supervision, addresses: Addresses
+    cluster: ClusterSettings,
+    member: MemberServer,
+    peering: Peering,
+    supervision: Supervision,
+    addresses: Addresses,
+    tracker: DataDirTracker,
 ) -> Mux:
     hosts = [host.address for host in cluster.unattended.hosts] if cluster.unattended else []
     admissions = Admissions(
         member.replica, member.cluster, cluster.trusts_peers, cluster.token, addresses.is_configured, hosts
     )
     reports = report_route(supervision.report, addresses.note_caller)
-    return peering.mux({REPORT_PATH: reports, JOIN_PATH: Endpoint(admissions.handle, b"POST")})
+    returns = ReturnHandler(member.opened.cluster_id, tracker, peering.transport.is_connected)
+    return peering.mux(
+        {
+            REPORT_PATH: reports,
+            JOIN_PATH: Endpoint(admissions.handle, b"POST"),
+            RETURN_PATH: Endpoint(returns.handle, b"POST"),
+        }
+    )
 
 
 def _source_address(cluster: ClusterSettings) -> str | None:
@@ -302,6 +317,8 @@ async def _serve_until_stopped(
         nursery.start_soon(supervision.run, peering)
         urls = [str(url) for url in settings.cluster.advertise_client_urls]
         await peering.announce(settings.name, urls)
+        if tracker.data_dirs.own.begun_at is None and settings.cluster.unattended is None:  # It joined or was imported.
+            warn_if_version_will_rise(member.settings, member.membership)
         await peering.checks.check_after_catching_up()
         await supervision.until_ready()
         observer.serving.set()

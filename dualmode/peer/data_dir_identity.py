@@ -7,7 +7,7 @@ copy of a data directory is started.
 
 Every data directory therefore gets a random ID when it is created. Members send theirs in a header that etcd ignores,
 store those of their peers, and reject a peer whose ID has changed. etcd members send no such header and are trusted by
-member ID, unless that member was previously known with a dualmode data directory.
+member ID, unless that member was previously known with a dualmode data directory and has sent no `ReturnNotice`.
 
 The same header names the sender's epoch, and members of different epochs reject each other too.
 """
@@ -33,6 +33,10 @@ REPLACE: Final = (
     "move the data directory aside and start with --initial-cluster-state existing --replace-lost-member "
     "(without those flags if the member has --cluster-hosts)"
 )
+RETURNED: Final = (
+    "If a peer has returned to etcd instead, no data is lost: repeat `dualmode back-to-etcd` there while this member "
+    "runs, or stop this member and run it here"
+)
 
 
 @frozen
@@ -55,7 +59,7 @@ class Conflict(Enum):
 
     PEER_REPLACED = (
         "the peer was restored from a backup or reinitialised. If the whole cluster was, this member belongs to the "
-        f"previous one: on this member, {REPLACE}. If only the peer was, do that on the peer"
+        f"previous one: on this member, {REPLACE}. If only the peer was, do that on the peer. {RETURNED}"
     )
     SELF_REPLACED = (
         "the peer belongs to the cluster as it was before this member was restored from a backup. If all members were "
@@ -167,7 +171,7 @@ class KnownDataDirs:
         return received.run
 
     def forget(self, peer_id: int) -> None:
-        """Forget the data directory of a removed member."""
+        """Forget the data directory of a member that was removed or returns to etcd."""
         if self.known.pop(peer_id, None) is not None:
             self.on_learnt()
 

@@ -198,13 +198,18 @@ class PeerTransport:
         peer = self.peers.get(member_id)
         return None if peer is None else peer.present_since
 
+    def is_connected(self, member_id: int) -> bool:
+        """Return whether a stream from a peer is open."""
+        peer = self.peers.get(member_id)
+        return peer is not None and peer.active_since is not None
+
     def server_version(self, member_id: int) -> str | None:
         """Return the version that a peer has reported, or None if it has never been connected."""
         peer = self.peers.get(member_id)
         return None if peer is None else peer.server_version
 
     def runs_dualmode(self, member_id: int) -> bool:
-        """Return whether a peer has ever identified its data directory, after which etcd is refused in its place."""
+        """Return whether a peer has identified its data directory. etcd is refused in its place while that is known."""
         return member_id in self.identity.data_dirs.known
 
     def caller_fields(self, member_id: int) -> dict[str, str]:

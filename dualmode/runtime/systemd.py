@@ -16,6 +16,12 @@ def show_status(text: str) -> None:
         notify_systemd(address, f"STATUS={text[:_STATUS_CHARACTERS]}", socket.MSG_DONTWAIT)
 
 
+def extend_timeout(seconds: int) -> None:
+    """Ask systemd, if it has started this process, to wait at least `seconds` more for the start."""
+    if address := os.environ.get("NOTIFY_SOCKET"):
+        notify_systemd(address, f"EXTEND_TIMEOUT_USEC={seconds * 1_000_000}", socket.MSG_DONTWAIT)
+
+
 def notify_systemd(address: str, state: str, flags: int = 0) -> str:
     """Send one sd_notify(3) datagram and return the error text, or "" on success.
 

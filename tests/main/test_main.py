@@ -108,7 +108,10 @@ def test_the_mode_follows_the_command_and_the_existing_data_dir(
         ("member", ["d/member", "d/proxy"], "both member and proxy directories exist"),
         ("member", ["d/proxy"], "d is the data dir of a proxy and cannot be used by a member"),
         ("proxy", ["d/member"], "d is the data dir of a member and cannot be used by a proxy"),
-        ("", ["d/member/snap/db"], "d was written by etcd"),
+        ("--convert-etcd-data=false", ["d/member/snap/db"], "d was written by etcd"),
+        ("--cluster-hosts=a,b,c", ["d/member/snap/db"], "d was written by etcd"),
+        ("--proxy=on", ["d/member/snap/db"], "d was written by etcd"),
+        ("proxy", ["d/member/snap/db"], "d was written by etcd"),
         ("member", ["d/member/wal/0-0.wal"], "d was written by etcd"),
     ],
 )

@@ -30,6 +30,11 @@ def make_management(
     return Management(Accounts(rows), tokens, lambda password: hash_now(password, settings.bcrypt_cost))
 
 
+def check_token_settings(settings: AuthSettings) -> None:
+    """Raise `StartError` for invalid JWT settings or keys."""
+    _tokens(settings, time.monotonic, lambda: False)
+
+
 def _tokens(settings: AuthSettings, now: Callable[[], float], has_early_members: Callable[[], bool]) -> Tokens:
     kind, _, rest = settings.token.partition(",")
     if kind == _JWT:

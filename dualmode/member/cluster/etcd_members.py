@@ -147,7 +147,8 @@ class EtcdMembers:
         if reported is None:
             return False
         if self._peers.runs_dualmode(member.id):
-            self._known[member.id] = reported, None
+            self._known.pop(member.id, None)  # It may return to an etcd that reports the same version.
+            return True
         if member.id in self._known and self._known[member.id][0] == reported:
             return True
         for url in member.peer_urls:

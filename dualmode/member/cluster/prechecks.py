@@ -38,7 +38,7 @@ class PrecheckingProposer:
 
     def propose(self, message: bytes, request: Request, reply: Reply, caller: Caller = ANONYMOUS) -> None:
         """Propose a request like `PendingRequests.propose`, or raise the error with which it would be refused."""
-        if not self._applier.missing_checks.checks:
+        if not self._applier.missing_checks.for_proposals:
             self._pending.propose(message, request, reply, caller)
             return
         try:
@@ -59,7 +59,7 @@ class PrecheckingProposer:
         """Run all permission and alarm checks on the current state, including those that are skipped at apply time."""
         applier = self._applier
         is_known = not isinstance(request, etcdserverpb.AlarmRequest) or 0 <= request.alarm <= CORRUPT
-        if not is_known and applier.missing_checks.checks & PERMISSIONS_UNDER_ALARM:
+        if not is_known and applier.missing_checks.for_proposals & PERMISSIONS_UNDER_ALARM:
             raise _UNKNOWN_ALARM
         if applier.accounts.is_enabled:
             self._authorizer.check(request, caller)
@@ -72,7 +72,7 @@ class PrecheckingProposer:
         applier = self._applier
         if (
             isinstance(request, Transaction)
-            and applier.missing_checks.checks & RANGES
+            and applier.missing_checks.for_proposals & RANGES
             and nested_ranges.may_fail(request, applier.accounts.is_enabled)
         ):
             original = etcdserverpb.TxnRequest.FromString(message)

@@ -294,7 +294,7 @@ class KvService:
 
     def _propose(self, message: bytes, request: Request, call: UnaryCall, reply: Reply) -> None:
         caller = self._access.named_caller_of(call) if self._accounts.is_enabled else ANONYMOUS
-        if self._missing_checks.checks and not isinstance(request, requests.PUT_TYPES):
+        if self._missing_checks.for_proposals and not isinstance(request, requests.PUT_TYPES):
             self._propose_prechecked(message, request, reply, caller)
         else:
             self._replica.pending.propose(message, request, reply, caller)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from contextlib import AbstractAsyncContextManager, nullcontext, suppress
+from contextlib import AbstractAsyncContextManager, ExitStack, nullcontext, suppress
 from functools import partial
 from typing import Final
 
@@ -15,6 +15,9 @@ from dualmode.edge.mux import MuxBuilder, text_route
 from dualmode.edge.tls import ClientTlsOptions
 from dualmode.errors import DualmodeError, PeerError, StartError
 from dualmode.http.interface import RequestHead
+from dualmode.http.routing import Mux
+from dualmode.member.conversion import at_start
+from dualmode.member.conversion.exchange import Exchange
 from dualmode.member.directory.open_member import Bootstrap
 from dualmode.member.directory.start_checks import check_has_never_run
 from dualmode.member.manual.replacement_record import ReplacementRecord
@@ -151,6 +154,26 @@ class ManualStarter:
         return nullcontext()
 
     async def prepare(self, serving: Serving, client: PeerClient) -> Opened:
+        with ExitStack() as locks:
+            if self._lock is not None:
+                await self._convert_etcd_data(serving, locks)
+            return await self._open(serving, client)
+
+    async def _convert_etcd_data(self, serving: Serving, locks: ExitStack) -> None:
+        """Finish or abandon an interrupted conversion, and convert the data if it is etcd's."""
+        settings = self._settings
+        originals = Exchange(settings.member_dir, settings.wal_dir).recover()
+        listing = datadir.read_listing(settings.data_dir, settings.wal_dir)
+        if listing.has_etcd_data and settings.converts_etcd_data:
+            alive, busy = text_route(200, "ok\n"), text_route(503, "converting etcd's data\n")
+            probes = MuxBuilder().path(b"/livez", alive).prefix(b"/livez/", alive).fallback(busy).build()
+            await _responding(serving, partial(at_start.convert, settings, locks), probes=probes)
+        elif listing.has_etcd_data:
+            datadir.identify(listing)  # It was converted after the dispatcher had looked at it.
+        elif originals:
+            at_start.log_conversion(settings, originals)
+
+    async def _open(self, serving: Serving, client: PeerClient) -> Opened:
         settings = self._settings
         bootstrap = await _bootstrap(settings, serving, client)
         empty = empty_report(settings)
@@ -206,17 +229,21 @@ async def _bootstrap(settings: MemberSettings, serving: Serving, client: PeerCli
     return Bootstrap(settings.name, members, cluster.token)
 
 
-async def _responding(serving: Serving, check: Callable[[], Awaitable[object]], own: Report | None = None) -> None:
+async def _responding(
+    serving: Serving, check: Callable[[], Awaitable[object]], own: Report | None = None, probes: Mux | None = None
+) -> None:
     """Run `check` while refusing the peers' requests, so that members that start together do not wait for each other.
 
     etcd, too, takes any response other than a member list to mean that this member knows nothing. Only the
-    report `own` is served, if there is one.
+    report `own` is served, if there is one, and `probes` on the metrics listeners.
     """
     builder = MuxBuilder().path(REPORT_PATH.encode(), report_route(lambda: own, lambda head: None))
     mux = builder.fallback(text_route(503, "the member has not started yet\n")).build()
     refusal: DualmodeError | None = None
     async with trio.open_nursery() as nursery:
         nursery.start_soon(serving.run_interim_peers, mux)
+        if probes is not None:
+            nursery.start_soon(serving.run_interim_metrics, probes)
         try:
             await check()
         except DualmodeError as error:  # The nursery would wrap it in a group.

@@ -17,11 +17,13 @@ from dualmode.api import etcdserverpb
 from dualmode.config.option import Mode
 from dualmode.errors import StorageError
 from dualmode.member.directory import store_directories
+from dualmode.member.directory.log_snapshot import LogSnapshot
 from dualmode.member.directory.open_member import Bootstrap, OpenMember, open_member
 from dualmode.member.offline.restoring import ProgressCallback, check_is_unused, creating_member_dir
 from dualmode.peer.codec import encode_conf_state
 from dualmode.runtime import platform
 from dualmode.runtime.directories import make_private_directory, sync_directory
+from dualmode.storage.failures import classify
 from dualmode.storage.wal import WriteAheadLog
 from dualmode.storage.wal.files import list_segments, newest_run, staging_directory
 from dualmode.storage.wal.sync_mark import SYNC_MARK_NAME
@@ -58,7 +60,8 @@ def copy_member(
         old_log = new_member_dir / "wal.copied"
         opened = open_copy(member_dir, wal_dir, new_member_dir, old_log, progress, forced_peer_urls=_PEER_URLS)
         try:
-            _begin_log(new_wal_dir, opened)
+            with staging_directory(new_wal_dir, ".new") as temporary_dir:
+                write_log(temporary_dir, opened, secrets.randbits(63) | 1, opened.log_snapshot)
             waiting = opened.raft_storage.last_index() - opened.store.applied_index
             return Copied(opened.store.revision, waiting)
         finally:
@@ -79,9 +82,7 @@ def open_copy(
     Recovery modifies files, so the original is never opened. See `open_member` for `forced_peer_urls`. Raises
     StorageError.
     """
-    segments = [path for _, _, path in newest_run(list_segments(wal_dir))]
-    if not segments:
-        raise StorageError(f"there is no write-ahead log in {wal_dir}: specify --wal-dir if it is stored elsewhere")
+    segments = segments_to_copy(wal_dir)
     try:
         progress("copying the store", None)
         for directory in store_directories.in_use_or_waiting(member_dir):
@@ -89,8 +90,16 @@ def open_copy(
         progress("copying the write-ahead log", None)
         copy_files([*segments, *wal_dir.glob(SYNC_MARK_NAME)], target_wal_dir)
     except OSError as error:
-        raise StorageError(f"cannot copy {member_dir}: {error}") from error
+        raise classify("copy", member_dir, error) from error
     return open_member(target, target_wal_dir, Bootstrap("", {}, ""), forced_peer_urls, needs_whole_log=True)
+
+
+def segments_to_copy(wal_dir: Path) -> list[Path]:
+    """Return the files of the log that a start may read. Raises StorageError if there are none."""
+    segments = [path for _, _, path in newest_run(list_segments(wal_dir))]
+    if not segments:
+        raise StorageError(f"there is no write-ahead log in {wal_dir}: specify --wal-dir if it is stored elsewhere")
+    return segments
 
 
 def copy_files(files: list[Path], target: Path) -> None:
@@ -102,20 +111,20 @@ def copy_files(files: list[Path], target: Path) -> None:
     sync_directory(target)
 
 
-def _begin_log(wal_dir: Path, opened: OpenMember) -> None:
-    """Write a log with the same entries and member ID, but a new random cluster ID."""
-    metadata = etcdserverpb.Metadata(NodeID=opened.member_id, ClusterID=secrets.randbits(63) | 1)
-    base, storage = opened.log_snapshot, opened.raft_storage
+def write_log(wal_dir: Path, opened: OpenMember, cluster_id: int, base: LogSnapshot) -> None:
+    """Write a new log with the member's ID, term, vote, commit index and entries after `base`. Raises StorageError."""
+    metadata = etcdserverpb.Metadata(NodeID=opened.member_id, ClusterID=cluster_id)
+    storage = opened.raft_storage
     end = storage.last_index() + 1
-    with staging_directory(wal_dir, ".new") as temporary_dir:
-        wal = WriteAheadLog.create(temporary_dir, bytes(metadata.SerializeToString()))
-        try:
-            if base.index:
-                wal.save_snapshot(base.index, base.term, encode_conf_state(base.conf_state))
-            for index in range(storage.first_index(), end, _BATCH_ENTRIES):
-                wal.append(storage.entries(index, min(index + _BATCH_ENTRIES, end)))
-                wal.sync()
-                wal.rotate_if_full()
-            wal.append([], storage.initial_state()[0])
-        finally:
-            wal.close()
+    wal = WriteAheadLog.create(wal_dir, bytes(metadata.SerializeToString()))
+    try:
+        if base.index:
+            wal.save_snapshot(base.index, base.term, encode_conf_state(base.conf_state))
+        for index in range(base.index + 1, end, _BATCH_ENTRIES):
+            wal.append(storage.entries(index, min(index + _BATCH_ENTRIES, end)))
+            wal.sync()
+            wal.rotate_if_full()
+        wal.append([], storage.initial_state()[0])
+        wal.sync()  # `close` would not report a full disk.
+    finally:
+        wal.close()

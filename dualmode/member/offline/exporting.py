@@ -32,7 +32,7 @@ from dualmode.member.state.headers import ResponseHeaders
 from dualmode.raft import EntryType
 from dualmode.runtime import platform
 from dualmode.runtime.directories import sync_directory
-from dualmode.storage.bbolt.dump import Dump
+from dualmode.storage.bbolt.dump import OLDEST_RESTORING_RELEASE, Dump
 from dualmode.storage.bbolt.files import open_mapped
 from dualmode.storage.bbolt.writer import Writer
 from dualmode.storage.mvcc import rows
@@ -74,7 +74,7 @@ def export_member(member_dir: Path, wal_dir: Path, target: Path, progress: Progr
                 is_sole_voter = opened.conf_state.voters == (opened.member_id,)
                 committed = last if is_sole_voter else max(applied, opened.raft_storage.initial_state()[0].commit)
                 _apply_log(opened, progress)
-                _write_snapshot(opened, file, progress)
+                write_database(opened, file, progress, is_snapshot=True)
                 state = opened.store.state
             finally:
                 opened.close()
@@ -111,18 +111,23 @@ def _apply_log(opened: OpenMember, progress: ProgressCallback) -> None:
         progress("applying the write-ahead log", store.applied_index - first + 1)
 
 
-def _write_snapshot(opened: OpenMember, path: Path, progress: ProgressCallback) -> None:
-    """Write and sync the database and its SHA-256, then check the file."""
-    progress("writing the snapshot", None)
+def write_database(opened: OpenMember, path: Path, progress: ProgressCallback, *, is_snapshot: bool) -> None:
+    """Write the store as etcd's database, then sync and check the file. Raises OSError or StorageError.
+
+    A snapshot ends with its SHA-256, and declares a cluster version that older releases can restore.
+    """
+    stage = "writing the snapshot" if is_snapshot else "writing the database"
+    progress(stage, None)
     path.touch(mode=0o600)
     view = opened.backend.view(rows.RECORDS)
     try:
         with path.open("r+b") as file:
-            dump = Dump(view, encode_conf_state(opened.conf_state))
+            dump = Dump(view, encode_conf_state(opened.conf_state), OLDEST_RESTORING_RELEASE if is_snapshot else None)
             for _ in dump.write(Writer(file)):
-                progress("writing the snapshot", dump.records_written)
-            file.seek(0)
-            file.write(hashlib.file_digest(file, "sha256").digest())
+                progress(stage, dump.records_written)
+            if is_snapshot:
+                file.seek(0)
+                file.write(hashlib.file_digest(file, "sha256").digest())
             file.flush()
             platform.sync_file(file.fileno())
     finally:

@@ -7,6 +7,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+import trio
+
 from dualmode.errors import StorageError
 from dualmode.member.directory.data_dir_record import DataDirRecord, new_record, read_record, write_record
 from dualmode.member.directory.epoch_record import read_epoch, write_epoch
@@ -89,6 +91,7 @@ class DataDirTracker:
         self._record = record
         self._run_blocking = run_blocking
         self._wake = WakeUp()
+        self._saving = trio.Lock()
         self.data_dirs = KnownDataDirs(record.own, secrets.token_hex(_RUN_BYTES), record.peers, self._wake.set, epoch)
 
     async def set_epoch(self, epoch: Epoch | None) -> None:
@@ -101,13 +104,18 @@ class DataDirTracker:
             _log.warning("cannot save the epoch; the next start will determine it again", error=str(error))
         self.data_dirs.epoch = epoch
 
+    async def save(self) -> None:
+        """Save the peers' data directory IDs. Raises `StorageError`."""
+        async with self._saving:
+            record = replace(self._record, peers=dict(self.data_dirs.known))
+            await self._run_blocking(write_record, self._member_dir, record)
+
     async def run(self) -> None:
         """Save the peers' data directory IDs whenever they change, until cancelled."""
         while True:
             await self._wake.wait()
-            record = replace(self._record, peers=dict(self.data_dirs.known))
             try:
-                await self._run_blocking(write_record, self._member_dir, record)
+                await self.save()
             except StorageError as error:  # Usually a full disk. The next change saves everything.
                 _log.warning(
                     "cannot save the data dir IDs of the other members; retrying at the next change",

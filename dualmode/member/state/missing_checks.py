@@ -59,9 +59,17 @@ class MissingChecks:
         self._rows = rows
         #: A bit mask of this module's flags. 0 means that all checks are enabled.
         self.checks = 0
+        #: The checks that an etcd lacks which may still replace a member, and then applies earlier entries. Unlike
+        #: `checks`, this is not replicated, and affects only what this member proposes.
+        self.expected = 0
         #: Whether the store has the value. A snapshot from etcd does not.
         self.is_kept = False
         self.load()
+
+    @property
+    def for_proposals(self) -> int:
+        """The checks on which a new entry must not rely."""
+        return self.checks | self.expected
 
     def load(self) -> None:
         """Read the value from the store, at start-up or after a snapshot.

@@ -1,0 +1,97 @@
+"""The part of a member's start that converts etcd's data, and keeps the way back open afterwards."""
+
+from __future__ import annotations
+
+import shlex
+import time
+from collections.abc import Sequence
+from contextlib import ExitStack
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+import trio
+
+from dualmode.config.settings import CoreSettings, MemberSettings
+from dualmode.member.auth.assembly import check_token_settings
+from dualmode.member.conversion.records import read_found_version
+from dualmode.member.state.cluster.membership import Membership
+from dualmode.peer.identity_headers import release_of
+from dualmode.runtime import log, systemd
+
+_PROGRESS_SECONDS: Final = 2.0
+#: How long systemd waits after each sign of progress. It allows for one stage of 8 GB on a slow disk.
+_STAGE_TIMEOUT_SECONDS: Final = 600
+
+_log = log.get("member")
+
+
+async def convert(settings: MemberSettings, locks: ExitStack) -> None:
+    """Run `convert_from_etcd` in a thread, and log its progress and result. Cancelling it leaves etcd's data in use."""
+    from dualmode.member.conversion.from_etcd import convert_from_etcd  # deferred: most starts never need it
+
+    check_token_settings(settings.core.auth)
+    arguments = (settings.member_dir, settings.wal_dir, settings.storage_engine, _Progress(), locks)
+    converted = await trio.to_thread.run_sync(convert_from_etcd, *arguments)
+    for lease in sorted(converted.imported.loaded.lost_leases):
+        _log.warning("some keys will not expire, because their lease does not exist", lease=f"{lease:x}")
+    log_conversion(settings, converted.originals)
+
+
+def log_conversion(settings: MemberSettings, originals: Sequence[Path]) -> None:
+    """Log where etcd's files are kept, and the command that goes back."""
+    _log.warning(
+        "converted etcd's data. The original is now outdated, holds the old secrets and can be deleted. To return to "
+        "etcd with all later writes, stop this member and run the command in way_back",
+        original=", ".join(str(path.absolute()) for path in originals),
+        way_back=_way_back(settings),
+    )
+
+
+def _way_back(settings: MemberSettings) -> str:
+    """Return a command that needs neither the member's environment nor its working directory, and has no secret."""
+    tls = settings.cluster.peer_tls
+    paths: dict[str, str | Path] = {
+        "--data-dir": settings.data_dir,
+        "--wal-dir": "" if settings.wal_dir == settings.member_dir / "wal" else settings.wal_dir,
+        "--peer-cert-file": tls.client_cert_file or tls.cert_file,
+        "--peer-key-file": tls.client_key_file or tls.key_file,
+        "--peer-trusted-ca-file": tls.trusted_ca_file,
+    }
+    flags = [f"{flag}={Path(path).absolute()}" for flag, path in paths.items() if path]
+    return shlex.join(["dualmode", "back-to-etcd", *flags, *(["--peer-auto-tls"] if tls.is_automatic else [])])
+
+
+class _Progress:
+    """The `ProgressCallback` of the converting thread."""
+
+    def __init__(self) -> None:
+        self._reported_at = 0.0
+
+    def __call__(self, stage: str, count: int | None) -> None:
+        trio.from_thread.check_cancelled()
+        if count is None or time.monotonic() - self._reported_at >= _PROGRESS_SECONDS:
+            self._reported_at = time.monotonic()
+            _log.info("converting etcd's data", stage=stage, done=count or 0)
+            systemd.extend_timeout(_STAGE_TIMEOUT_SECONDS)
+
+
+def with_kept_version(settings: MemberSettings, membership: Membership) -> CoreSettings:
+    """Return the core settings, in which a converted member by default never raises the cluster version."""
+    core = settings.core
+    if core.is_version_chosen or (found := read_found_version(settings.member_dir)) is None:
+        return core
+    major, minor = release_of(membership.cluster_version if membership.knows_releases else found)
+    return replace(core, highest_cluster_version=f"{major}.{minor}", is_version_chosen=True)
+
+
+def warn_if_version_will_rise(core: CoreSettings, membership: Membership) -> None:
+    """Warn if the default of --highest-cluster-version will shut out the etcd version that the cluster has now."""
+    major, minor = release_of(membership.cluster_version)
+    will_rise = membership.knows_releases and (major, minor) < release_of(core.highest_cluster_version)
+    if will_rise and not core.is_version_chosen:
+        _log.warning(
+            f"once no member holds it back, the cluster version will rise to {core.highest_cluster_version}, and etcd "
+            f"{major}.{minor} can no longer rejoin",
+            remedy=f"to keep the way back, restart this member with --highest-cluster-version {major}.{minor}",
+        )

@@ -1,0 +1,64 @@
+"""The files `member/from-etcd.json` and `member/to-etcd.json`, which the two conversions leave."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Final
+
+from dualmode.member.directory import record_files
+from dualmode.peer.member import Member
+from dualmode.peer.return_notice import ReturnNotice
+from dualmode.runtime.frozen import frozen
+from dualmode.storage.failures import classify, corruption
+
+_FROM_ETCD: Final = "from-etcd.json"
+_TO_ETCD: Final = "to-etcd.json"
+
+
+def write_found_version(member_dir: Path, version: str) -> None:
+    """Record that the data was converted from etcd at a cluster version such as "3.5". Raises `StorageError`."""
+    record_files.write(member_dir / _FROM_ETCD, {"clusterVersion": version})
+
+
+def read_found_version(member_dir: Path) -> str | None:
+    """Return the cluster version at the conversion from etcd, or None if there was none. Raises `StorageError`."""
+    path = member_dir / _FROM_ETCD
+    try:
+        fields = json.loads(path.read_bytes())
+        record_files.verify(fields)
+        return str(fields["clusterVersion"])
+    except FileNotFoundError:
+        return None
+    except OSError as error:
+        raise classify("read", path, error) from error
+    except record_files.MALFORMED:
+        remedy = "set --highest-cluster-version to the version of the etcd that you may return to"
+        raise corruption(path, "the file is not a valid record", remedy) from None
+
+
+@frozen
+class Returned:
+    """A member whose data was converted for etcd. `cluster_version` is None if the members had not agreed on one."""
+
+    notice: ReturnNotice
+    peers: tuple[Member, ...]
+    cluster_version: str | None
+
+
+def write_returned(member_dir: Path, returned: Returned) -> None:
+    """Record what a repetition of `dualmode back-to-etcd` needs. Raises `StorageError`."""
+    peers = [peer.to_json() for peer in returned.peers]
+    fields = {"notice": returned.notice.to_json(), "peers": peers, "clusterVersion": returned.cluster_version}
+    record_files.write(member_dir / _TO_ETCD, fields)
+
+
+def read_returned(member_dir: Path) -> Returned | None:
+    """Return the record of `write_returned`, or None if it is missing or unreadable."""
+    path, returned = member_dir / _TO_ETCD, None
+    with record_files.ignored_if_unreadable(path):
+        fields = json.loads(path.read_bytes())
+        record_files.verify(fields)
+        peers = tuple(map(Member.from_json, fields["peers"]))
+        returned = Returned(ReturnNotice.from_json(fields["notice"]), peers, fields["clusterVersion"])
+    return returned
