@@ -91,7 +91,9 @@ def open_copy(
         copy_files([*segments, *wal_dir.glob(SYNC_MARK_NAME)], target_wal_dir)
     except OSError as error:
         raise classify("copy", member_dir, error) from error
-    return open_member(target, target_wal_dir, Bootstrap("", {}, ""), forced_peer_urls, needs_whole_log=True)
+    return open_member(
+        target, target_wal_dir, Bootstrap("", {}, ""), forced_peer_urls, segment_bytes=0, needs_whole_log=True
+    )
 
 
 def segments_to_copy(wal_dir: Path) -> list[Path]:
