@@ -48,8 +48,8 @@ class Load:
                 yield
             finally:
                 self._stop.set()
-        for future in futures:
-            future.result()
+                for future in futures:
+                    future.result()
 
     def wait_for_writes(self, count):
         wanted = self.ledger.acknowledged + count
@@ -75,7 +75,7 @@ class Load:
 
     def _open_watch(self, client, revision, timeout_seconds):
         request = {"create_request": {"key": PREFIX, "range_end": PREFIX_END, "start_revision": revision}}
-        return client.stream("Watch", request, timeout_seconds=timeout_seconds)
+        return client.stream("etcdserverpb.Watch/Watch", request, timeout_seconds=timeout_seconds)
 
     def _watch(self, client):
         for response in self._open_watch(client, self.events[-1].kv.mod_revision + 1 if self.events else 1, 3):
