@@ -11,6 +11,7 @@ Nothing is written to the source tree.
 from __future__ import annotations
 
 import os
+import runpy
 import shlex
 import subprocess
 import sys
@@ -62,8 +63,10 @@ class CompiledHotPath(BuildHookInterface):
         """Add the manual and any compiled modules to the wheel. An editable one uses the checkout's files."""
         if version == "editable":
             return
-        for page in Path(self.root).glob("docs/**/*.md"):
-            build_data["force_include"][str(page)] = f"dualmode/{page.relative_to(self.root).as_posix()}"
+        manual = runpy.run_path(f"{self.root}/dualmode/manual_files.py")
+        for name in manual["manual_files"](Path(self.root)):
+            if not name.startswith("dualmode/"):  # The wheel has those already.
+                build_data["force_include"][f"{self.root}/{name}"] = f"dualmode/{manual['INSTALLED_DIRECTORY']}/{name}"
         if not self.wanted:
             return
         toolchain = Portable(self.wanted) if self.wanted in MACHINES else Toolchain()

@@ -78,12 +78,21 @@ def _run_as(program: str, run_mode: Runner | None) -> int:
     A shell requests completions by setting the variable `_PROGRAM_COMPLETE`.
     """
     if program in ("dualmode", "etcdctl", "etcdutl") and (requested := os.environ.get(f"_{program.upper()}_COMPLETE")):
-        from dualmode.ctl.program import complete
-
-        return complete(program, requested)
+        return _complete(program, requested)
     if program in ("etcdctl", "etcdutl"):
         return _ctl(sys.argv[1:], program)
     return main(sys.argv[1:], os.environ, run_mode, is_etcd=program == "etcd")
+
+
+def _complete(program: str, instruction: str) -> int:
+    from dualmode.completion import command_tree
+    from dualmode.ctl.command_line.completion import format_candidates
+    from dualmode.ctl.program import commands_of
+
+    typed = os.environ.get("COMP_WORDS", "").split()
+    root = command_tree((*_MODES, *TOOLS), typed) if program == "dualmode" else commands_of(program)
+    print(format_candidates(root, instruction, os.environ), end="")
+    return EXIT_SUCCESS
 
 
 def main(argv: Sequence[str], environ: Mapping[str, str], run_mode: Runner | None = None, is_etcd: bool = False) -> int:
@@ -148,16 +157,16 @@ def _help(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
 
     topic = next(iter(arguments), "")
     if not topic or topic.startswith("-") or topic in (*_MODES, *_ETCD_PROXIES, *TOOLS):
-        print(help_text(topic))
+        manual.show(help_text(topic) + "\n")
     elif topic == "problems":
-        print(manual.problems_text())
+        manual.show(manual.problems_text() + "\n")
     elif topic == "manual":
-        print(manual.contents_text())
+        manual.show(manual.contents_text() + "\n")
     elif page := manual.page_text(topic):
-        print(page, end="")
+        manual.show(page)
     else:
-        print(help_text(topic))
         print("dualmode: no such help topic; see `dualmode help problems` and `dualmode help manual`", file=sys.stderr)
+        return EXIT_CONFIGURATION
     return EXIT_SUCCESS
 
 

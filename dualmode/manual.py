@@ -1,38 +1,70 @@
-"""Find the pages of the manual, for `dualmode help PAGE` and `dualmode help PROBLEM`."""
+"""Find and show the pages of the manual, for `dualmode help PAGE` and `dualmode help PROBLEM`."""
 
 from __future__ import annotations
 
+import shutil
+import sys
 from pathlib import Path
 from typing import Final
 
+from dualmode.manual_files import INSTALLED_DIRECTORY, manual_files
 from dualmode.runtime.problems import PROBLEMS
 
-#: hatch_build.py puts the pages into a wheel. A checkout has only the originals.
-_INSTALLED: Final = Path(__file__).with_name("docs")
-_IN_CHECKOUT: Final = Path(__file__).parents[1] / "docs"
+#: hatch_build.py puts the files into a wheel. A checkout has only the originals.
+_INSTALLED: Final = Path(__file__).with_name(INSTALLED_DIRECTORY)
+_ROOT: Final = _INSTALLED if _INSTALLED.is_dir() else Path(__file__).parents[1]
 
 
 def _pages(pattern: str) -> dict[str, Path]:
-    directory = _INSTALLED if _INSTALLED.is_dir() else _IN_CHECKOUT
-    return {file.stem: file for file in sorted(directory.glob(pattern))}
+    return {file.stem: file for file in sorted((_ROOT / "docs").glob(pattern))}
+
+
+def topics() -> list[str]:
+    """Return the names of all pages, problems and lists."""
+    return ["manual", "problems", *_pages("**/*.md"), *PROBLEMS]
 
 
 def page_text(topic: str) -> str | None:
-    """Return the page for a problem, a page's name or a link such as `docs/recover/slow.md#risk`, or else None."""
-    name = topic.partition("#")[0].rpartition("/")[2].lower().removesuffix(".md")
+    """Return the text for a problem, a page's name or a link such as `docs/recover/slow.md#risk`, or else None."""
+    path = topic.partition("#")[0].rpartition("../")[2].rstrip("/")
+    name = path.rpartition("/")[2].lower().removesuffix(".md")
     file = _pages("**/*.md").get(PROBLEMS[name].page if name in PROBLEMS else name)
-    return file.read_text(encoding="utf-8") if file else None
+    return file.read_text(encoding="utf-8") if file else _file_text(path)
+
+
+def _file_text(path: str) -> str | None:
+    """Return a file that the manual refers to, or the list of those in a directory, or else None."""
+    if path.startswith("dualmode/") and (in_package := Path(__file__).parents[1] / path).is_file():
+        return in_package.read_text(encoding="utf-8", errors="replace")
+    names = manual_files(_ROOT)
+    for name in (path, f"conf/{path}"):
+        if name in names:
+            return (_ROOT / name).read_text(encoding="utf-8")
+    inside = "".join(f"  {name}\n" for name in names if name.startswith(f"{path}/"))
+    return f"`dualmode help FILE` prints one of these files, which are in {_ROOT}:\n\n{inside}" if inside else None
+
+
+def show(text: str) -> None:
+    """Print `text`, through the user's pager if it would not fit on the terminal."""
+    if sys.stdout.isatty() and text.count("\n") >= shutil.get_terminal_size().lines:
+        import pydoc  # slow to import
+
+        pydoc.pager(text)
+    else:
+        print(text, end="")
 
 
 def contents_text() -> str:
     """Return the file name and the title of each page, other than the recovery pages."""
     files = _pages("*.md").values()
     width = max((len(file.name) for file in files), default=0)
-    lines = ["`dualmode help PAGE` prints one of these pages. It also takes the target of a link between them.", ""]
+    lines = ["`dualmode help PAGE` prints one of these pages. It also takes the target of a link in one.", ""]
     for file in files:
         title = file.read_text(encoding="utf-8").partition("# ")[2].partition("\n")[0]
         lines.append(f"  {file.name:<{width}}  {title}")
-    return "\n".join([*lines, "", "`dualmode help problems` lists the recovery pages."])
+    return "\n".join(
+        [*lines, "", "`dualmode help problems` lists the recovery pages, and `dualmode help conf` the example files."]
+    )
 
 
 def problems_text() -> str:

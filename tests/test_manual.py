@@ -1,13 +1,17 @@
 """An installation can print the manual, and its messages point to nothing that it lacks."""
 
 import ast
+import os
 import re
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
 import dualmode
 from dualmode.main import main
+from dualmode.manual_files import manual_files
 
 DOCS = Path(__file__).parents[1] / "docs"
 PACKAGE = Path(dualmode.__file__).parent
@@ -28,6 +32,29 @@ def test_every_listed_page_is_printed(capsys):
 def test_a_bare_name_is_a_page_unless_it_is_a_command(topic, start, capsys):
     main(["help", topic], {})
     assert capsys.readouterr().out.startswith(start)
+
+
+@pytest.mark.parametrize("topic", ["alerts.yml", "conf/alerts.yml", "../conf/alerts.yml"])
+def test_an_example_file_is_printed_unchanged(topic, capsys):
+    assert main(["help", topic], {}) == 0
+    assert capsys.readouterr().out == (DOCS.parent / "conf/alerts.yml").read_text()
+
+
+def test_secrets_in_a_linked_directory_are_no_part_of_the_manual(tmp_path):
+    for name in ("docs/page.md", "conf/member.yml", "conf/.env", "conf/server-key.pem"):
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_text("[examples](../conf/)")
+    assert manual_files(tmp_path) == ["conf/member.yml", "docs/page.md"]
+
+
+@pytest.mark.slow
+def test_a_terminal_gets_a_long_page_through_the_pager(tmp_path):
+    controller, terminal = os.openpty()
+    environ = os.environ | {"MANPAGER": "", "PAGER": f"cat >{tmp_path}/paged", "TERM": "xterm", "LINES": "24"}
+    with open(controller), open(terminal):
+        command = [sys.executable, "-m", "dualmode", "help", "tutorial"]
+        subprocess.run(command, stdin=terminal, stdout=terminal, env=environ, check=True, timeout=60)
+    assert (tmp_path / "paged").read_text() == (DOCS / "tutorial.md").read_text()
 
 
 def strings_matching(pattern):

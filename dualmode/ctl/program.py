@@ -1,4 +1,4 @@
-"""The entry points of `dualmode ctl`, `etcdctl` and `etcdutl`: running a command, and shell completion."""
+"""The entry point of `dualmode ctl`, `etcdctl` and `etcdutl`."""
 
 from __future__ import annotations
 
@@ -88,14 +88,3 @@ def _run(invocation: Invocation, program: str, load_data_dirs: LoadDataDirs) -> 
 
 def _print_error(text: str) -> None:
     print(text, file=sys.stderr)
-
-
-def complete(program: str, instruction: str) -> int:
-    """Print completion candidates for the shell, which requests them through an environment variable."""
-    from dualmode.ctl.command_line.completion import format_candidates
-
-    root = commands_of(program)
-    if program == "dualmode":
-        root = Command(program, help="", commands={"ctl": root})
-    print(format_candidates(root, instruction, os.environ), end="")
-    return Exit.OK

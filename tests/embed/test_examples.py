@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 import os
+import re
 import subprocess
 import sys
 import zipfile
@@ -44,6 +46,16 @@ def test_the_wheel_has_the_manual(installed: Path, tmp_path: Path) -> None:
     output = _run(["-m", "dualmode", "help", "disk-hung"], installed, tmp_path)
     assert output == (ROOT / "docs" / "recover" / "slow.md").read_text()
     assert _run(["-m", "dualmode", "help", "tutorial"], installed, tmp_path).startswith("# Tutorial")
+
+
+def test_the_wheel_prints_every_file_that_the_manual_links_to(installed: Path, tmp_path: Path) -> None:
+    pages = (ROOT / "docs").rglob("*.md")
+    links = {link: page.parent / link for page in pages for link in re.findall(r"\]\((\.\./[^)#]+)", page.read_text())}
+    script = "import json, sys, dualmode.manual as m; print(json.dumps([m.page_text(one) for one in sys.argv[1:]]))"
+    texts = json.loads(_run(["-c", script, *links], installed, tmp_path))
+    assert "../conf/alerts.yml" in links
+    for file, text in zip(links.values(), texts, strict=True):
+        assert str(installed) in text if file.is_dir() else text == file.read_text(), file
 
 
 def _run(arguments: list[str], installed: Path, directory: Path) -> str:

@@ -40,9 +40,9 @@ def test_help_takes_what_logs_and_links_call_a_page(topic, capsys):
 
 
 def test_an_unknown_topic_leads_to_the_list(capsys):
-    main(["help", "../README"], {})
+    assert main(["help", "../README"], {}) == 2
     overview = capsys.readouterr()
-    assert "backup prepare" in overview.out
+    assert not overview.out
     main(overview.err.split("`")[1].split()[1:], {})
     assert {*PROBLEMS, "everything-lost"} <= set(capsys.readouterr().out.split())
 
