@@ -27,6 +27,9 @@ The sizes are proportional to the memory limit, but the first three limits stop 
 *reserve* keeps one heavy client from blocking the others in a full pool: it counts only the first 2 MiB of each
 connection. Below 1 GiB, a member's range caches and the Raft log in its memory shrink too (`cache_scale`).
 
+A proxy keeps the events that its watchers have yet to read in *spare* memory, which is up to half of `standing`.
+Nothing waits for that pool, so those events delay no other client. Watches are paused or paced only beyond it.
+
 Work waits for memory in these places:
 
 - A request body waits for `requests` (`http/intake.py`). Its stream gets no credit, or its HTTP/1.1 socket is not read.
@@ -82,6 +85,8 @@ _AMPLE_BYTES: Final = 1024 * 1024 * 1024
 _IDLE_MEMBER_BYTES: Final = 128 * 1024 * 1024
 #: With larger pools, admitted writes would only wait for the disk until they time out.
 _MAX_POOL_BYTES: Final = 256 * 1024 * 1024
+#: The spare memory of an idle server, as a multiple of the limit of `responses`.
+_SPARE_FACTOR: Final = 2
 #: What one connection can take from a reserve. It holds a request or a value of the default size limit.
 _LIGHT_BYTES: Final = 2 * 1024 * 1024
 #: A response of this size normally fits into the kernel's socket buffer, and so is held only briefly.
@@ -487,6 +492,12 @@ class MemoryBudget:
             self.flushed_memtable_bytes = sized.flushed_memtable_bytes
             for name, pool in self.pools().items():
                 pool.take_sizes_of(sized.pools()[name])
+
+    @property
+    def spare_bytes(self) -> int:
+        """How much more unread output `standing` may take. Whatever `responses` holds beyond its limit is deducted."""
+        pool = self.responses
+        return _SPARE_FACTOR * pool.limit_bytes - self.standing.used_bytes - max(pool.used_bytes - pool.limit_bytes, 0)
 
     def pools(self) -> dict[str, BudgetPool]:
         """Return the pools by the names that the metrics use."""

@@ -126,9 +126,9 @@ class _Listener:
         self._stream.ends_with_member = True
 
     @property
-    def unsent_bytes(self) -> int:
-        """Always 0: this client never applies back-pressure."""
-        return 0
+    def capacity_bytes(self) -> int:
+        """Always positive: this client never applies back-pressure."""
+        return limits.WATCH_STREAM_UNSENT_BYTES
 
     def listen(self, create: etcdserverpb.WatchCreateRequest) -> None:
         """Create a watch."""

@@ -9,7 +9,7 @@ Terms:
     group            the upstream watch that new client watches with the same range, filters and flags join
     paused           said of a client watch that has no upstream watch until its client reads again
     gathered         said of a response that is held in memory as a whole
-    spooled          said of any other response; it is in a temporary file, or passes through a window in memory
+    spooled          said of any other response; it is in a temporary file, or else in a window in memory
 
 Who owns what, in the order in which to read the files:
 
@@ -23,7 +23,7 @@ Who owns what, in the order in which to read the files:
           SpooledDelivery       spooled_delivery.py   delivers a spooled response (spooled_response.py, spool.py)
         ResumableCall           resumable_call.py     reopens the call at another member
           ResponseReader        response_reader.py    reads one call within the memory budget (metered_input.py)
-      ClientOutput              client_output.py      keeps one client's output in order
+      ClientOutput              client_output.py      keeps one client's backlog, and decides when it is paused
 
 `keep_alive_service.py` and `observe_service.py` build on `ResumableCall` too. `identities.py` and `token_users.py`
 decide which callers are one user.

@@ -1,8 +1,8 @@
-"""The output of one client's watch stream, in which spooled responses take their turn.
+"""The output of one client's watch stream, and the rule by which its watches are paused.
 
-Nothing may interrupt a message or the fragments of a response. So while a task sends a spooled response, later output
-waits behind it. That output counts as unsent, so the client's watches are paused if there is too much of it. They are
-paused sooner if memory is short, because no connection can refuse or drop output that it has not been given yet.
+Output waits in a *backlog* while the connection has enough to send, and behind a spooled response, which nothing may
+interrupt. A task sends the backlog. The client's watches are paused once it exceeds the budget's remaining spare
+memory, so one client takes at most half of that. Events that several backlogs hold are charged once.
 
 The task sends a part only when the previous one has left, and parts shrink as the pool `responses` fills. Hundreds of
 slow clients therefore leave the pool's reserve to others.
@@ -12,9 +12,8 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass, field
 from functools import cached_property, partial
-from typing import Final
+from typing import Final, NamedTuple
 
 import trio
 
@@ -34,24 +33,24 @@ _LEAST_PART_BYTES: Final = 8 * 1024
 _MOST_PART_BYTES: Final = 256 * 1024
 #: A client with this many spooled responses to read counts as not reading, so it keeps no more of them on disk.
 _QUEUED_RESPONSES: Final = 16
-#: The memory that one entry of `_Turn.held` takes, even if other clients hold the same bytes.
+#: The memory that a `_Held` takes, even if other clients hold the same bytes.
 _ENTRY_BYTES: Final = 352
 #: How often to check whether a client has read some of a part. Its connection reports only the end of the part.
 _READ_CHECK_SECONDS: Final = 1.0
 
 
-@dataclass(slots=True)
-class _Turn:
-    """The client's positions in one response, and the output behind them with the functions that send it."""
+class _Held(NamedTuple):
+    """Output in a backlog, the share that pays for it, and the function that sends it."""
 
-    positions: list[Position]
-    held: list[tuple[bytes, Callable[[], object]]] = field(default_factory=list)
+    data: bytes
+    share: Share
+    send: Callable[[], object]
 
 
 class ClientOutput:
     """The `watch_state.WatchClient` of a client's stream. `close` must be called in the end.
 
-    `on_drained` is called when `unsent_bytes` may have fallen.
+    `on_drained` is called when `capacity_bytes` may have risen.
     """
 
     def __init__(
@@ -66,56 +65,53 @@ class ClientOutput:
         self._start_task = start_task
         self._on_drained = on_drained
         #: The task runs while this is not empty.
-        self._turns: deque[_Turn] = deque()
-        self._held_bytes = 0
+        self._backlog: deque[_Held | list[Position]] = deque()
+        self._held_bytes = self._spooled_responses = 0
         self._scope: trio.CancelScope | None = None
         self._changed = Signal()
         stream.on_drained(self._note_drained)
 
     @cached_property
-    def _share(self) -> Share:
-        return Account(self._budget, "upstream:output").responses
+    def _account(self) -> Account:
+        return Account(self._budget, "upstream:output")
 
     @property
-    def unsent_bytes(self) -> int:
-        if not self._turns:
-            return self._stream.unsent_bytes
-        if self._holds_scarce_memory:
-            return self._held_bytes + limits.WATCH_STREAM_UNSENT_BYTES
-        return self._held_bytes + len(self._turns) * (limits.WATCH_STREAM_UNSENT_BYTES // _QUEUED_RESPONSES + 1)
-
-    @property
-    def _holds_scarce_memory(self) -> bool:
+    def capacity_bytes(self) -> int:
+        batch_bytes = least_bytes = limits.WATCH_STREAM_UNSENT_BYTES
+        if self._spooled_responses >= _QUEUED_RESPONSES:
+            return -1
+        if not (behind_bytes := self._held_bytes if self._backlog else self._stream.unsent_bytes):
+            return batch_bytes
         pool = self._budget.responses
-        if pool.used_bytes < pool.limit_bytes * 3 // 2:  # The parts alone can fill the pool up to its limit.
-            return False
-        return self._held_bytes + _ENTRY_BYTES * sum(len(turn.held) for turn in self._turns) > pool.allowance_bytes
+        if self._backlog and pool.used_bytes >= pool.limit_bytes * 3 // 2:  # The parts alone can fill it to its limit.
+            least_bytes = pool.allowance_bytes  # No connection can drop output that it has not been given yet.
+        return min(max(self._budget.spare_bytes, least_bytes) - behind_bytes, batch_bytes)
+
+    def _must_hold(self) -> bool:
+        return bool(self._backlog) or self._stream.unsent_bytes > limits.WATCH_STREAM_UNSENT_BYTES
 
     def send_now(self, message: bytes) -> None:
-        if self._turns:
+        if self._must_hold():
             self._hold(message, partial(self._stream.send_now, message))
         else:
             self._stream.send_now(message)
 
     def send_frames(self, data: bytes, count: int) -> None:
-        if self._turns:
+        if self._must_hold():
             self._hold(data, partial(self._stream.send_frames, data, count))
         else:
             self._stream.send_frames(data, count)
 
     def send_shared(self, message: SharedMessage, middle: bytes) -> bool:
-        if not self._turns:
+        if not self._must_hold():
             return self._stream.send_shared(message, middle)
-        self._hold(message.tail, partial(self._stream.send_shared, message, middle))
-        return False
+        # The original would keep the JSON forms of other clients, which nothing pays for.
+        self._hold(message.tail, partial(self._stream.send_shared, SharedMessage(message.head, message.tail), middle))
+        return True
 
     def send_spooled(self, response: SpooledResponse, floors: dict[int, int]) -> None:
-        if not self._stream.is_open:
-            return
-        if not self._turns:
-            self._scope = trio.CancelScope()
-            self._start_task(partial(self._run, self._scope))
-        self._turns.append(_Turn([Position(response, watch_id, floor) for watch_id, floor in floors.items()]))
+        self._spooled_responses += 1
+        self._push([Position(response, watch_id, floor) for watch_id, floor in floors.items()])
 
     def end(self, error: RpcError | None = None) -> None:
         self._stream.end(error)
@@ -125,37 +121,47 @@ class ClientOutput:
         """Discard the output that has not been sent, because the stream is ending."""
         if self._scope is not None:
             self._scope.cancel()
-        while self._turns:
+        while self._backlog:
             self._pop()
 
     def _hold(self, data: bytes, send: Callable[[], object]) -> None:
-        self._turns[-1].held.append((data, send))
-        self._held_bytes += len(data)
-        self._share.pin(data)
-        self._share.change(_ENTRY_BYTES)
+        share = self._account.standing if len(data) <= self._budget.spare_bytes else self._account.responses
+        self._held_bytes += len(data) + _ENTRY_BYTES
+        share.pin(data)
+        share.change(_ENTRY_BYTES)
+        self._push(_Held(data, share, send))
 
-    def _pop(self) -> _Turn:
-        turn = self._turns.popleft()
-        for position in turn.positions:
-            position.close()
-        for data, _ in turn.held:
-            self._held_bytes -= len(data)
-            self._share.unpin(data)
-        self._share.change(-_ENTRY_BYTES * len(turn.held))
-        return turn
+    def _push(self, entry: _Held | list[Position]) -> None:
+        self._backlog.append(entry)
+        if not self._stream.is_open:
+            self.close()
+        elif self._scope is None:
+            self._scope = trio.CancelScope()
+            self._start_task(partial(self._run, self._scope))
+
+    def _pop(self) -> None:
+        entry = self._backlog.popleft()
+        if isinstance(entry, _Held):
+            self._held_bytes -= len(entry.data) + _ENTRY_BYTES
+            entry.share.unpin(entry.data)
+            entry.share.change(-_ENTRY_BYTES)
+        else:
+            self._spooled_responses -= 1
+            for position in entry:
+                position.close()
 
     def _note_drained(self) -> None:
-        if self._turns:
-            self._changed.set()
-        else:
+        if self._scope is None:
             self._on_drained()
+        else:
+            self._changed.set()
 
     async def _run(self, scope: trio.CancelScope) -> None:
         with scope:
             problem = "of an internal error in the proxy"
             with contained():
                 try:
-                    await self._send_turns()
+                    await self._send_backlog()
                 except trio.TooSlowError:
                     problem = f"the client has read nothing of a large response for {READER_TIMEOUT_SECONDS:.0f} s"
                 except OSError as error:
@@ -164,44 +170,58 @@ class ClientOutput:
                     return
             self.end(RpcError(Code.UNAVAILABLE, f"dualmode: the stream was ended because {problem}"))
 
-    async def _send_turns(self) -> None:
-        while self._turns:
-            for position in self._turns[0].positions:
-                await self._until_written()
-                while await position.has_more():
-                    await self._send_part(position)
-            await trio.lowlevel.checkpoint_if_cancelled()  # `close` may have run since the task was woken.
-            for _, send in self._pop().held:
-                send()
+    async def _send_backlog(self) -> None:
+        while self._backlog:
+            await self._until_written()
+            await trio.lowlevel.checkpoint_if_cancelled()
+            room_bytes = self._part_bytes()
+            for _ in range(len(self._backlog)):  # Paused watches resume after these, even if others keep adding more.
+                if not isinstance(entry := self._backlog[0], _Held):
+                    await self._send_positions(entry)
+                elif (room_bytes := room_bytes - len(entry.data) - _ENTRY_BYTES) > 0:
+                    entry.send()
+                else:
+                    await self._write(len(entry.data), entry.send)
+                    room_bytes = self._part_bytes()
+                await trio.lowlevel.checkpoint_if_cancelled()  # `close` may have run since the task was woken.
+                self._pop()
             self._on_drained()
+        self._scope = None
 
-    async def _send_part(self, position: Position) -> None:
-        pool = self._budget.responses
-        free_bytes = pool.limit_bytes - pool.used_bytes
-        wanted_bytes = size_bytes = min(max(free_bytes // _FREE_DIVISOR, _LEAST_PART_BYTES), _MOST_PART_BYTES)
-        if self._stream.metadata.is_gateway:
-            size_bytes = position.json_part_bytes(min(wanted_bytes, STEP_BYTES))
-        if size_bytes <= wanted_bytes:
-            await self._write(position, size_bytes)
-            return
-        claim = self._share.claim(size_bytes, self._changed.set)
+    async def _send_positions(self, positions: list[Position]) -> None:
+        for position in positions:
+            while await position.has_more():
+                size_bytes = self._part_bytes()
+                if self._stream.metadata.is_gateway:
+                    size_bytes = position.json_part_bytes(min(size_bytes, STEP_BYTES))
+                await self._write(size_bytes, partial(self._send_part, position, size_bytes))
+
+    def _send_part(self, position: Position, size_bytes: int) -> None:
+        self._stream.send_part(*position.take(size_bytes))
+
+    def _part_bytes(self) -> int:
+        free_bytes = self._budget.responses.limit_bytes - self._budget.responses.used_bytes
+        return min(max(free_bytes // _FREE_DIVISOR, _LEAST_PART_BYTES), _MOST_PART_BYTES)
+
+    async def _write(self, size_bytes: int, send: Callable[[], object]) -> None:
+        """Call `send`, and wait until its output has left. A large JSON form is a copy, which waits for memory."""
+        share = self._account.responses
+        is_large_copy = self._stream.metadata.is_gateway and size_bytes > self._part_bytes()
+        claim = share.claim(size_bytes, self._changed.set) if is_large_copy else share.take(0)
         try:
-            if claim.is_waiting:  # The memory may be held by windows that wait for this client.
-                self._share.request_overdraft()
+            if claim.is_waiting:  # The memory may be held by output that waits for this client.
+                share.request_overdraft()
             while claim.is_waiting:
                 await self._changed.wait()
-            await self._write(position, size_bytes)
+            await trio.lowlevel.checkpoint_if_cancelled()
+            send()
+            await self._until_written()
         finally:
             claim.release()
-            self._share.end_overdraft()
-
-    async def _write(self, position: Position, size_bytes: int) -> None:
-        await trio.lowlevel.checkpoint_if_cancelled()  # `close` may have run since the task was woken.
-        self._stream.send_part(*position.take(size_bytes))
-        await self._until_written()
+            share.end_overdraft()
 
     async def _until_written(self) -> None:
-        """Wait until the stream's output has left. Raises TooSlowError if the client reads nothing for too long."""
+        """Wait until the stream's output has left. Raises TooSlowError if a large response stays unread too long."""
         stream = self._stream
         await trio.lowlevel.checkpoint()
         read_at = trio.current_time()
@@ -210,7 +230,8 @@ class ClientOutput:
             with trio.move_on_after(_READ_CHECK_SECONDS):
                 while stream.queued_bytes:
                     await self._changed.wait()
-            if (stream.queued_bytes, stream.unsent_bytes) != before:
+            may_delay_others = self._spooled_responses or self._account.responses.has_overdraft
+            if (stream.queued_bytes, stream.unsent_bytes) != before or not may_delay_others:
                 read_at = trio.current_time()
             elif trio.current_time() - read_at >= READER_TIMEOUT_SECONDS:
                 raise trio.TooSlowError

@@ -10,16 +10,13 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from dualmode import limits
 from dualmode.api import etcdserverpb
 from dualmode.errors import Code, RpcError
 from dualmode.proxy.sharing.parsed_response import CANCELED, NO_WATCH, ParsedResponse, id_field
 from dualmode.proxy.sharing.subscriptions import Subscriptions
 from dualmode.proxy.sharing.watch_state import ClientWatch, DownstreamWatches, UpstreamWatch, WatchBatch
 from dualmode.rpc.grpc.framing import frame
-from dualmode.runtime.memory_budget import (
-    SHARED_BYTES,
-)
+from dualmode.runtime.memory_budget import SHARED_BYTES
 
 #: The maximum size of a `watch_id` field plus the gRPC frame header.
 _ID_FIELD_BYTES: Final = 16
@@ -44,7 +41,7 @@ class UpstreamDelivery:
         size_bytes = (len(shared.head) + _ID_FIELD_BYTES + len(shared.tail)) * len(watches)
         if stream.outgoing or response.fragments or any(watch.floor >= oldest for watch in watches):
             return False
-        stream.capacity = limits.WATCH_STREAM_UNSENT_BYTES - stream.client.unsent_bytes
+        stream.capacity = stream.client.capacity_bytes
         if size_bytes > stream.capacity or len(shared.tail) > SHARED_BYTES:
             return False
         stream.outgoing.append(shared.frames_for(batch.ids))
@@ -60,7 +57,7 @@ class UpstreamDelivery:
         stream = watch.stream
         if not stream.outgoing or stream.capacity < 0:
             stream.send_outgoing()  # queued output counts as unsent only once it is written
-            stream.capacity = limits.WATCH_STREAM_UNSENT_BYTES - stream.client.unsent_bytes
+            stream.capacity = stream.client.capacity_bytes
         parts = (*response.fragments, response)
         if (
             watch.floor < response.oldest
@@ -249,7 +246,7 @@ class ResponseDispatcher:
             upstream.position = max(upstream.position, response.revision)
             for watch in upstream.members:  # a progress notification
                 client = watch.stream.client
-                if watch.floor <= response.revision and client.unsent_bytes <= limits.WATCH_STREAM_UNSENT_BYTES:
+                if watch.floor <= response.revision and client.capacity_bytes >= 0:
                     client.send_now(response.addressed(watch.watch_id))
                     watch.reported = max(watch.reported, response.revision)
             return

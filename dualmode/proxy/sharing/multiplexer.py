@@ -22,7 +22,7 @@ A fragmented response is delivered only once it is complete, with nothing betwee
 reassembles one response per stream, and silently discards events if any other response interrupts it. A response
 that does not fit into memory is shared through a spool (`spooled_delivery.py`).
 
-A client that is not reading is *paused*: its watches leave their groups, and are recreated after the last delivered
+A client that is far behind is *paused*: its watches leave their groups, and are recreated after the last delivered
 revision when it reads again. No client delays another, and no event is lost, duplicated or reordered.
 
 When the member is lost, `resend` recreates each upstream watch at another member, from the first revision that any of
@@ -139,8 +139,8 @@ class WatchMultiplexer:
 
     @property
     def is_paced(self) -> bool:
-        """Whether the stream advances only as fast as clients read, because a large response has no file space."""
-        return self.spooling is not None and not self.spooling.response.spool.has_file_space
+        """Whether the stream advances only as fast as clients read, because a large response has no room."""
+        return self.spooling is not None and self.spooling.response.spool.is_paced
 
     def is_within_response(self, stream: DownstreamWatches | None) -> bool:
         """Return whether a move of `stream`, or of all clients, would break off a response that is being spooled."""
@@ -220,7 +220,7 @@ class WatchMultiplexer:
 
     def drained(self, stream: DownstreamWatches) -> None:
         """Recreate the paused watches of a client that is reading again."""
-        if stream.client.unsent_bytes > limits.WATCH_STREAM_UNSENT_BYTES:
+        if stream.client.capacity_bytes < 0:
             return
         paused, stream.paused = stream.paused, {}
         for watch in paused:

@@ -8,7 +8,7 @@ spooling must always be able to continue. All gathered responses use one share, 
 Spooling claims only events that have begun to arrive, which the member can always finish, and holds no claim for a
 response while it waits for another.
 
-A wait for memory blocks the whole stream. Events that are bound for a file need their memory only briefly, so they may
+A wait for memory blocks the whole stream. Events for which a spool has room need their claim only briefly, so they may
 use the pool's overdraft instead of waiting for slow clients.
 """
 
@@ -96,7 +96,7 @@ class ResponseReader(MeteredInput):
             head, left_bytes = etcdserverpb.WatchResponse.FromString(start), size_bytes - len(start)
             if not left_bytes:
                 return start
-            delivery = self._watches.begin_spooled(head, Spool(self._resources.space, self._own.responses))
+            delivery = self._watches.begin_spooled(head, Spool(self._resources.space, self._own))
             if delivery is not None:
                 try:
                     left_bytes = await self._spool_response(delivery, head, left_bytes)
@@ -148,8 +148,8 @@ class ResponseReader(MeteredInput):
         return left_bytes
 
     async def _make_room(self, delivery: SpooledDelivery) -> None:
-        """Wait until the clients have read the window, if there is one and more events follow."""
-        if delivery.response.spool.window and not delivery.response.is_complete:
+        """Wait until the clients have read the window, if it is full and more events follow."""
+        if delivery.response.spool.is_window_full and not delivery.response.is_complete:
             delivery.begin_early(self._resources.refusals)
             await delivery.response.free_window()
 

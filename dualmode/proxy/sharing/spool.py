@@ -1,7 +1,7 @@
 """The storage of a large watch response: a temporary file, and after it a window in memory.
 
 A spool is a sequence of bytes that grows at its end. The bytes go to an unlinked file that only this process can open.
-From the first append that the file cannot take, the spool keeps only the latest append, which is its *window*.
+From the first append that the file cannot take, they go to a *window*, which grows while there is spare memory.
 
 Files are written in a thread, because the kernel throttles writes to a slow disk. They are read on the event loop,
 normally from the page cache.
@@ -19,7 +19,7 @@ import trio
 
 from dualmode.runtime import cgroups, log
 from dualmode.runtime.log_limiter import LogLimiter
-from dualmode.runtime.memory_budget import Share
+from dualmode.runtime.memory_budget import Account
 
 #: How long a response waits for the disk before it continues without its file.
 WRITE_TIMEOUT_SECONDS: Final = 10.0
@@ -89,30 +89,43 @@ class _File:
 
 
 class Spool:
-    """The bytes of one response. `share` pays for the window. `close` must be called in the end."""
+    """The bytes of one response. `account` pays for the window. `close` must be called in the end."""
 
-    def __init__(self, space: SpoolSpace, share: Share) -> None:
+    def __init__(self, space: SpoolSpace, account: Account) -> None:
         self._space = space
         self._file: _File | None = _File(space.directories)
         #: The part of the space that the file has taken.
         self._taken_bytes = 0
-        self._window_claim = share.take(0)
-        self.window = b""
+        self._budget = account.budget
+        #: The charges for the part of the window that is in spare memory, and for the append that has filled it.
+        self._spare, self._excess = account.standing.take(0), account.responses.take(0)
+        self.window = bytearray()
         self.size_bytes = 0
-        #: False once the file has failed to take an append.
-        self.has_file_space = True
+        #: Whether the file has taken every append, and whether the spare memory has failed to take one too.
+        self.has_file_space, self.is_paced = True, False
+
+    @property
+    def is_window_full(self) -> bool:
+        """Whether the window must be dropped before the next append."""
+        return self._excess.size_bytes > 0
 
     async def reserve(self, size_bytes: int) -> bool:
-        """Make room in the file for the next append, and return whether that succeeded."""
-        return await self._write(lambda: bytes(size_bytes), size_bytes)
+        """Make room for the next append in the file or in spare memory, and return whether that succeeded."""
+        return await self._write(lambda: bytes(size_bytes), size_bytes) or self._widen(size_bytes)
 
     async def append(self, data: bytes) -> None:
-        """Add `data` to the file, or else make it the window. There must be no window yet."""
-        assert not self.window, "the previous window has been dropped"
+        """Add `data` to the file, or else to the window, which must not be full."""
         if not await self._write(lambda: data, len(data)):
-            self.window = data
-            self._window_claim.resize(len(data))
+            self._excess.resize(0 if self._widen(len(data)) else len(data))
+            self.window += data
         self.size_bytes += len(data)
+
+    def _widen(self, size_bytes: int) -> bool:
+        if len(self.window) + size_bytes > self._spare.size_bytes + max(self._budget.spare_bytes, 0):
+            self.is_paced = True
+            return False
+        self._spare.resize(len(self.window) + size_bytes)
+        return True
 
     async def _write(self, content: Callable[[], bytes], size_bytes: int) -> bool:
         if self._file is None or not self.has_file_space:
@@ -136,7 +149,7 @@ class Spool:
         """Return 1 to `most_bytes` bytes from `offset`, which must not be in a dropped window. Raises OSError."""
         in_window = offset - (self.size_bytes - len(self.window))
         if in_window >= 0:
-            return self.window[in_window : in_window + most_bytes]
+            return bytes(self.window[in_window : in_window + most_bytes])
         assert self._file is not None, "the spool is open"
         if data := os.pread(self._file.descriptor, min(most_bytes, -in_window), offset):
             return data
@@ -144,8 +157,9 @@ class Spool:
 
     def drop_window(self) -> None:
         """Free the window. No reader may need any of the bytes so far."""
-        self.window = b""
-        self._window_claim.resize(0)
+        self.window.clear()
+        self._spare.resize(0)
+        self._excess.resize(0)
 
     def close(self) -> None:
         """Free the file and the window."""

@@ -3,8 +3,8 @@
 Normally they begin once the response is complete. Until then nothing has changed for them, so the response can be
 discarded, and is requested again if its member is lost.
 
-A response that has outgrown its file can advance only as its clients read it, so they begin *early*. If it then cannot
-be completed, their streams end with UNAVAILABLE. They discard the incomplete response and resume before it.
+A response that outgrows its file and the spare memory advances only as its clients read it, so they begin *early*. If
+it then cannot be completed, their streams end with UNAVAILABLE. They discard the response and resume before it.
 """
 
 from __future__ import annotations
@@ -14,7 +14,6 @@ from collections import deque
 from dataclasses import dataclass, field
 from typing import Final
 
-from dualmode import limits
 from dualmode.api import etcdserverpb
 from dualmode.errors import Code, RpcError
 from dualmode.proxy.sharing.dispatcher import ResponseDispatcher
@@ -99,7 +98,7 @@ class SpooledDelivery:
             subscriptions.upstream.ungroup(upstream)
         for batch in upstream.batches():
             stream, floors = batch.stream, dict[int, int]()
-            is_reading = stream.client.unsent_bytes <= limits.WATCH_STREAM_UNSENT_BYTES
+            is_reading = stream.client.capacity_bytes >= 0
             for watch in batch.watches:
                 if response.is_complete and watch.floor >= response.newest:
                     continue

@@ -133,7 +133,7 @@ class SharedWatchService:
                 await self._handle(attachment, client, message)
                 await attachment.shared.wait_for_capacity()
                 # Stop reading the requests of a client that is not reading the responses.
-                while stream.is_open and output.unsent_bytes > limits.WATCH_STREAM_UNSENT_BYTES:
+                while stream.is_open and output.capacity_bytes < 0:
                     await changed.wait()
             while stream.is_open:
                 await changed.wait()

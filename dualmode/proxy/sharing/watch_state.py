@@ -31,7 +31,8 @@ class WatchClient(Protocol):
     def end(self, error: RpcError | None = None) -> None: ...
 
     @property
-    def unsent_bytes(self) -> int: ...
+    def capacity_bytes(self) -> int:
+        """How much may be sent before asking again. It is negative if the client's watches must be paused."""
 
 
 class ClientWatch:

@@ -217,7 +217,7 @@ def test_a_slow_client_resumes_before_the_first_fragment_that_it_missed() -> Non
     sim.shared.create(stream, create(fragment=True))
     sim.deliver()
     (watch_id,) = sim.member.watches
-    client.unsent_bytes = limits.WATCH_STREAM_UNSENT_BYTES + 1
+    client.capacity_bytes = -1
     send_events(sim, watch_id, 11, fragment=True)
     send_events(sim, watch_id, 13)
     sim.settle()
@@ -230,7 +230,7 @@ def test_a_watch_that_is_paused_as_it_joins_a_group_loses_no_events() -> None:
     (_, first), (client, second) = sim.client(), sim.client()
     sim.shared.create(first, create())
     sim.deliver()
-    client.unsent_bytes = limits.WATCH_STREAM_UNSENT_BYTES + 1
+    client.capacity_bytes = -1
     sim.shared.create(second, create())
     confirmations, sim.member.control = sim.member.control, deque()
     group, _ = sim.member.watches
@@ -352,7 +352,7 @@ def test_a_slow_client_blocks_no_others_and_loses_no_events() -> None:
     for stream in (first, second):
         sim.shared.create(stream, create())
     sim.deliver()
-    slow_client.unsent_bytes = limits.WATCH_STREAM_UNSENT_BYTES + 1
+    slow_client.capacity_bytes = -1
     for _ in range(5):
         sim.member.put(b"a")
     sim.deliver()
@@ -571,7 +571,7 @@ def test_progress_is_reported_after_all_earlier_events() -> None:
     sim.deliver()
     assert [(response.watch_id, response.header.revision) for response in first_client.received[-1:]] == [(-1, 11)]
     assert second_client.received[-1].watch_id == 0
-    first_client.unsent_bytes = limits.WATCH_STREAM_UNSENT_BYTES + 1
+    first_client.capacity_bytes = -1
     sim.member.put(b"a")
     sim.shared.request_progress(first)
     sim.deliver()
@@ -645,7 +645,7 @@ def test_a_late_progress_response_does_not_precede_the_events_of_a_recreated_wat
     for _ in range(dropped):
         sim.shared.request_progress(other)
     sim.member.events.clear()
-    client.unsent_bytes = limits.WATCH_STREAM_UNSENT_BYTES + 1
+    client.capacity_bytes = -1
     sim.member.put(b"a")
     sim.deliver()
     sim.shared.request_progress(other)
@@ -653,7 +653,7 @@ def test_a_late_progress_response_does_not_precede_the_events_of_a_recreated_wat
         sim.shared.retry_progress()
     sim.put_elsewhere(later_revisions)
     sim.shared.request_progress(stream)
-    client.unsent_bytes = 0
+    client.capacity_bytes = limits.WATCH_STREAM_UNSENT_BYTES
     sim.shared.drained(stream)
     sim.deliver()
     assert [(response.watch_id, len(response.events)) for response in client.received[1:]] == [(0, 1), (-1, 0)]
@@ -816,9 +816,9 @@ def test_every_client_receives_the_same_events_as_without_sharing(steps: list[tu
         elif step in ("control", "events"):
             sim.deliver(getattr(sim.member, step))
         elif step == "stall":
-            sim.clients[arguments[0]][0].unsent_bytes = limits.WATCH_STREAM_UNSENT_BYTES + 1
+            sim.clients[arguments[0]][0].capacity_bytes = -1
         elif step == "read":
-            sim.clients[arguments[0]][0].unsent_bytes = 0
+            sim.clients[arguments[0]][0].capacity_bytes = limits.WATCH_STREAM_UNSENT_BYTES
             sim.shared.drained(sim.clients[arguments[0]][1])
         else:
             sim.shared.request_progress(sim.clients[arguments[0]][1])

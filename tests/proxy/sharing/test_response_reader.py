@@ -19,10 +19,11 @@ from dualmode.proxy.sharing.metered_input import READ_AHEAD_BYTES
 from dualmode.proxy.sharing.spool import SpoolSpace
 from dualmode.rpc.grpc.framing import frame
 from dualmode.rpc.large_response import READER_TIMEOUT_SECONDS
+from dualmode.runtime import memory_budget
 from dualmode.runtime.memory_budget import Account, MemoryBudget
 from tests.proxy.sharing.fake_proxy import RANGE, WATCH, sharing_proxy
 
-#: At this limit, responses of 64 KiB are gathered, and an event may take 128 KiB.
+#: At this limit, responses of 64 KiB are gathered, an event may take 128 KiB, and 256 KiB are spare.
 LIMIT_BYTES = 2 << 20
 CREATED_AT = 5
 AMPLE_BYTES = 1 << 30
@@ -38,6 +39,17 @@ def _without_threads(monkeypatch):
         return function(*arguments)
 
     monkeypatch.setattr(trio.to_thread, "run_sync", run_sync)
+
+
+@pytest.fixture(autouse=True)
+def _spare_factor(request, monkeypatch):
+    if hasattr(request, "param"):
+        monkeypatch.setattr(memory_budget, "_SPARE_FACTOR", request.param)
+
+
+_FACTORS = [pytest.param(factor, marks=pytest.mark.plain) for factor in (0, 1)]
+without_spare_memory = pytest.mark.parametrize("_spare_factor", _FACTORS[:1], indirect=True)
+with_any_spare_memory = pytest.mark.parametrize("_spare_factor", [*_FACTORS, 2], indirect=True)
 
 
 @asynccontextmanager
@@ -106,7 +118,8 @@ def received(output):
 
 
 @with_any_file
-@pytest.mark.parametrize("seed", range(18))
+@pytest.mark.parametrize("seed", range(9))
+@with_any_spare_memory
 async def test_a_large_response_arrives_unchanged_but_for_the_events_that_the_client_has(
     seed, file_bytes, autojump_clock
 ):
@@ -171,6 +184,7 @@ async def test_a_large_event_does_not_wait_for_the_memory_that_slow_clients_hold
 
 
 @with_any_file
+@with_any_spare_memory
 async def test_a_large_response_is_read_once_and_each_client_gets_the_events_after_its_creation(file_bytes):
     revisions = [6] * 20 + [7] * 20 + [8]
     async with limited_proxy(file_bytes=file_bytes) as proxy:
@@ -196,6 +210,75 @@ async def test_a_slow_client_delays_no_other_and_gets_its_responses_in_order():
         assert (received(slow), proxy.space.used_bytes) == (expected, 0)
 
 
+@pytest.mark.parametrize("is_json", [False, True], ids=["gRPC", "JSON"])
+@pytest.mark.parametrize("value_bytes", [10_000, 100_000])
+async def test_clients_that_are_far_behind_keep_their_watch_while_memory_is_spare(value_bytes, is_json, autojump_clock):
+    """Creating it again would need a valid token and uncompacted history."""
+    revisions = list(range(6, 6 + 1_000_000 // value_bytes))
+    async with limited_proxy() as proxy:
+        proxy.budget.resize(32 << 20, 0)
+        sinks = []
+        for _ in range(4):
+            if is_json:
+                sinks.append(proxy.open_json(b"/v3/watch", b'{"create_request": {"key": "aw=="}}'))
+            else:
+                sinks.append(proxy.open(WATCH, pb.WatchRequest(create_request={"key": b"k"}))[0])
+            await wait_all_tasks_blocked()
+            await confirm(proxy.member)
+        requests, output = proxy.member.body, proxy.link.response(7)
+        proxy.link.unsent, proxy.link.blocked, output.body = 300_000, {1, 3, 5, 7}, b""
+        await feed(proxy.member, framed(*(response(events([one], value_bytes)) for one in revisions)), 100_000)
+        await trio.sleep(2 * READER_TIMEOUT_SECONDS)
+        assert (proxy.budget.responses.used_bytes, output.body) == (0, b"")
+        assert 1_000_000 < held_bytes(proxy) < 1_300_000
+        proxy.link.unsent = 0
+        for sink in sinks:
+            await read_again(proxy, sink)
+        if is_json:
+            lines = [json.loads(line)["result"] for line in output.body.splitlines()]
+            assert [int(line["events"][0]["kv"]["mod_revision"]) for line in lines] == revisions
+        else:
+            assert [one.events[0].kv.mod_revision for one in received(output)] == revisions
+        assert proxy.member.body.replace(framed(pb.WatchRequest(progress_request={})), b"") == requests
+
+
+async def test_a_stalled_client_leaves_half_of_the_spare_memory_and_resumes_after_its_backlog():
+    async with limited_proxy() as proxy:
+        proxy.budget.resize(16 << 20, 0)
+        sink, output = await watch(proxy)
+        proxy.link.unsent, proxy.link.blocked = 300_000, {1}
+        await feed(proxy.member, framed(*(response(events([one], 50_000)) for one in range(6, 46))), 50_000)
+        assert proxy.budget.spare_bytes == pytest.approx(1 << 20, abs=100_000)
+        proxy.link.unsent = 0
+        await read_again(proxy, sink)
+        resumed_after = (await confirm(proxy.member, revision=50)).start_revision
+        assert [one.events[0].kv.mod_revision for one in received(output)] == list(range(6, resumed_after + 1))
+
+
+async def test_without_a_file_a_stalled_client_delays_no_other_while_memory_is_spare():
+    batches = [events([6] * 40), events([7])]
+    expected = [response(batch, watch_id=0) for batch in batches]
+    async with limited_proxy() as proxy:
+        (sink, stalled), (_, other) = await watch(proxy), await watch(proxy)
+        proxy.link.blocked.add(1)
+        await feed(proxy.member, framed(*map(response, batches)))
+        assert (received(other), received(stalled)) == (expected, [])
+        await read_again(proxy, sink)
+        assert received(stalled) == expected
+
+
+async def test_without_a_file_a_response_takes_no_more_than_the_spare_memory():
+    data = framed(response(events([6] * 200)))
+    async with limited_proxy() as proxy:
+        sink, output = await watch(proxy)
+        proxy.link.blocked.add(1)
+        await feed(proxy.member, data[:400_000])
+        assert 200_000 < proxy.member.granted_bytes < 320_000
+        await read_again(proxy, sink)
+        await feed(proxy.member, data[400_000:])
+        assert received(output) == [response(events([6] * 200), watch_id=0)]
+
+
 async def test_a_client_with_too_many_unread_responses_is_paused_and_resumes_after_them():
     async with limited_proxy(file_bytes=AMPLE_BYTES) as proxy:
         sink, output = await watch(proxy)
@@ -207,6 +290,7 @@ async def test_a_client_with_too_many_unread_responses_is_paused_and_resumes_aft
 
 
 @pytest.mark.parametrize(("count", "value_bytes"), [(500, 0), (24, 10_000)])
+@without_spare_memory
 async def test_slow_clients_are_paused_when_the_output_behind_a_large_response_fills_the_memory(count, value_bytes):
     """Small events take far more memory than their bytes. Neither case reaches the limit for one stream."""
     async with limited_proxy(file_bytes=AMPLE_BYTES) as proxy:
@@ -245,6 +329,7 @@ async def test_the_padding_of_another_proxy_is_accepted(file_bytes):
 
 
 @with_any_file
+@with_any_spare_memory
 async def test_a_json_client_gets_a_large_event_in_one_chunk_even_if_memory_is_short(file_bytes):
     async with limited_proxy(file_bytes=file_bytes) as proxy:
         sink = proxy.open_json(b"/v3/watch", b'{"create_request": {"key": "aw=="}}')
@@ -273,6 +358,7 @@ async def test_a_discarded_response_takes_one_round_trip_and_no_memory():
 
 
 @with_any_file
+@without_spare_memory
 async def test_equal_watches_of_one_client_receive_a_large_response_in_turn(file_bytes):
     async with limited_proxy(file_bytes=file_bytes) as proxy:
         sink, output = await watch(proxy)
@@ -285,6 +371,7 @@ async def test_equal_watches_of_one_client_receive_a_large_response_in_turn(file
         assert received(output)[1:] == [response(events([9] * 30), watch_id=number) for number in (0, 1)]
 
 
+@without_spare_memory
 async def test_without_a_file_the_slowest_client_sets_the_pace_until_it_has_read_nothing_for_long(autojump_clock):
     async with limited_proxy() as proxy:
         (_, stalled), (_, other) = await watch(proxy), await watch(proxy)
@@ -311,6 +398,7 @@ async def test_the_timeout_of_a_stalled_client_counts_from_its_last_read(autojum
 
 
 @with_any_file
+@without_spare_memory
 async def test_a_watch_that_is_cancelled_within_a_response_gets_no_incomplete_message(file_bytes):
     data = framed(response(events([6] * 30)), response(canceled=True))
     async with limited_proxy(file_bytes=file_bytes) as proxy:
@@ -333,6 +421,7 @@ async def test_a_member_that_is_lost_within_a_response_goes_unnoticed(autojump_c
         assert received(output) == [response(events([6] * 30), watch_id=0)]
 
 
+@without_spare_memory
 async def test_without_a_file_a_member_that_is_lost_within_a_response_ends_the_stream():
     async with limited_proxy() as proxy:
         _, output = await watch(proxy)
@@ -344,6 +433,7 @@ async def test_without_a_file_a_member_that_is_lost_within_a_response_ends_the_s
 
 @with_any_file
 @pytest.mark.parametrize("before", [[], [6]], ids=["first", "within a response"])
+@without_spare_memory
 async def test_an_event_that_can_never_fit_is_reported_as_compacted(before, file_bytes):
     data = framed(response([*events(before), *events([7], 200_000)]))
     async with limited_proxy(file_bytes=file_bytes) as proxy:
@@ -381,6 +471,7 @@ async def test_a_watch_does_not_resume_in_a_cluster_that_has_lost_writes(cluster
         assert output.is_ended == is_ended
 
 
+@without_spare_memory
 async def test_a_paused_watch_does_not_resume_in_a_cluster_that_has_lost_writes(autojump_clock):
     async with limited_proxy() as proxy:
         sink, output = await watch(proxy)
@@ -463,6 +554,7 @@ async def test_a_second_loss_during_the_check_for_a_rollback_is_checked_too(auto
 
 @pytest.mark.parametrize("ending", ["lost member", "failed call", "client leaves", "watch cancelled"])
 @pytest.mark.parametrize("counts", [(8,), (4, 4, 1), (4, 30, 1)], ids=["whole", "gathered", "relayed"])
+@with_any_spare_memory
 async def test_a_response_that_ends_halfway_returns_its_memory(counts, ending, autojump_clock):
     """`counts` has the number of events in each fragment. The response is cut inside and between all of them."""
     parts = [framed(response(events([6] * count), fragment=at < len(counts))) for at, count in enumerate(counts, 1)]

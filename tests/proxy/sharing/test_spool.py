@@ -16,7 +16,7 @@ from tests.harness.waiting import until
 
 
 def new_spool(space):
-    return Spool(space, Account(MemoryBudget(), "test:1").responses)
+    return Spool(space, Account(MemoryBudget(), "test:1"))
 
 
 async def test_the_file_has_no_name_is_private_and_closes_with_its_spool(tmp_path):

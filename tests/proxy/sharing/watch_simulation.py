@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import deque
 from typing import Any
 
+from dualmode import limits
 from dualmode.api import etcdserverpb as pb
 from dualmode.api import mvccpb
 from dualmode.errors import RpcError
@@ -82,7 +83,7 @@ class FakeClient:
     """A client's requests, and the responses that it received on each watch."""
 
     def __init__(self) -> None:
-        self.unsent_bytes = 0
+        self.capacity_bytes = limits.WATCH_STREAM_UNSENT_BYTES
         self.received: list[Any] = []
         self.ended: RpcError | None = None
 
@@ -171,7 +172,7 @@ class Simulation:
         while True:
             self.deliver()
             for client, stream in self.clients:
-                client.unsent_bytes = 0
+                client.capacity_bytes = limits.WATCH_STREAM_UNSENT_BYTES
                 self.shared.drained(stream)
             if not (self.member.control or self.member.events):
                 return

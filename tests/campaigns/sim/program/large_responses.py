@@ -22,6 +22,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.errors import Code
 from dualmode.proxy.sharing.spooled_response import SpooledResponse
 from dualmode.rpc.grpc.framing import Unframer, frame
+from dualmode.runtime import memory_budget
 from tests.campaigns.sim.program.calls import call_once
 from tests.campaigns.sim.program.history import WATCH
 from tests.campaigns.sim.program.servers import Servers
@@ -49,10 +50,12 @@ async def check_large_responses(world: World, servers: Servers) -> None:
     async with world.client(member.url) as direct:
         deletions = _Deletions(world, direct)
         await deletions.check_slow_watchers(proxy)
-        await deletions.check_expired_tokens([proxy, proxy, diskless, diskless, outer, outer])
-        await deletions.check_lost_member(proxy, may_end=False)
-        await deletions.check_lost_member(diskless, may_end=True)
-        await deletions.check_lost_member(outer, may_end=False)
+        await deletions.check_lost_member(diskless, may_end=False)
+        with patch.object(memory_budget, "_SPARE_FACTOR", 0):  # Otherwise no response would pass through a window.
+            await deletions.check_expired_tokens([proxy, proxy, diskless, diskless, outer, outer])
+            await deletions.check_lost_member(proxy, may_end=False)
+            await deletions.check_lost_member(diskless, may_end=True)
+            await deletions.check_lost_member(outer, may_end=False)
     for machine in (outer, diskless):
         await servers.check_at_rest([machine])
         await machine.retire()

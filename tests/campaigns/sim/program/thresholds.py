@@ -40,7 +40,7 @@ THRESHOLDS: Final[dict[str, dict[str, tuple[int, ...]]]] = {
     "proxy.sharing.watch_service": {"PROXY_SHARED_WATCHES": (6, 12, 24), "PROXY_PROGRESS_SECONDS": (1, 2)},
     "rpc.gateway.unary": {"LARGE_MESSAGE_BYTES": _BYTES},
     "rpc.grpc.unary": {"LARGE_MESSAGE_BYTES": _BYTES},
-    "runtime.memory_budget": {"_MAX_POOL_BYTES": (100_000, 400_000)},
+    "runtime.memory_budget": {"_MAX_POOL_BYTES": (100_000, 400_000), "_SPARE_FACTOR": (0, 0, 1)},
     # At the least memory limit, these divisors gather responses of 256 bytes to 8 KiB, and spool the others.
     "proxy.sharing.response_reader": {
         "SMALL_BYTES": (200, 1000),
