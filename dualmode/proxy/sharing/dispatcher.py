@@ -178,7 +178,7 @@ class ResponseDispatcher:
             return
         upstream.made_at = response.revision
         upstream.earlier_progress_requests = self._subscriptions.progress.requests_sent
-        watch = next(iter(upstream.members), None)
+        watch = min(upstream.members, key=lambda member: member.floor, default=None)
         if message.canceled:
             self._subscriptions.upstream.forget(upstream)
             if upstream.is_resumed or (watch is not None and watch.is_silent):
@@ -206,8 +206,8 @@ class ResponseDispatcher:
         if not watch.is_silent:
             watch.stream.client.send_now(response.addressed(watch.watch_id))
             watch.floor = start - 1 if start else response.revision
-        watch.is_silent = False
-        watch.is_confirmed = True
+        for member in upstream.members:  # There are several only if all are behind.
+            member.is_silent, member.is_confirmed = False, True
         if watch.is_cancel_requested:
             upstream.canceled_for = watch.stream, watch.watch_id
             upstream.drop_all()
@@ -221,10 +221,11 @@ class ResponseDispatcher:
             self._subscriptions.upstream.mark_ungrouped(upstream)
             if start > response.revision + 1 and self._hooks.on_future is not None and not is_known:
                 self._hooks.on_future(watch.stream)
+            if not upstream.start_revision and watch.upstream is upstream:  # it has only been authorized
+                self._subscriptions.restart_watch(watch)
         elif group is not None and group.resumed_after > response.revision:
             self._subscriptions.upstream.mark_ungrouped(upstream)  # this member lags behind the group's previous member
         elif group is None and start and not is_known:  # a future start would block progress responses
-            self._subscriptions.leave(watch)
             self._subscriptions.restart_watch(watch)
         elif group is None:
             self._subscriptions.upstream.groups[upstream.kind] = upstream

@@ -8,7 +8,9 @@ initially R. The group cannot have passed R before the creation was requested, s
 and replayed to the joining watch.
 
 A watch that starts at an older revision stays separate until it has reached the same revision as the group or as
-another separate watch. Both have then delivered everything up to that revision and can merge.
+another separate watch. Both have then delivered everything up to that revision and can merge. Clients often resume
+together, and a copy of the older events for each would delay the whole stream. So while an equal watch is being
+created, a new one is only authorized, and then recreated. Watches that are recreated together share an upstream watch.
 
 A watch that is behind, or starts at a future revision, blocks progress responses for its whole upstream stream. A
 client that is kept waiting by this, or that creates such a future watch (`on_future`), is moved to a private stream
@@ -179,7 +181,8 @@ class WatchMultiplexer:
         watch_id = request.watch_id or stream.free_id()
         watch = ClientWatch(stream, watch_id, kind_of(request), request)
         stream.watches[watch_id] = watch
-        self._subscriptions.begin(watch, request.start_revision)
+        is_history_deferred = request.start_revision > 0 and self._subscriptions.upstream.is_awaited(watch.kind)
+        self._subscriptions.begin(watch, 0 if is_history_deferred else request.start_revision)
 
     def refuse(self, stream: DownstreamWatches, request: etcdserverpb.WatchCreateRequest, error: RpcError) -> None:
         """Refuse a WatchCreateRequest with `error`, in the form that a member uses."""

@@ -67,9 +67,14 @@ class Subscriptions:
         self.progress.repeat_requests(stream)
 
     def begin(self, watch: ClientWatch, start_revision: int) -> None:
-        """Create a separate upstream watch for `watch`."""
+        """Create a separate upstream watch for `watch`. Recreated watches that are behind share an unconfirmed one."""
         watch.resumable_after = max(watch.resumable_after, watch.reported)
-        upstream = self.upstream.create(watch.kind, watch.request, start_revision)
+        may_share = watch.is_silent and watch.floor < self.upstream.confirmed_revision
+        upstream = self.upstream.recreating.get(watch.kind) if may_share else None
+        if upstream is None or upstream.start_revision > start_revision:
+            upstream = self.upstream.create(watch.kind, watch.request, start_revision)
+        if may_share:
+            self.upstream.recreating[watch.kind] = upstream
         upstream.take(watch)
         watch.upstream = upstream
         if watch.is_cancel_requested:
@@ -84,6 +89,7 @@ class Subscriptions:
 
     def restart_watch(self, watch: ClientWatch) -> None:
         """Recreate a confirmed watch after its floor, without sending its client a second confirmation."""
+        self.leave(watch)
         watch.is_silent = True
         self.begin(watch, resume_revision(watch.floor))
 
@@ -162,7 +168,7 @@ class Subscriptions:
             elif upstream.is_created or upstream.is_resumed:
                 self.upstream.resume(upstream)
             else:
-                for watch in upstream.members:
+                for watch in list(upstream.members):
                     if watch.is_silent:
                         self.restart_watch(watch)
                     else:

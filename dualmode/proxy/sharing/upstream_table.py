@@ -45,6 +45,8 @@ class UpstreamTable:
         #: The unanswered creations, oldest first, which is the order in which the member answers.
         self.creating: dict[UpstreamWatch, None] = {}
         self._creating_kinds: Counter[Kind] = Counter()
+        #: The latest of them, for each kind, that recreates client watches.
+        self.recreating: dict[Kind, UpstreamWatch] = {}
         #: The revision of the latest confirmed creation. No later one has an older revision.
         self.confirmed_revision = 0
         #: The cancellations in flight that a client waits for, by upstream watch ID.
@@ -54,7 +56,7 @@ class UpstreamTable:
 
     def create(self, kind: Kind, request: etcdserverpb.WatchCreateRequest, start_revision: int) -> UpstreamWatch:
         """Create an upstream watch like the client's `request`, starting at `start_revision`."""
-        upstream = UpstreamWatch(self._next_id, kind, request)
+        upstream = UpstreamWatch(self._next_id, kind, request, start_revision)
         self._next_id += 1
         self.by_id[upstream.id] = upstream
         self.creating[upstream] = None
@@ -77,6 +79,8 @@ class UpstreamTable:
                 return None
             upstream = next(iter(self.creating))
         del self.creating[upstream]
+        if self.recreating.get(upstream.kind) is upstream:
+            del self.recreating[upstream.kind]
         self._creating_kinds[upstream.kind] -= 1
         if not self._creating_kinds[upstream.kind]:
             del self._creating_kinds[upstream.kind]

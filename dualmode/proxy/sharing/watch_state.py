@@ -165,10 +165,11 @@ class UpstreamWatch:
         "recent",
         "request",
         "resumed_after",
+        "start_revision",
     )
 
-    def __init__(self, number: int, kind: Kind, request: etcdserverpb.WatchCreateRequest) -> None:
-        self.id = number
+    def __init__(self, number: int, kind: Kind, request: etcdserverpb.WatchCreateRequest, start_revision: int) -> None:
+        self.id, self.start_revision = number, start_revision
         #: A WatchCreateRequest of this kind.
         self.request = request
         #: Whether it replaces a watch at a lost member.

@@ -110,6 +110,37 @@ def test_a_historical_watch_shares_an_equal_live_watch_after_catching_up() -> No
     assert client.revisions(0) == [3, 5, 7, 9, 11, 12]
 
 
+@pytest.mark.parametrize("leaver", [None, 1, 2])
+def test_clients_that_resume_together_share_one_copy_of_what_they_missed(leaver) -> None:
+    """Only the first has a copy of its own. The member still authorizes each, and none waits for another's turn."""
+    sim, starts = Simulation(), [4, 4, 8, *[4, 5, 6] * 10]
+    for start in starts:
+        sim.shared.create(sim.client()[1], create(start_revision=start))
+    assert sim.member.created == len(starts)
+    for _ in starts:
+        sim.deliver(sim.member.control)
+    assert len(sim.member.events) == 2
+    if leaver is not None:
+        sim.shared.close(sim.clients.pop(leaver)[1])
+        del starts[leaver]
+    sim.member.put(b"a")
+    sim.deliver()
+    for (client, _), start in zip(sim.clients, starts, strict=True):
+        assert client.revisions(0) == [one for one in (5, 7, 9, 11) if one >= start]
+        assert sum(response.created for response in client.received) == 1
+    assert len(sim.member.watches) == 1
+
+
+def test_a_compaction_cancels_only_those_resuming_clients_that_it_overtakes() -> None:
+    sim = Simulation()
+    sim.member.compacted = 7
+    for start in (4, 4, 6, 7, 8):
+        sim.shared.create(sim.client()[1], create(start_revision=start))
+    sim.deliver()
+    outcomes = [client.received[-1].compact_revision or client.revisions(0) for client, _ in sim.clients]
+    assert outcomes == [7, 7, 7, [7, 9], [9]]
+
+
 def test_historical_watches_share_future_events() -> None:
     """Ten watches from revision 3 end up on one upstream watch, also after a failover (`lose_member`).
 
