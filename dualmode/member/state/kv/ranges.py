@@ -132,37 +132,83 @@ def execute(
     raises `ReadTooLargeError`. The cache must have values exactly if the request wants them. Transactions pass no
     cache. A keys-only range reads `chunk_keys` records at a time.
     """
-    key, range_end, revision = request.key, request.range_end, request.revision
+    from_store, from_cache = _ROUTES[_kind_of(request)]
+    if cache is None or from_cache is None:
+        fields = from_store(view, request, counting, chunk_keys)
+    elif cache.has(request.revision):
+        fields = from_cache(cache, view, request, counting)
+    else:
+        raise ReadTooLargeError
+    fields.insert(0, header_field)
+    return b"".join(fields)
+
+
+def _kind_of(request: etcdserverpb.RangeRequest) -> str:
+    """Return the request's row in `_ROUTES`."""
     if request.count_only:
-        return header_field + count_field(counting.total(view, key, range_end, revision))
-    if not range_end and not request.keys_only and not is_filtered(request):
-        found = [view.get(key)] if not revision else view.select(key, b"", revision, 1)
-        return one_key(found[0] if found else None, header_field)
-    if cache is not None and _is_ranked(request) and cache.has(revision):
-        return header_field + ranked_fields(cache.ranked(Ranking(request)))
-    if cache is not None and range_end:
-        if is_filtered(request) or _is_sorted(request) or not cache.has(revision):
-            raise ReadTooLargeError
-        return header_field + _page(cache, view, request, counting)
-    if request.keys_only and request.limit <= 0 and not is_filtered(request) and not _is_sorted(request):
-        return header_field + _all_keys(view, request, chunk_keys)
+        return "count"
+    if not request.range_end:
+        return "key with options" if request.keys_only or is_filtered(request) else "key"
+    if _is_ranked(request):
+        return "top few"
+    if is_filtered(request) or _is_sorted(request):
+        return "filtered or sorted"
+    return "all keys" if request.keys_only and request.limit <= 0 else "page"
+
+
+def _count(view: ReadView, request: etcdserverpb.RangeRequest, counting: Counting, chunk_keys: int) -> list[bytes]:
+    return [count_field(counting.total(view, request.key, request.range_end, request.revision))]
+
+
+def _key(view: ReadView, request: etcdserverpb.RangeRequest, counting: Counting, chunk_keys: int) -> list[bytes]:
+    key, revision = request.key, request.revision
+    found = [view.get(key)] if not revision else view.select(key, b"", revision, 1)
+    kv = found[0] if found else None
+    return [] if kv is None else [field(kv), _COUNT_OF_ONE]
+
+
+def _all_keys(view: ReadView, request: etcdserverpb.RangeRequest, counting: Counting, chunk_keys: int) -> list[bytes]:
+    """Read all keys of an interval, holding few values in memory at a time."""
+    key, range_end, revision = request.key, request.range_end, request.revision
+    fields: list[bytes] = []
+    count = 0
+    while True:
+        chunk = view.select(key, range_end, revision, chunk_keys)
+        fields.append(without_values(elements(chunk)))
+        count += len(chunk)
+        if len(chunk) < chunk_keys:
+            fields.append(count_field(count))
+            return fields
+        key = keyvalue.key_of(chunk[-1]) + b"\0"
+
+
+def _general(view: ReadView, request: etcdserverpb.RangeRequest, counting: Counting, chunk_keys: int) -> list[bytes]:
+    """Fetch, filter, sort and limit the records. Every other reader of records is a cheaper way to this result."""
     kvs, count = _fetch(view, request, counting, chunk_keys)
     if is_filtered(request):
         kvs = filtered(kvs, request)
     kvs = _sort(kvs, request)
-    limit = request.limit
-    more = 0 < limit < len(kvs)
-    if more:
-        kvs = kvs[:limit]
-    parts = elements(kvs)
-    parts = [header_field, without_values(parts)] if request.keys_only else [header_field, *parts]
-    if more:
-        parts.append(MORE)
-    parts.append(count_field(count))
-    return b"".join(parts)
+    has_more = 0 < request.limit < len(kvs)
+    fields = elements(kvs[: request.limit] if has_more else kvs)
+    if request.keys_only:
+        fields = [without_values(fields)]
+    if has_more:
+        fields.append(MORE)
+    fields.append(count_field(count))
+    return fields
 
 
-def _page(cache: CachedRanges, view: ReadView, request: etcdserverpb.RangeRequest, counting: Counting) -> bytes:
+def _top_few(
+    cache: CachedRanges, view: ReadView, request: etcdserverpb.RangeRequest, counting: Counting
+) -> list[bytes]:
+    return [ranked_fields(cache.ranked(Ranking(request)))]
+
+
+def _defer(cache: CachedRanges, view: ReadView, request: etcdserverpb.RangeRequest, counting: Counting) -> list[bytes]:
+    raise ReadTooLargeError
+
+
+def _page(cache: CachedRanges, view: ReadView, request: etcdserverpb.RangeRequest, counting: Counting) -> list[bytes]:
     key, range_end, limit = request.key, request.range_end, max(request.limit, 0)
     revision = request.revision if request.revision > 0 else view.revision
     found, count, rest = cache.read(*interval(key, range_end), limit, revision)
@@ -171,12 +217,28 @@ def _page(cache: CachedRanges, view: ReadView, request: etcdserverpb.RangeReques
         counting.note_page(rest, range_end, revision, count - limit)
         found.append(MORE)
     found.append(count_field(count))
-    return b"".join(found)
+    return found
+
+
+#: A reader returns the serialized fields of a RangeResponse that follow its header.
+_StoreReader = Callable[[ReadView, etcdserverpb.RangeRequest, Counting, int], list[bytes]]
+_CacheReader = Callable[[CachedRanges, ReadView, etcdserverpb.RangeRequest, Counting], list[bytes]]
+
+#: The readers for each kind of request: without a cache, and with one if that makes a difference.
+_ROUTES: Final[dict[str, tuple[_StoreReader, _CacheReader | None]]] = {
+    "count": (_count, None),
+    "key": (_key, None),
+    "key with options": (_general, None),
+    "top few": (_general, _top_few),
+    "filtered or sorted": (_general, _defer),
+    "all keys": (_all_keys, _page),
+    "page": (_general, _page),
+}
 
 
 def _is_ranked(request: etcdserverpb.RangeRequest) -> bool:
     """Return whether the request asks for the top few records by a numeric field, or for the last few by key."""
-    if request.limit <= 0 or not request.range_end:
+    if request.limit <= 0:
         return False
     if is_filtered(request):
         return asks_for_first(request)
@@ -215,21 +277,6 @@ def _is_sorted(request: etcdserverpb.RangeRequest) -> bool:
     if request.sort_target == _BY_KEY:
         return bool(request.sort_order == _DESCEND)
     return True
-
-
-def _all_keys(view: ReadView, request: etcdserverpb.RangeRequest, chunk_keys: int) -> bytes:
-    """Return the `kvs` and `count` fields for all keys of an interval, holding few values in memory at a time."""
-    key, range_end, revision = request.key, request.range_end, request.revision
-    parts: list[bytes] = []
-    count = 0
-    while True:
-        chunk = view.select(key, range_end, revision, chunk_keys)
-        parts.append(without_values(elements(chunk)))
-        count += len(chunk)
-        if len(chunk) < chunk_keys or not range_end:
-            parts.append(count_field(count))
-            return b"".join(parts)
-        key = keyvalue.key_of(chunk[-1]) + b"\0"
 
 
 def one_key(kv: bytes | None, header_field: bytes) -> bytes:

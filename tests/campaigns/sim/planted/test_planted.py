@@ -29,9 +29,7 @@ def test_each_known_seed_belongs_to_a_bug() -> None:
 @pytest.mark.full
 def test_a_search_runs_the_copy_with_the_bug(tmp_path: Path) -> None:
     """With this bug most interval reads raise KeyError. The failure must come from the copy."""
-    bug = Bug(
-        "ranges-fail", "member/state/kv/ranges.py", "if cache is not None and range_end:", "if range_end and {}[0]:"
-    )
+    bug = Bug("ranges-fail", "member/state/kv/ranges.py", "if _is_ranked(request):", "if {}[0]:")
     copy = SourceCopy(tmp_path)
     with copy.planted(bug):
         finding = copy.simulate("fast", range(30))
