@@ -467,7 +467,7 @@ GROUPS: Final = (
             Option("max-temp-file-bytes", COUNT, str(1 << 30),
                    "Total size in bytes of the temporary files in which large watch responses wait for their clients. "
                    "The files are in TMPDIR, or else in /tmp or /var/tmp. With 0, no event is written to a file, and "
-                   "the slowest client of a large response delays the other watches of its user.", PROXY, DUALMODE),
+                   "the slowest client of a large response can delay other watches of its user.", PROXY, DUALMODE),
             Option("cache-bytes", COUNT, "0",
                    "Size in bytes of the cache for serializable range responses. 0 disables the cache.", PROXY,
                    DUALMODE),
