@@ -19,14 +19,15 @@ def test_the_descriptor_set_matches_the_proto_files() -> None:
 
 REGISTER_IN_BOTH_POOLS = """
 import sys
-from google.protobuf import descriptor_pool, message_factory
+from google.protobuf import descriptor_pool
+from dualmode.api.protobuf_versions import class_of
 def messages_from_default_pool():
     from base64 import b64decode
     from dualmode.api.descriptor_data import FILES
     pool = descriptor_pool.Default()
     for file in map(b64decode, FILES):
         pool.AddSerializedFile(file)
-    return message_factory.GetMessageClass(pool.FindMessageTypeByName("etcdserverpb.PutRequest"))
+    return class_of(pool.FindMessageTypeByName("etcdserverpb.PutRequest"))
 def messages_from_dualmode():
     from dualmode.api import etcdserverpb
     return etcdserverpb.PutRequest

@@ -10,11 +10,13 @@ A v2 `etcdserverpb.Request` always starts with its ID, followed by the method as
 from __future__ import annotations
 
 import json
+from types import SimpleNamespace
 from typing import Any, Final
 
 from google.protobuf.message import DecodeError
 
 from dualmode.api import etcdserverpb, membershippb
+from dualmode.member.state import wire_fields
 from dualmode.runtime.varints import read_varint
 
 #: The tags of a v2 request's first two fields.
@@ -47,8 +49,27 @@ def translate(data: bytes) -> tuple[Any | None, int]:
 
     Raises `DecodeError` if the data is malformed.
     """
-    request = etcdserverpb.Request.FromString(data)
+    request: Any
+    try:
+        request = etcdserverpb.Request.FromString(data)
+    except DecodeError as error:
+        if not isinstance(error.__cause__, UnicodeDecodeError):
+            raise
+        request = _with_raw_strings(data)
     return _meaning(request), request.ID
+
+
+def _with_raw_strings(data: bytes) -> Any:
+    """Return what the C extension reads from a request with invalid UTF-8, which pure-Python protobuf rejects."""
+    contents = {number: content for number, _, content in wire_fields.read(data)}
+    request = SimpleNamespace(ID=read_varint(data, 1)[0])
+    for name, number in (("Method", 2), ("Path", 3), ("Val", 4)):
+        content = contents.get(number, b"")
+        try:
+            setattr(request, name, content.decode())
+        except UnicodeDecodeError:
+            setattr(request, name, content)
+    return request
 
 
 def _meaning(request: Any) -> Any | None:

@@ -12,7 +12,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.api import mvccpb, v3electionpb
 from dualmode.api.descriptors import POOL
 from dualmode.api.methods import ROWS, Keys
-from dualmode.api.protobuf_versions import class_of
+from dualmode.api.protobuf_versions import class_of, is_repeated
 from dualmode.errors import RpcError
 from dualmode.proxy.namespace.key_space import OUTSIDE, KeySpace
 from dualmode.proxy.namespace.rewriting import REFUSED, REWRITTEN, WITHOUT_KEYS
@@ -68,14 +68,14 @@ def set_field(message: Any, path: Path, value: bytes) -> Any:
     *parents, last = path
     for name in parents:
         part = getattr(message, name)
-        message = part.add() if message.DESCRIPTOR.fields_by_name[name].is_repeated else part
+        message = part.add() if is_repeated(message.DESCRIPTOR.fields_by_name[name]) else part
         message.SetInParent()
     fields = message.DESCRIPTOR.fields_by_name
-    if "key" in fields and not fields["key"].is_repeated:
+    if "key" in fields and not is_repeated(fields["key"]):
         message.key = value
     if "name" in fields and fields["name"].type == FieldDescriptor.TYPE_BYTES:
         message.name = value
-    if fields[last].is_repeated:
+    if is_repeated(fields[last]):
         getattr(message, last).append(value)
     else:
         setattr(message, last, value)
