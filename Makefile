@@ -186,7 +186,9 @@ LOWEST_TESTS := $(addprefix tests/,test_end_to_end.py api backups client/public/
   ctl/tls/test_certificates.py ctl/test_go_text.py edge/test_idle_wait.py edge/tls http/test_both_engines.py \
   http/test_conformance_hpack.py http/test_header_blocks.py http/test_h1.py main/test_main.py member/auth \
   proxy/endpoints/test_member_discovery.py proxy/forwarding/test_http_route.py rpc/gateway rpc/test_decode.py \
-  rpc/test_json.py runtime status/test_metrics.py storage/test_backend.py storage/engines)
+  rpc/test_json.py runtime status/test_metrics.py storage/test_backend.py storage/engines \
+  member/state/test_legacy_requests.py member/state/test_lenient_decoding.py proxy/namespace rpc/audit \
+  peer/test_client.py config/test_yaml_file.py client/test_srv_queries.py)
 test-lowest: $(READY_LOWEST) ## run tests with the lowest version of each dependency that pyproject.toml allows
 	PYTHONPATH=$(CURDIR)/build/lowest $(BIN)/python $(PYTEST) $(or $(ARGS),$(LOWEST_TESTS))
 

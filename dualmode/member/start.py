@@ -100,7 +100,7 @@ def _warn_of_pure_python_packages() -> None:
     for package in installation.pure_python_packages():
         _log.warning(
             f"the package {package} runs as pure Python, which makes large writes many times slower",
-            remedy="use its C extension, which needs a Linux with glibc; see `dualmode help installation`",
+            remedy="use a current release on a Linux with glibc; see `dualmode help installation`",
         )
 
 

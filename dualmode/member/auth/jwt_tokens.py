@@ -17,6 +17,7 @@ import jwt
 import jwt.warnings
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
+from cryptography.hazmat.primitives.asymmetric.rsa import RSAPrivateKey, RSAPublicKey
 from cryptography.hazmat.primitives.serialization import (
     Encoding,
     PublicFormat,
@@ -127,7 +128,10 @@ def _prepared(method: str, name: str, key: Any) -> Any:
     if not key:
         return None
     try:
-        return jwt.get_algorithm_by_name(method).prepare_key(key)
+        prepared = jwt.get_algorithm_by_name(method).prepare_key(key)
+        if method.startswith(("RS", "PS")) and not isinstance(prepared, RSAPrivateKey | RSAPublicKey):
+            raise TypeError  # Older releases of PyJWT notice that only when they use the key.
+        return prepared
     except (ValueError, TypeError, jwt.PyJWTError):
         needed = f"an EC key on {_CURVES[method]}" if method in _CURVES else _KEYS[method[:2]]
         raise StartError(f"--auth-token jwt: {name} contains {_kind(key)}, but {method} requires {needed}") from None
