@@ -1,5 +1,6 @@
 """RFC 9113 sections 3, 4 and 6: the preface, the frame format, and the rules of each frame type."""
 
+import hyperframe
 import pytest
 
 from dualmode.http.interface import ErrorCode as E
@@ -35,6 +36,9 @@ from tests.http.wire import (
     u32,
     window_update,
 )
+
+#: From 6.2 on, h2's frame layer ignores a reserved bit, and validates settings before h2 can choose their error code.
+HAS_HYPERFRAME_6_2 = tuple(map(int, hyperframe.__version__.split(".")[:2])) >= (6, 2)
 
 HEAD_BLOCK = block(*PSEUDO)
 MAX_WINDOW = 2**31 - 1
@@ -268,7 +272,12 @@ SETTINGS_CASES = [
     Case("6.5", "unsolicited acknowledgement", (frame(SETTINGS, ACK, 0),), ALIVE),
     Case("6.5.2", "ENABLE_PUSH of 2", (setting(2, 2),), connection_error(E.PROTOCOL_ERROR)),
     Case("6.5.2", "ENABLE_PUSH of 1", (setting(2, 1),), ALIVE),
-    Case("6.5.2", "window above 2^31-1", (setting(4, 2**31),), connection_error(E.FLOW_CONTROL_ERROR)),
+    Case(
+        "6.5.2",
+        "window above 2^31-1",
+        (setting(4, 2**31),),
+        connection_error(E.FLOW_CONTROL_ERROR, *([E.PROTOCOL_ERROR] if HAS_HYPERFRAME_6_2 else [])),
+    ),
     Case("6.5.2", "frame size below 2^14", (setting(5, 16383),), connection_error(E.PROTOCOL_ERROR)),
     Case("6.5.2", "frame size above 2^24-1", (setting(5, 2**24),), connection_error(E.PROTOCOL_ERROR)),
     Case(
@@ -338,7 +347,7 @@ WINDOW_CASES = [
         "reserved bit is ignored",
         (OPEN, window_update(1, 0x80000001)),
         ALIVE,
-        h2_differs="its frame layer refuses it",
+        h2_differs="" if HAS_HYPERFRAME_6_2 else "its frame layer refuses it",
     ),
     Case(
         "6.9.1",
