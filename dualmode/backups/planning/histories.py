@@ -83,9 +83,26 @@ class History:
         return max(records, key=lambda record: record.revision, default=None)
 
 
+def _records_by_stem(listing: Listing) -> dict[str, Record]:
+    """Return the record of each backup.
+
+    Two jobs can store the same name, and the file is then from either. If their data differs, it counts as corrupt.
+    """
+    records: dict[str, Record] = {}
+    for record in listing.records:
+        other = records.get(record.stem, record)
+        samples = {*record.samples, *other.samples}
+        has_conflict = len({(sample.revision, sample.sub_revision) for sample in samples}) < len(samples)
+        if has_conflict or other.health is SourceHealth.CORRUPT:
+            records[record.stem] = record._replace(health=SourceHealth.CORRUPT)
+        else:
+            records[record.stem] = record
+    return records
+
+
 def _with_records(listing: Listing) -> Iterator[RecordedBackup]:
     """Yield each backup with its record. One without a record joins the previous one, unless the revision went back."""
-    records = {record.stem: record for record in listing.records}
+    records = _records_by_stem(listing)
     # A lifecycle rule can expire the oldest record before its backup, so the start of each history counts too.
     starts = filter(None, map(parse_stem, {record.history for record in listing.records}))
     pending = sorted(starts, key=lambda start: (start.taken_at, start.revision), reverse=True)

@@ -133,6 +133,9 @@ def _store(
         snapshot = scratches.enter_context(scratch_in(None if plan.recipients else directory)) / "snapshot"
         origin = save(snapshot)
         revision = verify_snapshot(snapshot, progress)
+        if location is not None and origin.health is SourceHealth.CORRUPT:
+            # A job that started in the same second may have stored a sound backup of this revision meanwhile.
+            taken_at = read_histories(location).timestamp(taken_at)
         name = backup_name(taken_at, revision, bool(plan.recipients))
         placement = _placement(histories, name, origin, snapshot, progress) if histories else None
         if plan.recipients:
