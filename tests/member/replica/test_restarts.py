@@ -27,6 +27,7 @@ from dualmode.storage.wal.records import SNAPSHOT
 from tests.harness.waiting import until
 from tests.member.harness import BOOTSTRAP, running_member, submit
 from tests.member.threadless_disk import ThreadlessDiskSync
+from tests.rpc.calling import call_unary
 from tests.storage.wal.disk import FaultyDisk, no_space_error
 
 SMALL_SEGMENTS = 1 << 20
@@ -92,6 +93,35 @@ async def test_membership_survives_restarts_after_a_kill_following_a_log_snapsho
 
 
 @pytest.mark.slow
+async def test_a_restarted_single_member_reads_only_after_committing_an_entry_of_its_new_term(tmp_path: Path) -> None:
+    """The commit index in its log can be lower than its last acknowledged write."""
+    syncs = trio.Semaphore(1)  # enough for its vote
+
+    class HeldDisk(ThreadlessDiskSync):
+        async def perform(self, function, is_sync) -> None:
+            if is_sync:
+                await syncs.acquire()
+            function()
+
+    async def read() -> None:
+        response = await call_unary(member.kv.range, pb.RangeRequest(key=b"a").SerializeToString())
+        assert pb.RangeResponse.FromString(response).kvs[0].value == b"acknowledged"
+
+    async with running_member(tmp_path / "first", segment_bytes=SMALL_SEGMENTS) as member:
+        await submit(member, put(b"a", b"overwritten"))
+        await submit(member, put(b"a", b"acknowledged"))
+        directory = copy_as_if_killed(tmp_path / "first")
+    environment = Environment(make_disk_sync=lambda observe, polling: HeldDisk())
+    async with (
+        running_member(directory, environment=environment, segment_bytes=SMALL_SEGMENTS) as member,
+        trio.open_nursery() as nursery,
+    ):
+        nursery.start_soon(read)
+        await trio.testing.wait_all_tasks_blocked()
+        for _ in range(100):
+            syncs.release()
+
+
 async def test_a_second_process_leaves_the_data_dir_untouched(tmp_path: Path) -> None:
     """The second process must fail before its cleanup can remove a snapshot that the first is about to install."""
     running = open_member(tmp_path, tmp_path / "wal", BOOTSTRAP)

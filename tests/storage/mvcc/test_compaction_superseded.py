@@ -20,3 +20,20 @@ def test_a_tombstone_at_the_superseded_revision_is_removed(store: Store) -> None
     assert store.compaction_step(100)
     assert [rows.revision_of(row) for row in store.backend.keys(rows.REVISION, rows.REVISION_END)] == [(4, 0, False)]
     assert store.state.record_count == 1
+
+
+def test_a_tombstone_that_the_superseded_compaction_has_recorded_as_passed_is_removed(store: Store) -> None:
+    """Steps of one row store their position after each removal, here just after the tombstone at revision 3."""
+    store.begin_batch()
+    store.put(b"a", b"")
+    store.delete_range(b"a")
+    store.compact(3)
+    store.end_batch(1, 1)
+    while store.state.record_count > 1:
+        assert not store.compaction_step(1)
+    store.begin_batch()
+    store.put(b"b", b"")
+    store.compact(4)
+    store.end_batch(2, 1)
+    assert store.compaction_step(100)
+    assert [rows.revision_of(row) for row in store.backend.keys(rows.REVISION, rows.REVISION_END)] == [(4, 0, False)]
