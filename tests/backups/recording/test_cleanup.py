@@ -15,6 +15,7 @@ from dualmode.backups.errors import DiskFullError
 from dualmode.backups.format.names import SourceHealth
 from dualmode.backups.locations.directory import Directory
 from dualmode.backups.planning.retention import KeepRule
+from dualmode.backups.recording import cleanup
 from dualmode.backups.recording.full_backup import BackupPlan
 from dualmode.runtime import platform
 from tests.backups.commands import run_backup
@@ -99,3 +100,12 @@ def test_the_reserve_names_its_directory_and_can_be_lowered(site, member, monkey
     assert f"write to {tempfile.gettempdir() if is_temporary else site.directory}:" in error
     assert ("TMPDIR" in error, "--keep" in error) == (is_temporary, not is_temporary)
     assert run_backup(*take, "--reserve-bytes=1000") == 0
+
+
+def test_an_expired_chain_is_deleted_completely_in_several_requests(site, monkeypatch):
+    monkeypatch.setattr(cleanup, "_BATCH_FILES", 2)
+    chain = site.begin_chain()
+    site.write("abcdef", chain)
+    site.now += 200
+    site.take(keep_changes_seconds=100)
+    assert not [file for file in chain.files if file.exists()]

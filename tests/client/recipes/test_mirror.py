@@ -12,6 +12,7 @@ from dualmode import Delete, Put
 from dualmode.client.recipes import mirror as mirror_module
 from dualmode.embed.member import wait_until
 from tests.client.authentication import enable_authentication
+from tests.client.paging import between_pages
 from tests.client.programs import OpenClient, on_every_driver, run_in_fork
 from tests.client.relay import Relay
 from tests.harness.servers import Server
@@ -165,3 +166,13 @@ async def test_an_asynchronous_mirror_is_disconnected_in_a_forked_child(etcd: Se
     async with dualmode.AsyncClient(etcd.target) as client, client.mirror(prefix) as mirror:
         run_in_fork(child)
         assert mirror.is_connected
+
+
+def test_a_mirror_sees_a_write_between_its_pages(url: str, prefix: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(mirror_module, "_PAGE_KEYS", 2)
+    with dualmode.Client(url) as client, dualmode.Client(url) as other:
+        client.transact(then=[Put(prefix + name, "old") for name in "abc"])
+        between_pages(monkeypatch, lambda: other.put(prefix + "a", "new"))
+        with client.mirror(prefix) as mirror:
+            assert mirror.wait_for(other.put(prefix + "d", "last").revision, 30)
+            assert texts(mirror) == {"a": "new", "b": "old", "c": "old", "d": "last"}

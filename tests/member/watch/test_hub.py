@@ -573,3 +573,14 @@ def test_only_a_client_that_keeps_retrying_one_compacted_revision_is_reported(at
             now[0] += 20
             watches.create(watches.open()[1], key=key.encode(), start_revision=int(revision))
     assert ["revision 2, but" in one.evidence for one in conditions.current()] == [True] * is_reported
+
+
+def test_a_watch_that_starts_within_a_snapshot_gets_no_earlier_event():
+    watches = WatchHarness()
+    client, stream = watches.open()
+    watches.create(stream, key=b"a", start_revision=4)
+    for _ in range(4):
+        watches.history.write((b"a", b"v"))
+    watches.hub.replace_history(watches.history)
+    watches.catch_up()
+    assert [event.kv.mod_revision for one in client.take_responses() for event in one.events] == [4, 5]

@@ -134,10 +134,11 @@ def test_a_revision_that_a_full_disk_refuses_changes_nothing(tmp_path: Path) -> 
     assert (readable_state(store), store.applied_index) == (before, 60)
 
 
-def test_the_rows_of_an_unpublished_revision_are_removed(tmp_path: Path) -> None:
+@pytest.mark.parametrize("key_bytes", [3, 1_500_000], ids=["one batch", "several batches"])
+def test_the_rows_of_an_unpublished_revision_are_removed(tmp_path: Path, key_bytes: int) -> None:
     store = filled_store(tmp_path)
     before, staged = all_rows(store), stage(store)
-    staged.put(b"new", bytes(5000), 7)
+    staged.put(b"n" * key_bytes, bytes(5000), 7)
     run(staged, staged.delete_range(b"k", b"l"))
     assert store.backend.count(rows.revision_row(store.revision + 1, 0), rows.REVISION_END) == staged.count
     assert remove_rows_above(store.backend, store.revision) == staged.count
