@@ -11,7 +11,7 @@ from dualmode.backups.planning.relations import Origin
 from dualmode.backups.planning.retention import KeepRule
 from dualmode.backups.recording.follower import Follower, last_rows
 from dualmode.backups.recording.full_backup import BackupPlan, take
-from tests.backups.rewinds import ModelUpstream
+from tests.backups.model_cluster import ModelUpstream
 
 
 def saving(cluster, health=SourceHealth.SOUND, meanwhile=lambda: None):

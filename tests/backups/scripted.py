@@ -16,7 +16,7 @@ from dualmode.backups.recording.full_backup import BackupPlan, take
 from dualmode.backups.restoring.past import Past
 from dualmode.storage.mvcc.keyvalue import key_of
 from tests.backups.commands import run_backup
-from tests.backups.disasters import Cluster
+from tests.backups.model_cluster import Cluster
 
 
 class Site:

@@ -9,7 +9,7 @@ import pytest
 
 from dualmode.backups.planning.points import format_time
 from dualmode.main import main
-from tests.backups.disasters import Cluster
+from tests.backups.model_cluster import Cluster
 from tests.backups.scripted import flip_bit
 
 

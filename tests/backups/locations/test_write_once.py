@@ -16,7 +16,7 @@ from dualmode.backups.planning.retention import KeepRule
 from dualmode.backups.recording import spool
 from dualmode.backups.recording.full_backup import BackupPlan, take
 from tests.backups.chain_writer import back_up, saving
-from tests.backups.disasters import Cluster
+from tests.backups.model_cluster import Cluster
 
 pytestmark = pytest.mark.usefixtures("immediate_pruning")
 

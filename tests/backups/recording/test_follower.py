@@ -2,23 +2,25 @@
 
 from __future__ import annotations
 
+import time
 from itertools import count
 
 import pytest
 
-pytest.importorskip("obstore", reason="pip install 'dualmode[object-storage]'")
-pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'")
-
 from dualmode.api import mvccpb
 from dualmode.backups.errors import BrokenChainError
-from dualmode.backups.format.segments import Segment
+from dualmode.backups.format.names import stem_of
+from dualmode.backups.format.segments import Segment, encode
+from dualmode.backups.locations.directory import Directory
 from dualmode.backups.planning.points import AtRevision
+from dualmode.backups.planning.retention import KeepRule
 from dualmode.backups.recording.follower import Follower
+from dualmode.backups.recording.full_backup import BackupPlan, take
 from dualmode.backups.restoring.past import Past
 from dualmode.storage.bbolt.files import open_mapped
 from dualmode.storage.leases import decode_lease
-from tests.backups.disasters import Cluster
-from tests.backups.rewinds import ModelUpstream, RewindWorld
+from tests.backups.chain_writer import saving
+from tests.backups.model_cluster import Cluster, ModelUpstream
 
 
 def following(clusters):
@@ -109,49 +111,62 @@ def test_a_chain_continues_another_only_if_it_has_passed_the_same_writes(case):
     assert successor.continues(ended) == (case == "same past")
 
 
+class Job:
+    """A follower of an empty cluster, whose backup and changes are stored in `directory`."""
+
+    def __init__(self, directory):
+        self.cluster, self._location = cluster_with(), Directory(directory)
+        name = take(BackupPlan(self._location, "", KeepRule()), saving(self.cluster)).name
+        self.follower = Follower(
+            ModelUpstream(lambda: self.cluster), Segment(stem_of(name), "1", 0, 1, 1), 7, [], time.time
+        )
+        self.follower.connect()
+
+    def follow(self):
+        self.follower.receive(0)
+        self.follower.confirm()
+        segment, data = encode(*self.follower.seal(), ())
+        self._location.write(segment.path, data)
+
+    def restored(self, bucket, point=None):
+        with Past(self._location, None) as past, past.file(past.find(point)) as path, open_mapped(path) as mapped:
+            return [value for _, value in mapped.bbolt.items(bucket) if value]
+
+
 @pytest.fixture
-def world(tmp_path, monkeypatch):
-    world = RewindWorld(0, tmp_path, monkeypatch)
-    world.snapshot(0)
-    world.snapshot(1)
-    return world
+def job(tmp_path):
+    return Job(tmp_path)
 
 
-def restored(world, bucket, point=None):
-    with Past(world.main, world.identity) as past, past.file(past.find(point)) as path, open_mapped(path) as mapped:
-        return [value for _, value in mapped.bbolt.items(bucket) if value]
-
-
-def test_a_compaction_during_a_pause_begins_a_new_chain(world):
+def test_a_compaction_during_a_pause_breaks_the_chain(job):
     for serial in (1, 2, 3):
-        world.clusters[0].write(b"key%d" % serial, serial)
-    world.compact()
-    world.follow(delay_chance=0)
-    assert world.counts["broken chains"] == 1
-    assert len(restored(world, b"key")) == 3
+        job.cluster.write(b"key%d" % serial, serial)
+    job.cluster.compact()
+    with pytest.raises(BrokenChainError):
+        job.follow()
 
 
-def test_history_is_left_out_so_that_a_restore_fits_the_quota(world):
+def test_history_is_left_out_so_that_a_restore_fits_the_quota(job):
     for serial in range(1, 200, 2):
-        world.clusters[0].write(b"key", serial)
-    world.follow(delay_chance=0)
-    assert [mvccpb.KeyValue.FromString(value).version for value in restored(world, b"key")] == [100]
+        job.cluster.write(b"key", serial)
+    job.follow()
+    assert [mvccpb.KeyValue.FromString(value).version for value in job.restored(b"key")] == [100]
 
 
 @pytest.mark.parametrize(("granted_seconds", "restored_seconds"), [(900, 900), (0, 60)])
-def test_a_key_is_restored_with_its_lease(world, monkeypatch, granted_seconds, restored_seconds):
+def test_a_key_is_restored_with_its_lease(job, monkeypatch, granted_seconds, restored_seconds):
     monkeypatch.setattr(
         ModelUpstream, "granted_ttls", lambda _, ids: dict.fromkeys(ids, granted_seconds) if granted_seconds else {}
     )
-    world.clusters[0].write(b"lock", 1)
-    world.clusters[0].records[-1][1].lease = -5
-    world.follow(delay_chance=0)
-    (lease,) = map(decode_lease, restored(world, b"lease"))
+    job.cluster.write(b"lock", 1)
+    job.cluster.records[-1][1].lease = -5
+    job.follow()
+    (lease,) = map(decode_lease, job.restored(b"lease"))
     assert (lease.lease_id, lease.ttl_seconds) == (-5, restored_seconds)
 
 
-def test_a_restored_lease_has_the_ttl_of_that_point_although_its_id_was_granted_again_later(world, monkeypatch):
-    cluster, follower = world.clusters[0], world.jobs[0]
+def test_a_restored_lease_has_the_ttl_of_that_point_although_its_id_was_granted_again_later(job, monkeypatch):
+    cluster, follower = job.cluster, job.follower
 
     def put(key, lease_id, ttls):
         monkeypatch.setattr(ModelUpstream, "granted_ttls", lambda _, ids: ttls if ids else {})
@@ -162,7 +177,7 @@ def test_a_restored_lease_has_the_ttl_of_that_point_although_its_id_was_granted_
         return AtRevision(cluster.revision)
 
     put(b"lock", -5, {-5: 900})
-    world.follow(0, delay_chance=0)
+    job.follow()
     expected = [  # One segment has all of these writes.
         (put(b"other", 0, {}), 900),
         (put(b"lock", -5, {}), 900),  # The lease ended before it was looked up.
@@ -171,6 +186,6 @@ def test_a_restored_lease_has_the_ttl_of_that_point_although_its_id_was_granted_
         (put(b"lock", -5, {-5: 5}), 5),
         (put(b"lock", -5, {}), 5),
     ]
-    world.follow(0, delay_chance=0)
-    found = [(point, decode_lease(*restored(world, b"lease", point)).ttl_seconds) for point, _ in expected]
+    job.follow()
+    found = [(point, decode_lease(*job.restored(b"lease", point)).ttl_seconds) for point, _ in expected]
     assert found == expected

@@ -7,7 +7,7 @@ from dualmode.backups.locations.directory import Directory
 from dualmode.backups.planning.retention import KeepRule
 from dualmode.backups.recording.full_backup import BackupPlan, take
 from tests.backups.chain_writer import saving
-from tests.backups.disasters import Cluster
+from tests.backups.model_cluster import Cluster
 
 
 @pytest.fixture

@@ -10,8 +10,7 @@ pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'")
 from dualmode.backups.errors import BrokenChainError
 from dualmode.backups.format.segments import Segment
 from dualmode.backups.recording.follower import Follower
-from tests.backups.disasters import Cluster
-from tests.backups.rewinds import ModelUpstream
+from tests.backups.model_cluster import Cluster, ModelUpstream
 
 
 @pytest.fixture

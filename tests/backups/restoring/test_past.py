@@ -20,7 +20,7 @@ from dualmode.main import main
 from dualmode.storage.mvcc.keyvalue import key_of
 from tests.backups.chain_writer import back_up, saving
 from tests.backups.commands import run_backup
-from tests.backups.disasters import Cluster
+from tests.backups.model_cluster import Cluster
 
 pytestmark = pytest.mark.usefixtures("immediate_pruning")
 

@@ -17,7 +17,7 @@ from dualmode.backups.restoring.past import Past
 from dualmode.backups.restoring.reader import READ_AHEAD
 from dualmode.main import main
 from tests.backups.commands import run_backup
-from tests.backups.disasters import Cluster
+from tests.backups.model_cluster import Cluster
 from tests.backups.scripted import flip_bit
 
 UNATTENDED = {"cluster_hosts": "localhost", "cluster_size": 1, "cluster_allow_insecure_peers": True}

@@ -4,10 +4,15 @@ from __future__ import annotations
 
 import math
 import time
+from collections import Counter
 from typing import NamedTuple
 
 from dualmode.api import mvccpb
-from dualmode.backups.planning.points import AtRevision, AtTime
+from dualmode.backups.catalogue import read_histories
+from dualmode.backups.errors import NoBackupsError
+from dualmode.backups.format.names import SourceHealth
+from dualmode.backups.locations.addresses import open_location
+from dualmode.backups.planning.points import AtRevision, AtTime, parse_point
 from dualmode.backups.restoring.freshness import check
 from dualmode.backups.restoring.past import Past
 from dualmode.errors import DualmodeError
@@ -46,6 +51,12 @@ class Checks:
         self.healthy_from = 0.0
         #: Whether any file has been damaged, and whether that was since the last backup that is known to be intact.
         self.has_damage = self.has_recent_damage = False
+        #: The last write of each life that the location has ever held, and the last that an operator has given up.
+        self._promised, self.dismissed = Counter(), Counter()
+        world.on_overwritten = self.note_damage
+
+    def note_damage(self):
+        self.has_damage = self.has_recent_damage = True
 
     def loss_seconds(self, revision):
         """Return the age of the running cluster's first own write after `revision`."""
@@ -90,7 +101,7 @@ class Checks:
         words += [f"--identity={world.identity}"] * has_key
         files = world.location.sizes()
         rehearsed = main([*words, "--dry-run"], {})
-        assert world.location.sizes() == files, "the dry run has changed the location"
+        assert world.location.sizes() == files or not world.store.may_delete, "the dry run has changed the location"
         assert main(words, {}) == rehearsed, f"the real command disagrees with its dry run, whose status is {rehearsed}"
         world.counts["failed dry runs" if rehearsed else "passed dry runs"] += 1
         return not rehearsed
@@ -111,13 +122,64 @@ class Checks:
                 past.verify_all()
             intervals = past.listed_plan().intervals()
             current = [interval for interval in intervals if interval.history in past.histories.current]
+        self.check_survival()
+        self._check_replica()
         self._check_retention(intervals)
         if intervals:
             self._check_listed(self._world.random.choice(intervals))
         return self._check_newest(max((interval.last for interval in current), default=0))
 
-    def _check_newest(self, listed_revision):
+    def check_survival(self):
+        """Pruning leaves each write that was stored in a sound backup, or in a chain that has its backup."""
+        world, held = self._world, Counter()
+        histories = read_histories(world.location)
+        names = [backup.name for backup, record in histories.entries if record.health is SourceHealth.SOUND]
+        names += [segment.path for chain in histories.chains if chain.base for segment in chain.segments]
+        for name in names:
+            held |= world.contents.get(name, {})
+        lost = list((self._promised - held).values())
+        assert not lost or self.has_damage, f"stored writes are lost: {lost}"
+        self._promised |= held
+
+    def check_backups(self):
+        """Every backup that is listed can be read, unless it was damaged afterwards."""
+        with self.open() as past:
+            for backup in () if self.has_damage else past.histories.listing.backups:
+                try:
+                    past.snapshot(backup)
+                except DualmodeError as error:
+                    raise AssertionError(f"an incomplete backup was stored: {error}") from error
+
+    def dismiss_stored_writes(self):
+        """Note that an operator has chosen one history, knowing all that are stored."""
+        self.check_survival()
+        self.dismissed |= self._promised
+
+    def _check_replica(self):
+        """A copy of the bucket that has received no deletions restores the newest state too, or refuses."""
+        if self._world.location.path:
+            return
+        try:
+            with Past(open_location("s3://replica"), self._world.identity) as past:
+                state = past.find(None)
+                self._check_is_newest(state, self.restore(past, state))
+        except NoBackupsError:
+            assert not self._promised, "a restore from the replica would start empty"
+        except DualmodeError as error:
+            if self._promised and len(self._world.lives) == 1 and not self._world.may_be_ambiguous:
+                raise AssertionError(f"a restore from the replica fails without a cause: {error}") from error
+
+    def _check_is_newest(self, state, restored):
+        """Only a recovery or an operator can leave stored writes behind. A wipe cannot."""
         world, life = self._world, self._world.server.life
+        roots = {one.root for one in restored.lives}
+        assert all(one.root in roots for one in self._promised - self.dismissed), f"{state} hides a wiped cluster"
+        if (stored := world.stored_revisions[life]) > life.first_revision:
+            assert life in restored.lives, f"{state} is from before the recovery"
+            assert state.revision >= stored, f"{state} omits the stored writes up to revision {stored}"
+
+    def _check_newest(self, listed_revision):
+        world = self._world
         try:
             with self.open() as past:
                 state = past.find(None)
@@ -126,11 +188,14 @@ class Checks:
             self._check_refusal(error, listed_revision)
             return None
         failure = self.check_failure(read_all=world.random.random() < 0.5)
-        assert not failure or "had no quorum" in failure, f"{state} is restored, but the check fails: {failure}"
+        is_excused = "had no quorum" in failure or (world.has_wrong_dates and "ahead" in failure)
+        assert not failure or is_excused, f"{state} is restored, but the check fails: {failure}"
         assert state.revision >= listed_revision, f"{state} is older than the listed revision {listed_revision}"
-        if (stored := world.stored_revisions[life]) > life.first_revision:
-            assert life in restored.lives, f"{state} is from before the recovery"
-            assert state.revision >= stored, f"{state} omits the stored writes up to revision {stored}"
+        self._check_is_newest(state, restored)
+        if not self.has_damage:  # Around a damaged file, the plan can join changes to another backup.
+            with self.open() as past:
+                again = past.find(parse_point(state.exact_point, time.time()))
+                assert (again.entry, self.restore(past, again)) == (state.entry, restored), f"{again} is not {state}"
         return restored
 
     def _check_refusal(self, error, listed_revision):
@@ -150,10 +215,12 @@ class Checks:
             try:
                 state = past.find(AtRevision(revision), candidate)
             except DualmodeError as error:
+                if world.has_impostor and "has different writes" in str(error):
+                    return
                 raise AssertionError(f"revision {revision} is listed, but: {error}") from error
             assert state.revision == revision
             self.restore(past, state)
-            if len(world.lives) == 1 and not self.has_damage:
+            if len(world.lives) == 1 and not (self.has_damage or world.has_wrong_dates):
                 self._check_time(past, world.random.uniform(interval.since, interval.until))
 
     def _check_time(self, past, moment):
@@ -170,7 +237,7 @@ class Checks:
     def _check_retention(self, intervals):
         """Every write of the last --keep-changes that was stored is listed, unless its chain had seemed to be over."""
         world = self._world
-        for segment in () if self.has_damage else world.stored_segments:
+        for segment in () if self.has_damage or world.has_wrong_dates else world.stored_segments:
             if segment.until > time.time() - world.keep_seconds and segment.chain_id not in world.late_chains:
                 is_listed = any(one.first <= segment.after + 1 and segment.last <= one.last for one in intervals)
                 assert is_listed, f"{segment.path} is within --keep-changes, but not listed"

@@ -11,6 +11,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.api import mvccpb
 from dualmode.api.snapshot_epochs import EPOCH_REQUEST, NO_EPOCHS, SnapshotEpochs
 from dualmode.backups.format.folded_snapshots import is_deletion, revision_in, row_name
+from dualmode.backups.format.names import SourceHealth
 from dualmode.client.status import CallError
 from dualmode.errors import Code
 from dualmode.runtime.varints import varint
@@ -40,6 +41,19 @@ class Life:
     states: dict = field(default_factory=lambda: {1: {}})
     log: dict = field(default_factory=dict)
     written_at: dict = field(default_factory=dict)
+    #: The life from which it was forced or restored, and the last revision that it has from there.
+    parent: Life | None = field(default=None, repr=False)
+    parent_revision: int = 0
+
+    def writes(self, revision):
+        """Return the last write of this life and of each ancestor that its state at `revision` includes, by life."""
+        inherited = self.parent.writes(min(revision, self.parent_revision)) if self.parent else {}
+        return inherited | ({self: revision} if revision > self.first_revision else {})
+
+    @property
+    def root(self):
+        """The life that started empty and from which this one descends."""
+        return self.parent.root if self.parent else self
 
     def commit(self, changes, lease_id, now):
         """Apply one transaction. A value of None deletes its key, which exists."""
@@ -62,19 +76,23 @@ class Life:
         for at in [at for at in self.rows if at <= revision]:
             self.rows[at] = [(name, kv) for name, kv in self.rows[at] if not kv.key or state.get(kv.key) is kv]
 
-    def forced(self, revision, epoch_id):
-        """Return the life that begins when a member that has reached `revision` is forced."""
+    def copy(self, revision):
+        """Return the life that begins when a member starts from a copy of its data at `revision`."""
         kept = {
             name: {at: value for at, value in getattr(self, name).items() if at <= revision}
             for name in ("rows", "states", "log", "written_at")
         }
-        epochs = self.epochs._replace(ids=(*self.epochs.ids, epoch_id))
-        return replace(self, revision=revision, first_revision=revision, epochs=epochs, **kept)
+        return replace(self, revision=revision, first_revision=revision, parent=self, parent_revision=revision, **kept)
+
+    def forced(self, revision, epoch_id):
+        """Return the life that begins when a member that has reached `revision` is forced."""
+        return replace(self.copy(revision), epochs=self.epochs._replace(ids=(*self.epochs.ids, epoch_id)))
 
     @classmethod
-    def restored(cls, cluster_id, revision, rows, epochs):
+    def restored(cls, cluster_id, revision, rows, epochs, parent, parent_revision):
         """Return the life that begins with the rows of a snapshot without history."""
         life = cls(cluster_id, revision, revision, revision, epochs, states={revision: {}})
+        life.parent, life.parent_revision = parent, parent_revision
         for name, kv in rows:
             life.rows.setdefault(revision_in(name), []).append((name, kv))
             if kv.key:
@@ -116,6 +134,7 @@ class Server:
         #: Up to release 0.5.0, only a member's snapshots name its epoch.
         self.reports_epoch = reports_epoch
         self.life, self.term, self.is_reachable = Life(7), 2, True
+        self.health = SourceHealth.SOUND
         #: Streams that were opened under another number have failed.
         self.connection_number = 0
         #: Until this time, watches deliver nothing, and then catch up from the store.
@@ -140,7 +159,10 @@ class Server:
             case "AuthStatus":
                 response = pb.AuthStatusResponse(authRevision=life.auth_revision)
             case "Alarm":
-                response = pb.AlarmResponse(header=header)
+                if self.health is SourceHealth.ISOLATED:
+                    raise CallError(Code.DEADLINE_EXCEEDED, "no quorum")
+                alarms = [pb.AlarmMember(memberID=1, alarm=pb.CORRUPT)] * (self.health is SourceHealth.CORRUPT)
+                response = pb.AlarmResponse(header=header, alarms=alarms)
             case "Status":
                 response = pb.StatusResponse(header=header)
                 extension = life.epochs.encode() if self.reports_epoch and message == EPOCH_REQUEST else b""

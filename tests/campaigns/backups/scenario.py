@@ -6,6 +6,7 @@ import math
 import tempfile
 import time
 from contextlib import contextmanager, redirect_stderr, redirect_stdout, suppress
+from copy import copy
 from itertools import count
 from pathlib import Path
 
@@ -13,6 +14,7 @@ import pytest
 
 from dualmode.api.snapshot_epochs import SnapshotEpochs
 from dualmode.backups.catalogue import accept, read_histories
+from dualmode.backups.format.names import SourceHealth, parse_name
 from dualmode.backups.planning.points import AtRevision
 from dualmode.errors import DualmodeError
 from tests.campaigns.backups.checks import MARGIN_SECONDS, Checks, read_rows
@@ -23,6 +25,9 @@ from tests.campaigns.backups.world import AUTH_SNAPSHOT_SECONDS, DISK_BYTES, Wor
 ROUTINE = {"compact": 3, "elect": 3, "back_up_by_hand": 2, "change_users": 1, "grant_leases": 0.5}
 FAULTS = {"partition": 1, "stall_watch": 1, "kill_job": 1, "fail_location": 1.5, "fill_disk": 2, "damage": 1.5}
 RECOVERIES = {"force": 3, "restore": 1.5, "rewind": 1.5}
+FAULTS |= {"run_second_job": 1, "cut_backups": 1, "refuse_deletions": 0.5}
+#: After these, an operator may have to choose between histories.
+DISASTERS = {"wipe": 3, "set_back": 4, "set_clock": 3, "back_up_an_unhealthy_member": 4, "back_up_a_former_cluster": 3}
 _KEYS = [b"key%d" % number for number in range(12)]
 #: How long after a fault the loss may still be too high: 10 s until the next snapshot, the snapshot, and its report.
 _SETTLE_SECONDS = 15
@@ -70,7 +75,12 @@ class Scenario:
         self.commit()
         self.sleep(self.random.choice([0, 0.01]))
         life = self.server.life
-        life.compact(max(1, life.compacted, life.revision - self.random.choice([0, 0, 1, 10])))
+        self._compact_at(max(1, life.compacted, life.revision - self.random.choice([0, 0, 1, 10])))
+
+    def _compact_at(self, revision):
+        # A cluster that keeps its ID and epoch can hide a replacement by compacting: see `relations._evidence`.
+        if not self.world.has_impostor:
+            self.server.life.compact(revision)
 
     def elect(self):
         self.commit()
@@ -78,8 +88,8 @@ class Scenario:
         self.server.term += 1
         self.server.disconnect()
 
-    def back_up_by_hand(self):
-        process = self.world.start()
+    def back_up_by_hand(self, server=None):
+        process = self.world.start(server=server)
         while process.is_alive:
             self.sleep(0.5)
 
@@ -104,7 +114,7 @@ class Scenario:
             self.server.stalls_until = self.world.now + seconds
             self.commit()
             if self.random.random() < 0.5:
-                self.server.life.compact(self.server.life.revision)
+                self._compact_at(self.server.life.revision)
             self.sleep(seconds)
 
     def kill_job(self):
@@ -127,6 +137,73 @@ class Scenario:
             self.sleep(30)
             self.world.capacity_bytes = None
 
+    def run_second_job(self):
+        job = self.world.start_job()
+        self.sleep(self.random.choice([5, 30]))
+        job.is_alive = False
+
+    def cut_backups(self):
+        """Let backups lose their end while they are encrypted, or else while they are uploaded."""
+        world = self.world
+        with self.fault("location"):
+            world.cuts_encrypted_files, world.store.cuts_uploads = True, not world.recipients
+            self.back_up_by_hand()
+            world.cuts_encrypted_files = world.store.cuts_uploads = False
+        self.checks.check_backups()
+
+    def refuse_deletions(self):
+        self.world.store.may_delete = False
+
+    def set_clock(self):
+        world = self.world
+        with self.fault("clock"):
+            world.has_wrong_dates = world.may_be_ambiguous = True
+            world.skew_seconds = self.random.choice([-1, 1]) * self.random.choice([600, 5 * 3600, 9000 * 3600])
+            print(f"the clock is wrong by {world.skew_seconds} s")
+            self.back_up_by_hand()
+            self.sleep(self.random.choice([1, 15]))
+            world.skew_seconds = 0
+
+    def back_up_an_unhealthy_member(self):
+        """Back up a corrupt member, or one that lags without a quorum."""
+        source = copy(self.server)
+        source.is_reachable, source.life = True, self._older_copy(source.life)
+        source.health = self.random.choice([SourceHealth.CORRUPT, SourceHealth.ISOLATED])
+        print(f"the source is {source.health.value}")
+        if source.health is SourceHealth.CORRUPT:
+            source.life.commit({b"garbage": b"1"}, 0, self.world.now)
+        self.back_up_by_hand(source)
+
+    def back_up_a_former_cluster(self):
+        """Back up a cluster that a recovery has replaced, but that still runs and accepts writes."""
+        if former := self.world.lives[:-1]:
+            source = copy(self.server)
+            source.is_reachable, source.life = True, self.random.choice(former)
+            source.life.commit({b"late": b"%d" % next(self._serials)}, 0, self.world.now)
+            self.world.may_be_ambiguous = True
+            self.back_up_by_hand(source)
+
+    def _older_copy(self, life):
+        return life.copy(max(life.revision - self.random.choice([1, 3, 8]), life.compacted, life.first_revision))
+
+    def _replace_unnoticed(self, replacement):
+        """Replace the data without a new epoch. The cluster may pass its former revision before the job returns."""
+
+        def replaced(lost, _):
+            life, self.world.may_be_ambiguous = replacement(lost), True
+            self.world.has_impostor |= life.cluster_id == lost.cluster_id
+            for _ in range(min(lost.revision - life.revision, 20) + self.random.randint(-1, 2)):
+                life.commit({self.random.choice(_KEYS): b"%d" % next(self._serials)}, 0, self.world.now)
+            return life
+
+        self._recover(replaced)
+
+    def wipe(self):
+        self._replace_unnoticed(lambda lost: Life(self.random.choice([lost.cluster_id, 100 + next(self._serials)])))
+
+    def set_back(self):
+        self._replace_unnoticed(self._older_copy)
+
     def damage(self):
         """Change any file, or delete a segment other than the last of its chain, whose loss nothing could show."""
         location = self.world.location
@@ -137,9 +214,9 @@ class Scenario:
         if not (names := self.random.choice([backups, inner, last])):
             return
         name = self.random.choice(names)
-        self.checks.has_damage = self.checks.has_recent_damage = True
+        self.checks.note_damage()
         print(f"damaging {name}")
-        if names is inner and self.random.random() < 0.5:
+        if names is inner and self.world.store.may_delete and self.random.random() < 0.5:
             location.delete(name)
         else:
             data = location.read(name)
@@ -172,6 +249,8 @@ class Scenario:
             backed_up = [backup.revision for backup in read_histories(self.world.location).listing.backups]
             resembles_wipe = not any(0 < one <= revision for one in backed_up) and max(backed_up, default=0) > revision
             self.world.may_be_ambiguous |= resembles_wipe and not lost.epochs.ids
+            if self.world.has_impostor:  # A wiped and forced member resembles a survivor that has only an empty backup.
+                self.checks.dismiss_stored_writes()
             return lost.forced(revision, epoch_id)
 
         self._recover(forced)
@@ -180,9 +259,9 @@ class Scenario:
         def restored(lost, epoch_id):
             with self.checks.open() as past:
                 state = past.find(None)
-                rows = self.checks.restore(past, state).rows
+                rows, _, (source, *_) = self.checks.restore(past, state)
             epochs = SnapshotEpochs((epoch_id,), state.entry.backup.revision)
-            return Life.restored(lost.cluster_id, state.revision, rows, epochs)
+            return Life.restored(lost.cluster_id, state.revision, rows, epochs, source, state.revision)
 
         self._recover(restored)
 
@@ -203,9 +282,10 @@ class Scenario:
         def rewound(lost, epoch_id):
             with self.checks.open() as past:
                 state = past.find(AtRevision(self.random.randint(lost.first_revision, lost.revision)))
-                expected = self.checks.restore(past, state).rows
+                expected, _, (source, *_) = self.checks.restore(past, state)
             prepared = self._prepare(state.revision)
             self.world.backed_up.append(None)
+            self.checks.dismiss_stored_writes()
             with self.checks.open() as past:
                 try:
                     newest = past.find(None)
@@ -217,7 +297,9 @@ class Scenario:
             # The job may still hold writes of the old cluster, which the operator has not given up.
             self.world.may_be_ambiguous |= self.world.stored_revisions[lost] < lost.revision
             epochs = SnapshotEpochs((epoch_id,), prepared.revision)
-            return Life.restored(self.random.choice([lost.cluster_id, 8]), prepared.revision, rows, epochs)
+            return Life.restored(
+                self.random.choice([lost.cluster_id, 8]), prepared.revision, rows, epochs, source, state.revision
+            )
 
         self._recover(rewound)
 
@@ -237,6 +319,7 @@ class Scenario:
             (event,) = self.random.choices(list(weights), list(weights.values()))
             print(f"event: {event}")
             self.world.counts[event] += 1
+            self.checks.check_survival()
             threads.append(self.world.scheduler.spawn(getattr(self, event)))
             if number % 2:
                 self._await_a_step()
@@ -245,9 +328,16 @@ class Scenario:
             self.sleep(1)
         self._finish()
 
+    def _delete_late_changes(self):
+        """Delete changes that arrived after their backup was pruned. No history claims them, so `accept` cannot."""
+        for chain in read_histories(self.world.location).chains:
+            if not chain.base and self.world.has_wrong_dates:
+                self.world.location.delete_all([segment.path for segment in chain.segments])
+
     def _finish(self):
         """Once the faults are over, the manual's remedies suffice, and a restore has the keys and the users."""
         world, checks = self.world, self.checks
+        world.store.may_delete = True
         self.sleep(max(self._settled_at - world.now, AUTH_SNAPSHOT_SECONDS + world.upload_seconds + MARGIN_SECONDS))
         if checks.has_recent_damage or world.may_be_ambiguous:
             checks.check_location()
@@ -256,8 +346,10 @@ class Scenario:
                 self.sleep(3)
             self.back_up_by_hand()
             if world.may_be_ambiguous and checks.check_failure(read_all=True):
-                accept(world.location, read_histories(world.location).entries[-1].backup.name, time.time())
+                accept(world.location, next(filter(parse_name, reversed(world.contents))), time.time())
+                checks.dismiss_stored_writes()
                 world.counts["accepted"] += 1
+                self._delete_late_changes()
             checks.has_recent_damage = world.may_be_ambiguous = False
             self.sleep(world.upload_seconds + 1)
         restored = checks.check_location()
@@ -277,15 +369,23 @@ def simulated(seed):
             raise
 
 
+def has_disasters(seed):
+    return seed % 7 > 4
+
+
 def run(seed, events=8):
-    """Run one seed, and count its outcomes. Of seven seeds, one has no fault, and two no recovery."""
+    """Count the outcomes of one seed. Of seven seeds, one has no fault, two no recovery, and five no disaster."""
     weights = dict(ROUTINE)
     if seed % 7 > 0:
         weights |= FAULTS
     if seed % 7 > 1:
         weights |= RECOVERIES
+    if has_disasters(seed):
+        weights |= DISASTERS
     with simulated(seed) as scenario:
         if scenario.world.location.path is None:
             weights.pop("fill_disk", None)
+        if scenario.world.recipients and "cut_backups" in weights:
+            weights["cut_backups"] *= 8  # Few seeds encrypt.
         scenario.world.scheduler.run(lambda: scenario.play(weights, events))
     return scenario.world.counts

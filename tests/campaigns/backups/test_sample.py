@@ -7,14 +7,25 @@ import pytest
 pytest.importorskip("obstore", reason="pip install 'dualmode[object-storage]'")
 pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'")
 
+import re
+
+import pyrage
+
 from dualmode.backups.catalogue import read_histories
+from dualmode.backups.errors import NoBackupsError
+from dualmode.backups.format import encryption
 from dualmode.backups.locations import space
 from dualmode.backups.locations.bucket import Bucket
+from dualmode.backups.planning import deletions as pruning
+from dualmode.backups.planning import plan, relations
+from dualmode.backups.planning.chains import Chain, Run
+from dualmode.backups.planning.histories import Histories
+from dualmode.backups.planning.plan import Plan
 from dualmode.backups.recording import upstream
-from dualmode.backups.recording.follower import Follower, _Unconfirmed
+from dualmode.backups.recording.follower import Follower, _RecentWrites, _Unconfirmed
 from dualmode.backups.recording.status import JobStatus
 from dualmode.backups.restoring import prepared_backup
-from tests.campaigns.backups.scenario import run, simulated
+from tests.campaigns.backups.scenario import has_disasters, run, simulated
 from tests.campaigns.backups.world import DISK_BYTES
 
 pytestmark = pytest.mark.slow
@@ -49,6 +60,48 @@ def test_the_campaign_finds_a_planted_bug(monkeypatch, owner, name, bug, finding
     with pytest.raises(AssertionError) as raised:
         list(map(run, range(100)))
     assert finding in str(raised.value)
+
+
+def prune_by_time(histories, name, rule, now):
+    kept = rule.kept(backup.taken_at for backup in histories.listing.backups)
+    return [backup for backup in histories.listing.backups if backup.taken_at not in kept]
+
+
+def newest_by_time(histories, *_):
+    if not histories.listing.backups:
+        raise NoBackupsError("none")
+    return histories.listing.backups[-1]
+
+
+BUGS_IN_DISASTERS = {
+    "pruning by time": (pruning, "prunable", prune_by_time, "are lost"),
+    "restoring by time": (plan, "select_newest", newest_by_time, "hides a wiped|differs|but the check fails"),
+    "everything continues": (
+        relations,
+        "_evidence",
+        lambda *_: relations._Evidence.SAME,
+        "are lost|hides a wiped|before the rec",
+    ),
+    "unchecked encryption": (encryption, "plaintext_size", lambda *_: pytest.approx(0, abs=1e9), "incomplete"),
+    "forks go unnoticed": (_RecentWrites, "contradict", lambda *_: False, "differs"),
+    "gaps go unnoticed": (
+        Chain,
+        "runs",
+        lambda chain, *_: [Run(chain, chain.start, chain.last, chain.segments)],
+        "differs|fails without a cause",
+    ),
+    "changes are ignored": (Plan, "last_revision", lambda _, history: history.tip.record.revision, "is older|omits"),
+    "late changes are pruned": (Histories, "is_covered", lambda *_: True, "are lost"),
+}
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(("owner", "name", "bug", "finding"), BUGS_IN_DISASTERS.values(), ids=BUGS_IN_DISASTERS)
+def test_the_seeds_with_disasters_find_a_planted_bug(monkeypatch, owner, name, bug, finding):
+    monkeypatch.setattr(owner, name, bug)
+    with pytest.raises(AssertionError) as raised:
+        list(map(run, filter(has_disasters, range(700))))
+    assert re.search(finding, str(raised.value))
 
 
 def play(seed, script):
@@ -190,3 +243,16 @@ def test_a_stopped_job_reports_users_that_it_has_not_stored():
         assert "every write is stored" not in world.trace[-1]
 
     play(BUCKET_SEED, script)
+
+
+def test_a_lowered_reserve_applies_to_the_encrypted_backup_and_the_changes():
+    def script(scenario, world):
+        scenario.job.is_alive = False
+        world.recipients = [pyrage.x25519.Identity.from_str(world.identity.read_text()).to_public()]
+        world.capacity_bytes = DISK_BYTES // 5 - 1  # less than the default reserve
+        scenario.job = world.start("--continuous", "--upload-every=1s", "--reserve-bytes=0")
+        scenario.sleep(20)
+        assert world.stored_segments
+        assert scenario.job.status == "backups are up to date"
+
+    play(DIRECTORY_SEED, script)

@@ -33,9 +33,9 @@ from dualmode.ctl.invocation.session import Session
 from dualmode.ctl.terminal import termination
 from dualmode.main import main
 from dualmode.runtime import platform
-from tests.backups.disasters import Store
 from tests.campaigns.backups.cluster import Connection, Server
 from tests.campaigns.backups.scheduler import Condition, Scheduler
+from tests.campaigns.backups.store import Store
 
 #: In the past, so that the real dates of temporary files never make them look abandoned.
 UNIX_SECONDS = 1_749_999_600
@@ -51,6 +51,7 @@ class Process:
     """One run of `backup take`."""
 
     started_at: float
+    server: Server
     is_alive: bool = True
     #: Whether it has received SIGTERM, which takes effect when its main thread next sleeps.
     is_terminated: bool = False
@@ -89,14 +90,24 @@ class World:
         self.may_be_ambiguous = False
         #: The life of each backup that has been stored, or None for a prepared one.
         self.backed_up = []
-        self._store = Store(replica=Store(), on_put=lambda name: None)
+        #: The writes (see `Life.writes`) in each backup by its name, and up to each segment by its path.
+        self.contents = {}
+        #: Called when two processes have stored different backups under one name.
+        self.on_overwritten = lambda: None
+        #: Whether other data has continued under the same cluster ID without a new epoch. Only writes can show that.
+        self.has_impostor = False
+        #: How wrong the date is, and whether it has ever been.
+        self.skew_seconds, self.has_wrong_dates = 0, False
+        #: Whether pyrage loses the end of its output, as it does without an error on a full disk.
+        self.cuts_encrypted_files = False
+        self.store = Store(replica=Store())
         self._replace_system(patch, directory)
         patch.setattr(retention, "_MAX_RECENT_BACKUPS", seed // 2 % 2)  # so few that a short run prunes
         (directory / "backups").mkdir()
         self.location = open_location(str(directory / "backups") if seed % 2 else "s3://main")
         key, self.identity = pyrage.x25519.Identity.generate(), directory / "key"
         self.identity.write_text(str(key))
-        self.recipients = [key.to_public()] if self.random.random() < 0.1 else []
+        self.recipients = [key.to_public()] if self.random.random() < 0.2 else []
 
     @property
     def now(self):
@@ -104,7 +115,7 @@ class World:
 
     def _replace_system(self, patch, directory):
         scheduler = self.scheduler
-        patch.setattr(time, "time", lambda: UNIX_SECONDS + scheduler.now)
+        patch.setattr(time, "time", lambda: UNIX_SECONDS + scheduler.now + self.skew_seconds)
         patch.setattr(time, "monotonic", lambda: scheduler.now)
         patch.setattr(time, "sleep", self._sleep)
         patch.setattr(secrets, "token_hex", lambda size: self.random.randbytes(size).hex())
@@ -115,11 +126,12 @@ class World:
         patch.setattr(termination, "_SIGNALS", ())
         patch.setattr(platform, "_are_syncs_enabled", False)
         patch.setattr(platform, "disk_status", self._disk_status)
-        patch.setitem(bucket._STORES, "s3", lambda *_, **__: self._store)
+        patch.setitem(bucket._STORES, "s3", lambda name, **_: self.store if name == "main" else self.store.replica)
+        patch.setattr(pyrage, "encrypt_file", partial(self._encrypt, pyrage.encrypt_file))
         for owner in (Directory, bucket.Bucket):
             for name in (*_CHANGING_OPERATIONS, "delete_all", "sizes", "names_in", "size_of"):
                 patch.setattr(owner, name, self._fallible(getattr(owner, name)))
-        patch.setattr(Session, "cluster", lambda _, link, *endpoints: Connection(self.server, link))
+        patch.setattr(Session, "cluster", lambda _, link, *endpoints: Connection(scheduler.process.server, link))
         patch.setattr(take, "save", self._download)
         patch.setattr(status_server, "show_status", lambda text: setattr(scheduler.process, "status", text))
         patch.setattr(recorder, "encode", self._encode)
@@ -133,11 +145,11 @@ class World:
         if self.scheduler.process and self.scheduler.process.is_terminated:
             raise SystemExit
 
-    def start(self, *flags):
+    def start(self, *flags, server=None):
         """Start `backup take` with these additional flags, and return its process."""
         words = ["backup", "take", str(self.location), "--keep=1h", f"--keep-changes={self.keep_seconds}s", *flags]
         words += [f"--encrypt-for={recipient}" for recipient in self.recipients]
-        process = Process(self.now)
+        process = Process(self.now, server or self.server)
 
         def run():
             with suppress(SystemExit):
@@ -173,11 +185,16 @@ class World:
         self.scheduler.sleep(seconds)
 
     def _download(self, options, path, endpoint, check_space):
-        saved = finish(save_snapshot(Connection(self.server, BlockingLink()), path, None, check_space))
         process = self.scheduler.process
-        process.downloaded = self.server.life, self.server.life.revision, process.listed_backups
+        saved = finish(save_snapshot(Connection(process.server, BlockingLink()), path, None, check_space))
+        process.downloaded = process.server.life, process.server.life.revision, process.listed_backups
         self._step("file", 0.2)
         return saved
+
+    def _encrypt(self, encrypt_file, source, target, recipients):
+        encrypt_file(source, target, recipients)
+        if self.cuts_encrypted_files and self.scheduler.process:
+            os.truncate(target, os.path.getsize(target) - self.random.randint(1, 8000))
 
     def _encode(self, segment, contents, recipients):
         """Encode a segment, after finding the life that has exactly its writes."""
@@ -191,7 +208,7 @@ class World:
             )
             life = next(lives, None)
             assert life, f"{segment.path} differs from the cluster's writes"
-            self._sealed[segment.path] = life
+            self._sealed[segment.path], self.contents[segment.path] = life, life.writes(segment.last)
         return segment, data
 
     def _fallible(self, operation):
@@ -216,6 +233,12 @@ class World:
         return call
 
     def _note(self, operation, arguments):
+        if operation == "store":
+            life, revision, _ = self.scheduler.process.downloaded
+            writes = life.writes(revision)
+            if self.contents.pop(arguments[1], writes) != writes:
+                self.on_overwritten()
+            self.contents[arguments[1]] = writes
         if operation == "sizes":
             self.scheduler.process.listed_backups = len(self.backed_up)
         elif operation == "write":
@@ -260,4 +283,4 @@ class World:
         if self.location.path:
             (self.location.path / name).write_bytes(data)
         else:
-            self._store.objects[name] = data
+            self.store.objects[name] = data
