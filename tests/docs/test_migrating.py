@@ -8,7 +8,7 @@ import subprocess
 
 import pytest
 
-from tests.campaigns.runbooks.page import ROOT, operators_environment, with_lost_responses
+from tests.campaigns.runbooks.page import operators_environment, runbooks, with_lost_responses
 from tests.harness.namespaces import unshare_command
 from tests.harness.servers import ETCD
 
@@ -36,7 +36,6 @@ END
     etcd --config-file e$n.yml &
     pids[n]=$!
 done
-cp e2.yml etcd.yml
 export ETCDCTL_ENDPOINTS=https://10.0.0.3:2379
 export ETCDCTL_CACERT=certs/ca.pem ETCDCTL_CERT=certs/client-root.pem ETCDCTL_KEY=certs/client-root-key.pem
 until etcdctl put hello world; do sleep 1; done
@@ -51,7 +50,9 @@ SCRIPT = """
 {rolling}
 show 10.0.0.11
 stop ${{pids[2]}}
-{importing}
+dualmode snapshot import /var/lib/etcd /var/lib/dualmode/data
+dualmode member --config-file e2.yml --data-dir /var/lib/dualmode/data --highest-cluster-version 3.5 &
+until etcdctl endpoint health --cluster; do sleep 1; done
 imported=$!
 show 10.0.0.2
 {rolling_back}
@@ -60,23 +61,14 @@ stop $imported
 
 dualmode member --name e2 --data-dir /var/lib/dualmode/data --highest-cluster-version 3.5 2>without-options.log &
 until grep -q "does not listen on its registered peer URL" without-options.log; do sleep 1; done
-kill -9 $(jobs -rp); wait
-
-{exporting}
-sed -i s,/var/lib/etcd,/var/lib/etcd-restored, etcd.yml
-etcd --config-file etcd.yml &
-show 10.0.0.2
 """
 
 
 @pytest.mark.full
 def test_members_move_to_dualmode_and_back_with_their_keys(tmp_path):
-    page = (ROOT / "docs" / "migrating.md").read_text().partition("## From Bitnami's")[0]  # See tests/system/platforms.
-    rolling, importing, exporting = re.findall(r"^```sh\n(.*?)^```", page, re.MULTILINE | re.DOTALL)
+    rolling = runbooks(["migrating"])["Rolling migration"]  # tests/system/platforms runs the other sections.
     rolling_back = "server=etcd name=e4 host=10.0.0.21 old=d1\n" + rolling.partition("\n")[2]
-    script = SET_UP + SCRIPT.format(
-        rolling=with_lost_responses(rolling), importing=importing, rolling_back=rolling_back, exporting=exporting
-    )
+    script = SET_UP + SCRIPT.format(rolling=with_lost_responses(rolling), rolling_back=rolling_back)
     environment = operators_environment(tmp_path)
     environment["PATH"] = f"{ETCD.parent}:{environment['PATH']}"
     log = tmp_path / "log"
@@ -86,5 +78,5 @@ def test_members_move_to_dualmode_and_back_with_their_keys(tmp_path):
             command, cwd=tmp_path, env=environment, stdout=subprocess.PIPE, stderr=errors, text=True
         )
     shown = re.findall(r"^shown: (.*)", result.stdout, re.MULTILINE)
-    members = ["d1 e2 e3", "d1 e2 e3", "e2 e3 e4", "e2"]
+    members = ["d1 e2 e3", "d1 e2 e3", "e2 e3 e4"]
     assert shown == [f"world on {names}" for names in members], log.read_text()[-5000:]

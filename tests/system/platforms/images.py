@@ -8,6 +8,7 @@ from dualmode.config import packaged
 from tools import image
 
 MOUNTS = {"/mnt/image.tar": image.ARCHIVE, "/mnt/nonroot.tar": image.NONROOT_ARCHIVE}
+ETCD = "localhost/etcd:3.5.16"
 RELEASES = {"0.3.0": "6fdc78d4", "0.4.0": "d5191ac3"}
 #: Without a limit on processes, Podman needs none of the controllers of cgroup version 2.
 _CONTAINERS_CONF = """
@@ -33,6 +34,13 @@ def load(enclosure):
     enclosure.write("/etc/containers/containers.conf", _CONTAINERS_CONF)
     for archive in MOUNTS:
         enclosure.run(f"podman load --input {archive}")
+
+
+def build_etcd(enclosure):
+    """Build `ETCD` from Debian's etcd. Like etcd's own image, it runs as root and has no entry point."""
+    settings = "--change 'CMD [\"etcd\"]' --change 'WORKDIR /var/lib/etcd' --change 'ENV PATH=/usr/bin'"
+    files = "/usr/bin/etcd $(ldd /usr/bin/etcd | grep -o '/[^ ]*') --no-recursion /var/lib/etcd"
+    enclosure.run(f"tar --dereference --owner=root --group=root -c {files} | podman import {settings} - {ETCD}")
 
 
 def build_release(enclosure, version):

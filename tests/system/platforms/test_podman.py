@@ -2,12 +2,10 @@
 
 import json
 import re
-import shutil
 
 import pytest
 
 from tests.campaigns.runbooks.page import ROOT, runbooks
-from tests.conf.chart import needs
 from tests.system.platforms import images
 from tests.system.platforms.checks import check_security, check_service, etcdctl, issue_test_certificates, long_scenario
 from tests.system.platforms.enclosure import Enclosure
@@ -15,7 +13,8 @@ from tests.system.platforms.restoring import CONFIRMED, OCCASIONS, Deployment, T
 
 pytestmark = pytest.mark.timeout(1800)
 
-MANUAL = runbooks(["containers", "migrating"]) | runbooks(["older-upgrades"], heading_levels=3)
+MANUAL = runbooks(["containers"]) | runbooks(["older-upgrades"], heading_levels=3)
+MIGRATING = runbooks(["migrating"], heading_levels=3)
 #: The user and the command line of 0.3.0's image.
 FORMER_IMAGE = (
     "--user dualmode --entrypoint dualmode dualmode member --data-dir=/data/member "
@@ -51,8 +50,7 @@ ETCD_SERVICES = {
 
 @pytest.fixture(scope="module")
 def enclosure(directory):
-    etcd = {"/mnt/etcd": path} if (path := shutil.which("etcd")) else {}
-    with Enclosure(directory, images.MOUNTS | etcd, cgroup_version=2) as enclosure:
+    with Enclosure(directory, images.MOUNTS, cgroup_version=2) as enclosure:
         images.load(enclosure)
         yield enclosure
 
@@ -181,6 +179,26 @@ def test_a_compose_file_for_etcds_image_keeps_its_keys_in_a_new_container(host, 
         assert stop(host, "etcd") == 0
 
 
+@pytest.mark.parametrize("name", ["program-and-bind-mount", "working-directory"])
+def test_a_compose_service_changes_from_etcd_to_dualmode_and_back(host, name):
+    images.build_etcd(host)
+    service = {"ports": ["127.0.0.1:2379:2379"], **ETCD_SERVICES[name]}
+    flags = service.get("command", "").removeprefix("etcd")
+    other = {"image": images.ETCD, "container_name": "other"}
+    identities = set()
+    for step, image in enumerate((images.ETCD, "dualmode", images.ETCD, "dualmode")):
+        if step == 2:
+            host.run(f"cd swap-{name}\n" + MIGRATING["Going back with Compose"].replace("FLAGS", flags))
+        services = {"etcd": service | {"image": image}, "other": other}
+        host.write(f"swap-{name}/compose.yml", json.dumps({"services": services, "volumes": {"data": None}}))
+        host.run(f"cd swap-{name}\n" + (MIGRATING["With Compose"] if step else "podman-compose up --detach"))
+        host.wait_for(f"etcdctl put key{step} {step}")
+        assert host.run("etcdctl get key --prefix --print-value-only").split() == list("0123"[: step + 1])
+        assert ("dualmode" in host.run("curl -s http://127.0.0.1:2379/version")) == (image == "dualmode")
+        identities.add(host.run("etcdctl member list; podman inspect --format '{{.State.Pid}}' other"))
+    assert len(identities) == 1, "the member has changed, or the other service has restarted"
+
+
 @pytest.mark.parametrize("data_volume", ["-v named:/data", ""], ids=["named", "anonymous"])
 def test_a_member_whose_data_dir_was_ignored_keeps_its_keys_after_the_upgrade(host, data_volume):
     run = f"podman run -d --name etcd --network host -e ETCD_DATA_DIR=/etcd-data -v own:/etcd-data {data_volume}"
@@ -303,13 +321,12 @@ def fill_as_bitnami(host, name):
     host.run(f"podman volume create {name}")
     volume = host.run(f"podman volume inspect --format '{{{{.Mountpoint}}}}' {name}")
     host.run(f"""
-        /mnt/etcd --data-dir {volume}/data & until etcdctl put hello world; do sleep 1; done; kill $!; wait $! || true
+        etcd --data-dir {volume}/data & until etcdctl put hello world; do sleep 1; done; kill $!; wait $! || true
         chown -R 1001:0 {volume}
     """)
 
 
 @long_scenario
-@needs("etcd")
 @pytest.mark.usefixtures("releases")
 def test_writes_of_0_4_0_move_to_bitnamis_volume_and_survive_a_rollback(host):
     fill_as_bitnami(host, "old")
@@ -323,16 +340,13 @@ def test_writes_of_0_4_0_move_to_bitnamis_volume_and_survive_a_rollback(host):
 
 
 @long_scenario
-@needs("etcd")
 @pytest.mark.parametrize("target", TARGETS)
-def test_a_volume_of_bitnamis_image_is_refused_until_it_is_imported(host, target):
+def test_a_volume_of_bitnamis_image_is_converted(host, target):
     [compose] = re.findall("```yaml\n(.*?)```", (ROOT / "docs/migrating.md").read_text(), re.DOTALL)
-    host.write("shop/compose.yml", compose.replace("dualmode:nonroot", target))
+    user = '\n    user: "1001"' if "nonroot" in target else ""
+    host.write("shop/compose.yml", compose.replace("image: dualmode", f"image: {target}{user}"))
     fill_as_bitnami(host, "shop_etcd_data")
-    user = "--user 1001" if "nonroot" in target else ""
-    refusal = host.attempt(f"podman run {user} -v shop_etcd_data:/bitnami/etcd {target}")
-    assert "dualmode snapshot import /bitnami/etcd/data" in refusal.stderr
-    host.run("cd shop\n" + MANUAL["From Bitnami's image"])
+    host.run("cd shop\n" + MIGRATING["With Compose"])
     assert host.wait_for("etcdctl get hello") == "hello\nworld"
     host.run("etcdctl put hello again; cd shop; podman-compose down; podman-compose up --detach")
     assert host.wait_for("etcdctl get hello") == "hello\nagain"
