@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
 from dualmode.edge.tls.ciphers import OBSOLETE_NAMES, openssl_ciphers, tls_version
-from dualmode.edge.tls.peer_chain import PeerChain
+from dualmode.edge.tls.peer_chain import PeerChain, VerifiedChains
 from dualmode.edge.tls.reloaded_files import ReloadedFiles, read_file
 from dualmode.edge.tls.session import TlsSession
 from dualmode.errors import PeerError, StartError
@@ -91,13 +91,14 @@ class ServerTls:
         # Reloaded separately, so that a damaged certificate cannot hold up a revocation.
         crl_file = settings.crl_file
         self._revoked = ReloadedFiles([crl_file], lambda: _load_revoked(crl_file), report) if crl_file else None
+        self._verified = VerifiedChains() if settings.wants_client_certificate else None
         #: Limits the log lines about rejected clients.
         self.refusals = LogLimiter()
         self._callers = callers
 
     def session(self, now: float) -> TlsSession:
         """Create the session for an accepted connection."""
-        return TlsSession(self._context.current(now), server_side=True)
+        return TlsSession(self._context.current(now), server_side=True, verified=self._verified)
 
     def loaded_files(self, now: float) -> dict[str, bytes]:
         """Return the contents of the files that a new connection would use, by file name."""

@@ -9,10 +9,11 @@ from __future__ import annotations
 
 import contextlib
 import ssl
+from contextlib import suppress
 from typing import Any, Final
 
 from dualmode.edge.tls.errors import as_peer_error, is_hang_up
-from dualmode.edge.tls.peer_chain import PeerChain
+from dualmode.edge.tls.peer_chain import PeerChain, VerifiedChains
 from dualmode.errors import PeerError, TlsError
 
 #: The maximum plaintext in one TLS record (RFC 8446 section 5.1), which is all that one read can return.
@@ -29,11 +30,21 @@ class TlsSession:
         "_pending",
         "_records",
         "_tls",
+        "_verified",
         "is_closed_by_peer",
         "is_established",
     )
 
-    def __init__(self, context: ssl.SSLContext, *, server_side: bool, server_hostname: str | None = None) -> None:
+    def __init__(
+        self,
+        context: ssl.SSLContext,
+        *,
+        server_side: bool,
+        server_hostname: str | None = None,
+        verified: VerifiedChains | None = None,
+    ) -> None:
+        """`verified` is shared by the sessions of a server that requires client certificates."""
+        self._verified = verified
         self._incoming = ssl.MemoryBIO()
         self._outgoing = ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side, server_hostname)
@@ -133,11 +144,12 @@ class TlsSession:
 
     def peer_chain(self) -> PeerChain:
         """Return the peer's chain, which is empty if the peer sent none. Raises PeerError if it cannot be read."""
+        if self._peer_chain is None and self._verified is not None and self.is_resumed:
+            self._peer_chain = self._verified.of(self.peer_certificate() or b"")
         if self._peer_chain is None:
             from dualmode.edge.tls.revocation import read_chain
 
             sent = self._records.get_unverified_chain() or []
-            # A resumed session has no verified chain, so all that the peer once sent must still be valid.
             self._peer_chain = read_chain(self._records.get_verified_chain() or sent, sent)
         return self._peer_chain
 
@@ -151,6 +163,10 @@ class TlsSession:
         except UnicodeError as error:  # from a client's check of the host name
             raise _unreadable(error) from None
         self.is_established = True
+        # Such a server issues no tickets, without which TLS 1.3 cannot resume.
+        if self._verified is not None and self._tls.version() != "TLSv1.3":
+            with suppress(PeerError):  # A check that needs the chain raises this again.
+                self._verified.add(self.peer_certificate() or b"", self.peer_chain())
         pending, self._pending = self._pending, []
         for plaintext in pending:
             self.send(plaintext)

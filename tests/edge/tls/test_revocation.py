@@ -136,22 +136,6 @@ def test_an_unparsable_extra_certificate_in_the_clients_chain_is_ignored(tmp_pat
     assert "revoked" in server_files.refusal(ALICE, unreadable)
 
 
-def test_a_resumed_session_still_has_its_certificate(tmp_path: Path) -> None:
-    server_files = TlsServerFiles(tmp_path, crl(ISSUING))
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    context.maximum_version = ssl.TLSVersion.TLSv1_2
-    context.load_cert_chain(server_files.write("client", BOB.key_pem + BOB.pem))
-    client, first = TlsSession(context, server_side=False), server_files.tls.session(0.0)
-    handshake(client, first)
-    again, resumed = TlsSession(context, server_side=False), server_files.tls.session(0.0)
-    again._tls.session = client._tls.session
-    handshake(again, resumed)
-    assert resumed.is_resumed
-    assert resumed.peer_chain().certificates[0] == first.peer_chain().certificates[0]
-    assert resumed.peer_chain().expires_at == BOB.certificate.not_valid_after_utc.timestamp()
-
-
 def with_version_9(pem: bytes) -> bytes:
     der = x509.load_pem_x509_crl(pem).public_bytes(serialization.Encoding.DER)
     return der.replace(b"\x02\x01\x01", b"\x02\x01\x09", 1)
@@ -197,3 +181,34 @@ def test_an_explicit_reload_applies_a_new_revocation_list_immediately(tmp_path: 
     server_files.write("crl_file", crl(ISSUING, 1000))
     reloading.reload_all()
     assert "revoked" in server_files.refusal(ALICE)
+
+
+@pytest.mark.parametrize("is_certificate_damaged", [False, True])
+def test_resumed_sessions_end_with_a_ca_that_the_client_never_sent(
+    tmp_path: Path, is_certificate_damaged: bool
+) -> None:
+    server_files = TlsServerFiles(tmp_path, crl(ROOT))
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.maximum_version = ssl.TLSVersion.TLSv1_2
+    context.load_cert_chain(server_files.write("client", BOB.key_pem + BOB.pem))
+    client, first = TlsSession(context, server_side=False), server_files.tls.session(0.0)
+    handshake(client, first)
+
+    def resume(now: float) -> TlsSession:
+        again, resumed = TlsSession(context, server_side=False), server_files.tls.session(now)
+        again._tls.session = client._tls.session
+        handshake(again, resumed)
+        assert resumed.is_resumed
+        server_files.tls.check_client(resumed, now)
+        return resumed
+
+    still_open = resume(0.0)
+    assert still_open.peer_chain() == first.peer_chain()
+    server_files.write("crl_file", crl(ROOT, 1000))
+    if is_certificate_damaged:
+        server_files.write("cert_file", b"")
+    with pytest.raises(PeerError, match=r"CA certificate .* is revoked"):
+        resume(5.0)
+    with pytest.raises(PeerError, match=r"CA certificate .* is revoked"):
+        server_files.tls.check_validity(still_open.peer_chain(), 5.0)
