@@ -16,7 +16,7 @@ from google.protobuf.message import Message
 
 from dualmode import errors
 from dualmode.api import authpb, etcdserverpb
-from dualmode.errors import RpcError
+from dualmode.errors import Code, RpcError
 from dualmode.member.auth.call_access import Access
 from dualmode.member.auth.passwords import BCRYPT_PASSWORD_BYTES, Passwords
 from dualmode.member.auth.simple_tokens import LETTERS, PREFIX_LETTERS
@@ -24,7 +24,7 @@ from dualmode.member.replica.replica import Replica
 from dualmode.member.state import names
 from dualmode.member.state.auth.accounts import Accounts
 from dualmode.member.state.auth.caller import ROOT
-from dualmode.member.state.auth.management import Tokens, check_grant, token_field
+from dualmode.member.state.auth.management import Tokens, check_grant, keeps_withdrawn_access, token_field
 from dualmode.member.state.auth.user_permissions import READWRITE
 from dualmode.member.state.requests import AuthChange
 from dualmode.rpc.calls import Kind, Method, Reply, UnaryCall
@@ -118,9 +118,22 @@ class AuthService:
         self._propose(request, call)
 
     def role_grant_permission(self, call: UnaryCall, message: bytes) -> None:
-        """Grant a permission to a role. An invalid permission is rejected before it is proposed."""
+        """Grant a permission to a role. An invalid or ineffective one is rejected before it is proposed."""
         request = decode(etcdserverpb.AuthRoleGrantPermissionRequest, message)
         check_grant(request)
+        # Another member may just have acknowledged the permission that this one is meant to replace.
+        self._replica.pending.when_readable(lambda: self._grant_if_effective(request, call), call)
+
+    def _grant_if_effective(self, request: etcdserverpb.AuthRoleGrantPermissionRequest, call: UnaryCall) -> None:
+        role = self._accounts.role(request.name)
+        if role is not None and keeps_withdrawn_access(role, request.perm):
+            raise RpcError(
+                Code.FAILED_PRECONDITION,
+                "cannot replace the role's permission for this range, because another one starts at the same key. "
+                "Revoke the range with `dualmode ctl role revoke-permission`, and then grant it again",
+            )
+        if not call.is_awaited:
+            raise errors.REQUEST_CANCELED
         self._propose(request, call)
 
     def user_add(self, call: UnaryCall, message: bytes) -> None:

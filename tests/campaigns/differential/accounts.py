@@ -77,6 +77,8 @@ class AuthGenerator:
     def __init__(self, random: Random, accounts: Accounts) -> None:
         self._rng = random
         self._accounts = accounts
+        #: By role and key, the end of every range that has been generated.
+        self._range_ends: dict[tuple[str, bytes], set[bytes]] = {}
         self.kinds: tuple[tuple[int, Callable[[], Requests]], ...] = (
             (3, self._enable),
             (1, lambda: [("AuthDisable", etcdserverpb.AuthDisableRequest())]),
@@ -145,7 +147,7 @@ class AuthGenerator:
             requests.append(("RoleAdd", etcdserverpb.AuthRoleAddRequest(name=role)))
             requests.append(("UserGrantRole", etcdserverpb.AuthUserGrantRoleRequest(user=user, role=role)))
             for key, range_end in [self._interval() for _ in range(self._rng.randint(1, 4))]:
-                permission = authpb.Permission(permType=self._rng.choice(KINDS), key=key, range_end=range_end)
+                permission = authpb.Permission(permType=self._kind(role, key, range_end), key=key, range_end=range_end)
                 request = etcdserverpb.AuthRoleGrantPermissionRequest(name=role, perm=permission)
                 requests.append(("RoleGrantPermission", request))
         return [*requests, *self._enable()]
@@ -190,13 +192,20 @@ class AuthGenerator:
         later = [end for end in (*KEYS, b"b\x00", b"n0", b"o") if end > key]
         return key, self._rng.choice(later) if later else b"\x00"
 
+    def _kind(self, role: str, key: bytes, range_end: bytes) -> int:
+        """Choose a kind of permission, but no downgrade that etcd might ignore, because dualmode refuses those."""
+        kind, ends = self._rng.choice(KINDS), self._range_ends.setdefault((role, key), set())
+        may_be_ignored = range_end in ends and len(ends) > 1
+        ends.add(range_end)
+        return authpb.Permission.READWRITE if may_be_ignored else kind
+
     def _grant_permission(self) -> Requests:
         request = etcdserverpb.AuthRoleGrantPermissionRequest(name=self._role())
         if self._accounts.permissions.get(request.name, 0) >= MAX_PERMISSIONS:
             return [("RoleDelete", etcdserverpb.AuthRoleDeleteRequest(role=request.name))]
         if self._rng.randrange(30):
             key, range_end = self._interval()
-            kind = self._rng.choice(KINDS)
+            kind = self._kind(request.name, key, range_end)
             request.perm.CopyFrom(authpb.Permission(permType=kind, key=key, range_end=range_end))
         return [("RoleGrantPermission", request)]
 

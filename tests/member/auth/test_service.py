@@ -613,3 +613,25 @@ async def test_a_lock_uses_the_permissions_of_its_caller(root: Client) -> None:
     assert response.key.startswith(b"b/lock/")
     error = await alice.error("Lock.Lock", name=b"s/lock")
     assert error == RpcError(Code.UNKNOWN, DENIED.message)
+
+
+@pytest.mark.parametrize(("before", "after"), [(READWRITE, READ), (READWRITE, WRITE), (WRITE, READ)])
+async def test_a_grant_that_would_leave_the_old_permission_in_force_is_refused(tmp_path, before, after):
+    async with running_member(tmp_path) as member:
+        client = Client(member)
+
+        async def grant(kind, range_end):
+            perm = authpb.Permission(permType=kind, key=b"a", range_end=range_end)
+            await client("Auth.RoleGrantPermission", name="app", perm=perm)
+
+        await client("Auth.RoleAdd", name="app")
+        for range_end in (b"", b"b", b"b"):
+            await grant(before, range_end)
+        await grant(after, b"")  # The first permission of a key is replaced.
+        with pytest.raises(RpcError, match="role revoke-permission") as refused:
+            await grant(after, b"b")
+        assert refused.value.code is Code.FAILED_PRECONDITION
+        await grant(READWRITE, b"b")
+        await client("Auth.RoleRevokePermission", role="app", key=b"a", range_end=b"b")
+        await grant(after, b"b")
+        assert [one.permType for one in (await client("Auth.RoleGet", role="app")).perm] == [after, after]

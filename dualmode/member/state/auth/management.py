@@ -233,6 +233,13 @@ def _known(given: authpb.Permission) -> authpb.Permission:
     return authpb.Permission(permType=given.permType, key=given.key, range_end=given.range_end)
 
 
+def keeps_withdrawn_access(role: authpb.Role, given: authpb.Permission) -> bool:
+    """Return whether `grant_permission` would leave a permission for the same range that allows more than `given`."""
+    unreplaced = [existing for existing in role.keyPermission if existing.key == given.key][1:]
+    kinds = {existing.permType for existing in unreplaced if existing.range_end == given.range_end}
+    return given.permType != authpb.Permission.READWRITE and not kinds <= {given.permType}
+
+
 def check_grant(request: etcdserverpb.AuthRoleGrantPermissionRequest, allows_empty_range: bool = False) -> None:
     """Check that a grant has a permission and, unless `allows_empty_range`, that its range is not empty.
 

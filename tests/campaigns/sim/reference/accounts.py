@@ -91,6 +91,12 @@ class Accounts:
             return identity.jwt_revision == self.revision
         return self.tokens.get((identity.token or "").partition(".")[0]) == identity.user
 
+    def keeps_access(self, grant: Any) -> bool:
+        """Return whether a grant of less than full access would leave another kind of permission for its range."""
+        given = Permission(grant.perm.key, grant.perm.range_end, grant.perm.permType)
+        granted = _with_permission(self.roles.get(grant.name, ()), given)
+        return grant.perm.permType in (READ, WRITE) and any(one[:2] == given[:2] and one != given for one in granted)
+
     def is_root(self, name: str) -> bool:
         """Return whether the user may do everything."""
         return not self.is_enabled or (name in self.users and ROOT in self.users[name].roles)

@@ -262,6 +262,8 @@ class Oracle:
             may_be_full = self.has_had_full_disk and not self._is_healthy(call)
             has_cause = may_be_full or any(state.alarms for state in self.states_since(call.local_index))
             return has_cause and (adds_data(call.request) or (call.method == "Txn" and _is_logged(call)))
+        if call.method == "RoleGrantPermission" and "revoke-permission" in error.message:
+            return any(state.accounts.keeps_access(call.request) for state in self.states_since(call.applied_index))
         if error == errors.AUTH_OLD_REVISION and call.identity.jwt_revision:
             return not all(state.accounts.is_current(call.identity) for state in self.states_since(call.local_index))
         if error == errors.INVALID_AUTH_TOKEN:  # A member forgets simple tokens when it restarts.
