@@ -6,8 +6,11 @@ import os
 import sys
 from typing import Final
 
+from dualmode import limits
+
 #: A failed operation deletes its temporary files, so a few inodes may be free again afterwards.
 _MIN_INODES: Final = 16
+_RESERVE_DIVISOR: Final = 10
 
 
 def free_bytes(status: os.statvfs_result) -> int:
@@ -16,6 +19,16 @@ def free_bytes(status: os.statvfs_result) -> int:
     ramfs, tmpfs with size=0 and some FUSE file systems report 0 free blocks out of 0. They are not full.
     """
     return status.f_bavail * status.f_frsize if status.f_blocks else sys.maxsize
+
+
+def reserve_bytes(disk_bytes: int, max_bytes: int) -> int:
+    """Return the space to keep free on a disk: a tenth of its size, but at most `max_bytes`."""
+    return min(max_bytes, disk_bytes // _RESERVE_DIVISOR)
+
+
+def reserve_share(status: os.statvfs_result) -> float:
+    """Return the disk's reserve as a share of a large disk's. The engines scale their steps by it, to make them fit."""
+    return reserve_bytes(status.f_blocks * status.f_frsize, limits.FREE_SPACE_BYTES) / limits.FREE_SPACE_BYTES or 1.0
 
 
 def lacks_inodes(status: os.statvfs_result) -> bool:

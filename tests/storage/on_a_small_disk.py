@@ -23,7 +23,7 @@ RECOVERY_SECONDS = 20.0
 
 def write(backend: Backend, key: bytes) -> None:
     batch = backend.new_batch()
-    batch.put(key, os.urandom(1_000_000))
+    batch.put(key, os.urandom(200_000))
     backend.write(batch)
 
 
@@ -40,7 +40,7 @@ def main(disk: Path, engine: str) -> None:
             backend._engine._database.flush(True)  # the disk filled up after the last check
         backend.flush()
     assert not backend.has_recovered
-    assert len(backend.get(b"before")) == 1_000_000
+    assert len(backend.get(b"before")) == 200_000
     other.unlink()
     deadline = time.monotonic() + RECOVERY_SECONDS
     while not (backend.has_recovered and backend.can_write):

@@ -14,23 +14,17 @@ from typing import Final
 
 from dualmode import limits
 from dualmode.runtime import log, platform
-from dualmode.storage.disk_space import free_bytes
+from dualmode.storage.disk_space import free_bytes, reserve_bytes
 
 #: The smallest WAL segment size, used on small disks.
 WAL_SMALLEST_SEGMENT_BYTES: Final = 4_000_000
 
-#: On a small disk, the reserve and a log segment are these fractions of its size.
-_RESERVE_DIVISOR: Final = 10
+#: On a small disk, a log segment is this fraction of its size.
 _SEGMENT_DIVISOR: Final = 16
 
 _log = log.get("disk")
 
 StatVfs = Callable[[Path], os.statvfs_result]
-
-
-def reserve_bytes(disk_bytes: int, max_bytes: int) -> int:
-    """Return the space to keep free on a disk: a tenth of its size, but at most `max_bytes`."""
-    return min(max_bytes, disk_bytes // _RESERVE_DIVISOR)
 
 
 def reserve_of(

@@ -17,8 +17,8 @@ from dualmode.backups.restoring.freshness import check
 from dualmode.backups.restoring.past import Past
 from dualmode.errors import DualmodeError
 from dualmode.main import main
-from dualmode.member.replica.free_space import reserve_bytes
 from dualmode.storage.bbolt.files import open_mapped
+from dualmode.storage.disk_space import reserve_bytes
 from dualmode.storage.leases import decode_lease
 from tests.campaigns.backups.cluster import ttl_of
 from tests.campaigns.backups.world import DISK_BYTES, LASTING_LAG_SECONDS, UNIX_SECONDS

@@ -3,7 +3,8 @@
 import os
 from pathlib import Path
 
-from dualmode.member.replica.free_space import FreeSpace, reserve_bytes, segment_bytes
+from dualmode.member.replica.free_space import FreeSpace, segment_bytes
+from dualmode.storage.disk_space import reserve_bytes
 
 
 def disk(size: int, free: int) -> os.statvfs_result:

@@ -15,7 +15,8 @@ The rows are a stack of *layers*. At the bottom is a *table*: one index with its
 
 A put changes only the top memtable, without any I/O. Once that is full, it is frozen under a new one. A thread reads
 the affected intervals through the frozen memtable, writes them as new blocks, and commits those with the new index. The
-new table then replaces both lower layers. The old blocks are *retired*, and deleted once no table refers to them.
+new table then replaces both lower layers. The old blocks are *retired*. Once no table refers to them, they are deleted
+when a flush or a defragmentation needs their space.
 
 Read `blocks.py`, `memtable.py`, `table.py` and `flushing.py`, then `engine.py`. Only `database.py` contains SQL.
 """

@@ -43,6 +43,13 @@ class SqliteBatch:
     def size_in_bytes(self) -> int:
         return self._size_bytes
 
+    def edges(self) -> list[bytes]:
+        """Return the changed keys and the bounds of the deleted ranges. A flush rewrites the blocks around them."""
+        found = [key for key, _ in self._changes]
+        for changes, low, high in self._ranges:
+            found += [low, high, *(key for key, _ in changes)]
+        return found
+
     def apply_to(self, memtable: Memtable) -> None:
         """Make the changes in `memtable`, in their order."""
         for changes, low, high in self._ranges:

@@ -46,8 +46,6 @@ _HEADER: Final = b"SQLite format 3\x00" + _PAGE_BYTES.to_bytes(2, "big") + b"\x0
 STATEMENT_BLOCKS: Final = 64
 #: Blocks are read as the columns of one row, because each row releases the GIL. Damage can change a value's type.
 _BLOCK_COLUMN: Final = "(SELECT CAST(data AS BLOB) FROM blocks WHERE id = ?)"
-#: The pages that one transaction returns to the file system.
-_VACUUM_PAGES: Final = 1024
 #: How long a checkpoint waits for a read, which another program may have left open.
 _BUSY_SECONDS: Final = 1.0
 _PROBE_BYTES: Final = 64 * 1024
@@ -166,11 +164,11 @@ class Database:
             part = ids[start : start + STATEMENT_BLOCKS]
             self._writer.execute(f"{statement} WHERE id IN ({_placeholders(len(part))})", part)
 
-    def shrink(self) -> int:
-        """Return a few unused pages to the file system, and return their size."""
+    def shrink(self, pages: int) -> int:
+        """Return up to `pages` unused pages to the file system, and return their size."""
         before_bytes = self.free_bytes
         with self._writing():
-            self._writer.executescript(f"PRAGMA incremental_vacuum({_VACUUM_PAGES})")
+            self._writer.executescript(f"PRAGMA incremental_vacuum({pages})")
         return before_bytes - self.free_bytes
 
     def checkpoint(self) -> None:

@@ -12,6 +12,8 @@ from threading import Lock, Thread
 from typing import Final
 
 from dualmode.errors import NoSpaceError, StorageError
+from dualmode.runtime import platform
+from dualmode.storage.disk_space import reserve_share
 from dualmode.storage.engines.interface import Batch, Change, Row
 from dualmode.storage.engines.sqlite.batch import SqliteBatch
 from dualmode.storage.engines.sqlite.database import Database
@@ -22,9 +24,10 @@ from dualmode.storage.failures import FailureLatch
 from dualmode.storage.layout import RECORDS_FROM
 from dualmode.storage.read_limits import first, take_rows, take_values
 
-#: The size at which a memtable is flushed.
+#: The weight at which a memtable is flushed. Both limits are lower on a disk whose reserve is smaller.
 MEMTABLE_BYTES: Final = 8 * 1024 * 1024
-#: The size to which a memtable may grow while the one below it is being flushed, or waits for disk space.
+#: The weight to which a memtable may grow while the one below it is being flushed, or waits for disk space. Its flush
+#: stores up to twice as much, both in SQLite's log and in its file, and that must fit into the disk's reserve.
 HELD_MEMTABLE_BYTES: Final = 24 * 1024 * 1024
 #: The pause after a flush that did not fit on the disk.
 RETRY_SECONDS: Final = 5.0
@@ -62,9 +65,10 @@ class SqliteEngine:
         self._directory = directory
         self._is_writable = not read_only
         self._failures = failures
+        self._reserve_share = reserve_share(platform.disk_status(directory))
         self._database = Database(directory, read_only, failures)
         try:
-            self._writer = BlockWriter(self._database)
+            self._writer = BlockWriter(self._database, self._reserve_share)
             if not read_only:  # A killed process may have left a commit that is readable but not synced.
                 with suppress(NoSpaceError):  # The log is synced first.
                     self._database.checkpoint()
@@ -119,7 +123,7 @@ class SqliteEngine:
 
     @property
     def can_write(self) -> bool:
-        if self._memtable.footprint.size_bytes < HELD_MEMTABLE_BYTES:
+        if self._memtable.weight_bytes < HELD_MEMTABLE_BYTES * self._reserve_share:
             return True
         self._start_flush_if_due()
         return False
@@ -145,6 +149,7 @@ class SqliteEngine:
         with self._memtable_lock:
             try:
                 batch.apply_to(self._memtable)
+                self._memtable.touch(self._writer.index.blocks_of(batch.edges()))
             except BaseException as error:  # After a KeyboardInterrupt, `close` must not flush half of a batch.
                 self._failures.record_fatal("write to", error)
                 raise
@@ -181,7 +186,7 @@ class SqliteEngine:
         retry_at = self._retry_at
         if retry_at is not None:
             return self._is_writable and time.monotonic() >= retry_at
-        return self._is_writable and self._memtable.footprint.size_bytes >= MEMTABLE_BYTES
+        return self._is_writable and self._memtable.weight_bytes >= MEMTABLE_BYTES * self._reserve_share
 
     def _flush_in_background(self) -> None:
         with suppress(StorageError), self._flushing():  # `has_recovered` reports the outcome.
@@ -205,7 +210,9 @@ class SqliteEngine:
                 raise failure from error
 
     def _flush(self) -> None:
-        self._writer.delete_unused()
+        with suppress(NoSpaceError):  # SQLite's log cannot use the free space inside the database file.
+            while self._retry_at is not None and self._writer.shrink():
+                pass
         self._write_frozen()  # There is one if the last flush found no space.
         with self._memtable_lock:
             self._failures.check()
@@ -213,7 +220,6 @@ class SqliteEngine:
                 self._memtable = Memtable(self._memtable)
                 self._version += 1
         self._write_frozen()
-        self._writer.delete_unused()
         self._retry_at = None
 
     def _write_frozen(self) -> None:
@@ -226,18 +232,18 @@ class SqliteEngine:
 
     def compact(self, low: bytes, high: bytes) -> None:
         self.flush()
-        left_bytes = self._database.free_bytes  # Concurrent writes keep freeing more.
+        left_bytes = self._writer.unused_bytes  # Concurrent writes keep freeing more.
         while left_bytes > 0:
             with self._flushing():
                 if self._is_flush_due():  # Locks are not fair, so the other thread might wait until the end.
                     self._flush()
-                left_bytes -= self._database.shrink() or left_bytes
+                left_bytes -= self._writer.shrink() or left_bytes
 
     def size_bytes(self) -> int:
         return self._database.size_bytes + self._memtable.footprint.size_bytes
 
     def manually_compacted_bytes(self) -> int:
-        return self._database.free_bytes
+        return self._writer.unused_bytes
 
     def memtable_version(self) -> int:
         return self._version

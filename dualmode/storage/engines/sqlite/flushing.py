@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import weakref
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
@@ -15,8 +16,8 @@ from dualmode.storage.engines.sqlite.table import Entry, Index, Table
 
 #: The size of the blocks that one statement reads or writes. The GIL is held from one statement to the next.
 _STATEMENT_BYTES: Final = 256 * 1024
-#: The blocks that one transaction deletes. It has to fit on a nearly full disk.
-_DELETED_BLOCKS: Final = 1024
+#: The blocks that one transaction deletes, or the pages that it moves, on a disk with the full reserve.
+_STEP_ITEMS: Final = 1024
 
 
 class _OldIndex(NamedTuple):
@@ -32,8 +33,9 @@ class _OldIndex(NamedTuple):
 class BlockWriter:
     """The only writer of a database. One thread at a time may call its methods, which raise `StorageError`."""
 
-    def __init__(self, database: Database) -> None:
+    def __init__(self, database: Database, reserve_share: float) -> None:
         self._database = database
+        self._step_items = math.ceil(_STEP_ITEMS * reserve_share)
         #: The index of the last commit, and the retired blocks that nothing can read.
         self.index, self._unused = database.read_index()
         self._next_id = max(max(self.index.ids), max(self._unused, default=0)) + 1
@@ -42,6 +44,9 @@ class BlockWriter:
 
     def write(self, memtable: Memtable) -> None:
         """Commit the changes in `memtable`, which lies directly above `index`, and replace `index`."""
+        self._find_unused()
+        while self._unused and self._database.free_bytes < 2 * memtable.weight_bytes:
+            self._delete_unused()
         old, new, next_id = self.index, Index(), self._next_id
         positions = _positions_to_rewrite(old, memtable)
         rows = memtable.snapshot(Table(old, _ReadAhead(self._database, positions).read))
@@ -67,8 +72,24 @@ class BlockWriter:
         self._old.append(_OldIndex(weakref.ref(old), self._next_id, [entry[0] for entry in retired]))
         self.index, self._next_id = new, next_id
 
-    def delete_unused(self) -> None:
-        """Delete the retired blocks that no index in memory lists. Every reader holds the index that it reads."""
+    @property
+    def unused_bytes(self) -> int:
+        """The size of the database beyond that of the current blocks. Any thread may read this."""
+        return self._database.size_bytes - sum(self.index.sizes)
+
+    def shrink(self) -> int:
+        """Return a little unused space to the file system, and return its size, which is 0 once none is left.
+
+        SQLite searches its list of free pages for each page that it returns. Blocks are therefore deleted only when
+        their pages are needed, which keeps that list short and the whole work linear.
+        """
+        self._find_unused()
+        while self._unused and not self._database.free_bytes:
+            self._delete_unused()
+        return self._database.shrink(self._step_items) if self._database.free_bytes else 0
+
+    def _find_unused(self) -> None:
+        """Collect the retired blocks that no index in memory lists. Every reader holds the index that it reads."""
         in_use: list[_OldIndex] = []
         for old in self._old:
             if old.reference() is not None:
@@ -78,10 +99,12 @@ class BlockWriter:
                 is_listed = in_use and block_id < in_use[-1].next_id
                 (in_use[-1].retired if is_listed else self._unused).append(block_id)
         self._old = in_use
-        while self._unused:
-            with self._database.transaction():
-                self._database.delete(self._unused[-_DELETED_BLOCKS:])
-            del self._unused[-_DELETED_BLOCKS:]
+        self._unused.sort()  # The newest tend to be at the end of the file, where deleting them saves moving them.
+
+    def _delete_unused(self) -> None:
+        with self._database.transaction():
+            self._database.delete(self._unused[-self._step_items :])
+        del self._unused[-self._step_items :]
 
     def old_index_bytes(self) -> int:
         """Return the memory of the indexes that only snapshots refer to. Any thread may call this."""

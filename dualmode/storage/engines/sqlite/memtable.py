@@ -65,6 +65,21 @@ class Memtable:
         self._bounds = [b"", END]
         self._segments = [_Segment([], [], False, 0)]
         self._generation = 0
+        #: The lower bounds of the stored blocks that a flush will rewrite, and their total size.
+        self._touched: set[bytes] = set()
+        self._touched_bytes = 0
+
+    @property
+    def weight_bytes(self) -> int:
+        """Its memory plus half of the blocks that it changes. A flush stores at most about twice as much."""
+        return self.footprint.size_bytes + self._touched_bytes // 2
+
+    def touch(self, blocks: Iterable[tuple[bytes, int]]) -> None:
+        """Count stored blocks as changed, given the lower bound and the size of each."""
+        for low, size_bytes in blocks:
+            if low not in self._touched:
+                self._touched.add(low)
+                self._touched_bytes += size_bytes
 
     def snapshot(self, below: Layer) -> Layer:
         """Return the present changes above `below`, as a layer that later writes do not affect."""

@@ -49,6 +49,11 @@ class Index:
         """Iterate over a part of the index."""
         return zip(self.ids[part], self.lows[part], self.sizes[part], strict=True)
 
+    def blocks_of(self, keys: Sequence[bytes]) -> list[tuple[bytes, int]]:
+        """Return the lower bound and the size of each block that covers one of `keys`."""
+        lows = self.lows
+        return [(lows[after - 1], self.sizes[after - 1]) for after in {bisect_right(lows, key) for key in keys}]
+
     def bound(self, position: int) -> bytes:
         """Return the lower bound of the block at `position`, or the upper bound of the last one if there is none."""
         return self.lows[position] if position < len(self.lows) else END

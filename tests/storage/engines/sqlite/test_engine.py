@@ -8,6 +8,7 @@ from contextlib import closing
 import pytest
 
 from dualmode.storage.backend import Backend
+from dualmode.storage.engines.sqlite import engine, flushing
 from dualmode.storage.engines.sqlite.database import Database
 from dualmode.storage.engines.sqlite.memtable import Memtable
 from tests.storage.engines.writing import delete_range, put_rows
@@ -86,3 +87,28 @@ def test_half_of_an_interrupted_batch_is_never_flushed(backend, monkeypatch):
     backend.close()
     with closing(Backend.open(backend.directory)) as reopened:
         assert dict(reopened.scan(b"", b"L")) == ROWS
+
+
+def test_writes_wait_once_a_few_scattered_deletions_would_rewrite_many_blocks(backend, monkeypatch):
+    monkeypatch.setattr(engine, "HELD_MEMTABLE_BYTES", 100_000)
+    before_bytes = backend.size_bytes()
+    for key in list(ROWS)[::8]:
+        if backend.can_write:
+            batch = backend.new_batch()
+            batch.delete(key)
+            backend.write(batch)
+    backend.flush()
+    assert 0 < backend.size_bytes() - before_bytes < 250_000
+
+
+def test_a_defragmentation_keeps_the_list_of_free_pages_short(backend, monkeypatch):
+    """SQLite searches that list for each page, so a long one makes the work quadratic."""
+    backend.close()
+    listed_bytes, shrink = [], Database.shrink
+    monkeypatch.setattr(flushing, "_STEP_ITEMS", 8)
+    monkeypatch.setattr(Database, "shrink", lambda *args: listed_bytes.append(args[0].free_bytes) or shrink(*args))
+    with closing(Backend.open(backend.directory)) as reopened:
+        delete_range(reopened, b"K", b"K0900")
+        reopened.compact(b"K", b"L")
+        assert reopened.size_bytes() < 150_000
+    assert max(listed_bytes) < 100_000
