@@ -458,6 +458,8 @@ def test_the_original_of_a_forced_copy_keeps_its_log_after_a_start_without_witne
     with silent_host(site) as flags:
         with site.paused(1, 2):
             site.launch(0, flags=flags)
+            site.wait_for_reason(0, "cannot rule out")
+            (site.data_dir(0) / "start-anyway").touch()
             site.wait_for_reason(0, "the cluster has no leader")
         assert_waits_to_give_up_its_log(site, 0)
     assert "loading a snapshot" not in (site.directory / "m0.log").read_text()
