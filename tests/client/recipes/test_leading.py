@@ -70,7 +70,9 @@ def test_after_a_loss_the_function_stops_and_runs_again_with_a_new_handle(run, u
             async with client.lead(name, "a", work, ttl=LONG_TTL):
                 await until(lambda: work.begun)
                 old, revision = work.begun[0], work.begun[0].revision
+                condition_while_leading = old.condition
                 await (client.delete(old.key) if damage == "key" else client.revoke_lease(old.lease))
+                assert not await client.transact(condition_while_leading)
                 await until(lambda: len(work.begun) == 2)
                 assert work.ended == [old]
                 assert not old.is_held

@@ -5,6 +5,7 @@ from __future__ import annotations
 import tracemalloc
 from types import SimpleNamespace
 from typing import Any, cast
+from unittest.mock import Mock
 
 import pytest
 import trio
@@ -155,9 +156,13 @@ def test_a_response_that_is_too_large_to_cache_is_not_held_in_memory() -> None:
         tracemalloc.stop()
 
 
-async def test_a_response_is_delivered_but_not_cached_if_no_member_can_watch_it() -> None:
+CLOSED_STREAM = Mock(**{"watches.spooling": None, "call.connection.is_open": False})
+
+
+@pytest.mark.parametrize("shared", [None, CLOSED_STREAM], ids=["no stream", "its connection has just closed"])
+async def test_a_response_is_delivered_but_not_cached_if_no_member_can_watch_it(shared: Any) -> None:
     member, link = FakeMember([RESPONSE]), FakeLink()
-    route = CachedRangeRoute(BufferedRoute(member.respond), SimpleNamespace(shared_now=lambda _: None), limits.MIB)
+    route = CachedRangeRoute(BufferedRoute(member.respond), SimpleNamespace(shared_now=lambda _: shared), limits.MIB)
     route.serve(link, 1, grpc_head(RANGE), REQUEST)
     assert (link.response(1).body, len(route.cache)) == (RESPONSE, 0)
 
