@@ -219,7 +219,7 @@ lint-workflows: ## check the GitHub workflows and .ci/run (needs actionlint and 
 sim: $(READY_DEV) ## simulate clusters with injected faults, for SEEDS=100 seeds starting at FIRST=0
 	$(BIN)/python -m tests.campaigns.sim --seeds $(SEEDS) --first $(FIRST) $(ARGS)
 
-sim-planted: $(READY_DEV) ## plant former bugs in a copy of the source, and simulate until each is found (ARGS=--list)
+sim-planted: $(READY_DEV) ## plant one bug for each invariant in a copy of the source, and simulate until it is found
 	$(BIN)/python -m tests.campaigns.sim.planted $(ARGS)
 
 comparison-programs: $(READY_DEV) ## fetch etcd and build the Go client for `make compare` (needs Debian)

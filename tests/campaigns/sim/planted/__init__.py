@@ -1,1 +1,1 @@
-"""The simulation's track record: bugs that dualmode has had, planted again one at a time in a copy of the source."""
+"""Bugs that are planted one at a time in a copy of the source, and that the simulation must find."""

@@ -20,7 +20,7 @@ _FAILURE: Final = re.compile(r"^seed (\d+) failed.*?^violation: (.*?)\nreplay wi
 
 @dataclass(frozen=True, slots=True)
 class Bug:
-    """The reversal of a fix: in the file `path` of the package, the text `fixed` becomes `broken`."""
+    """A bug: in the file `path` of the package, the text `fixed` becomes `broken`."""
 
     name: str
     path: str
@@ -28,20 +28,13 @@ class Bug:
     broken: str
     #: The mode of the simulation that runs this code.
     mode: str = "fast"
-    #: Why random seeds have not found it, if they have not.
-    missed: str = ""
-    #: Further replacements, each as a path and two texts, if the fix has several lines of defence.
-    also: tuple[tuple[str, str, str], ...] = ()
 
-    def planted_in(self, package: Path) -> dict[Path, str]:
-        """Return the texts of the files with the bug. Raises ValueError unless each fixed text occurs exactly once."""
-        sources: dict[Path, str] = {}
-        for name, fixed, broken in ((self.path, self.fixed, self.broken), *self.also):
-            source = sources.get(package / name) or (package / name).read_text()
-            if (count := source.count(fixed)) != 1:
-                raise ValueError(f"cannot plant {self.name}: {name} has {fixed!r} {count} times; update bugs.py")
-            sources[package / name] = source.replace(fixed, broken)
-        return sources
+    def planted_in(self, package: Path) -> str:
+        """Return the text of the file with the bug. Raises ValueError unless the fixed text occurs exactly once."""
+        source = (package / self.path).read_text()
+        if (count := source.count(self.fixed)) != 1:
+            raise ValueError(f"cannot plant {self.name}: {self.path} has {self.fixed!r} {count} times; update bugs.py")
+        return source.replace(self.fixed, self.broken)
 
 
 class Finding(NamedTuple):
@@ -61,13 +54,26 @@ class SourceCopy:
     @contextmanager
     def planted(self, bug: Bug) -> Iterator[None]:
         """Plant `bug` for the duration of the block."""
-        broken = bug.planted_in(self._package)
-        fixed = {path: path.read_text() for path in broken}
-        _write_modules(broken)
+        path = self._package / bug.path
+        fixed = path.read_text()
+        _write_module(path, bug.planted_in(self._package))
         try:
             yield
         finally:
-            _write_modules(fixed)
+            _write_module(path, fixed)
+
+    def finds(self, bug: Bug, seeds: range) -> bool:
+        """Return whether one of `seeds` fails with the bug and passes without it, and print the result."""
+        with self.planted(bug):
+            finding = self.simulate(bug.mode, seeds)
+        if finding is None:
+            print(f"{bug.name}: NOT FOUND in {len(seeds)} seeds")
+            return False
+        if self.simulate(bug.mode, range(finding.seed, finding.seed + 1)) is not None:
+            print(f"{bug.name}: seed {finding.seed} FAILS WITHOUT THE BUG too")
+            return False
+        print(f"{bug.name}: found by seed {finding.seed}: {finding.violation.strip().splitlines()[-1][:100]}")
+        return True
 
     def simulate(self, mode: str, seeds: range) -> Finding | None:
         """Run seeds on this copy until one fails. Raises RuntimeError if the simulation itself fails."""
@@ -82,8 +88,7 @@ class SourceCopy:
         return None
 
 
-def _write_modules(sources: dict[Path, str]) -> None:
-    """Replace modules, and remove their bytecode, which only a change of size or of the second would invalidate."""
-    for path, source in sources.items():
-        path.write_text(source)
-        Path(cache_from_source(path)).unlink(missing_ok=True)
+def _write_module(path: Path, source: str) -> None:
+    """Replace a module, and remove its bytecode, which only a change of size or of the second would invalidate."""
+    path.write_text(source)
+    Path(cache_from_source(path)).unlink(missing_ok=True)
