@@ -14,7 +14,10 @@ from tests.system.installation.users import new_users_environment
 pytestmark = [pytest.mark.slow, pytest.mark.full, pytest.mark.plain]
 
 WITH_ETCD3 = """
-import etcd3
+import warnings
+
+with warnings.catch_warnings(action="ignore"):  # Its generated code is deprecated.
+    import etcd3
 
 def round_trip(port):
     with etcd3.client("127.0.0.1", port, timeout=30) as client:
