@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 import pytest
+from google.protobuf.internal import api_implementation
 
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb
@@ -155,12 +156,12 @@ def test_long_keys_and_names_cannot_enlarge_a_record(transport: str) -> None:
 
 
 def test_the_key_of_a_write_that_protobuf_cannot_parse_is_still_recorded() -> None:
-    """Members accept a length that is padded to six bytes, as etcd does, but the protobuf library does not."""
+    """Members accept a length that is padded to six bytes, as etcd does, but protobuf's C extension does not."""
     padded = b"\x12\x11\x12\x0f\x0a\x86\x80\x80\x80\x80\x00hidden\x12\x00"
     body = frame(padded + pb.TxnRequest(success=[put(b"second")]).SerializeToString())
     record = AuditedCall("grpc", "KV/Txn", APPLIED_TXN).send(body)
     assert [one["key"] for one in record["operations"]] == ["hidden", "second"]
-    assert record["unreadable"]
+    assert record.get("unreadable", False) is (api_implementation.Type() != "python")
 
 
 def test_the_key_of_a_forwarded_write_above_the_size_limit_is_recorded(transport: str) -> None:
