@@ -22,6 +22,7 @@ from dualmode.storage.engines import interface
 from dualmode.storage.engines.rocksdb.batch import Batch
 from dualmode.storage.engines.rocksdb.column_families import Database
 from dualmode.storage.engines.rocksdb.memtable_flushing import FlushControl
+from dualmode.storage.engines.rocksdb.options import automatic_blob_cutoff, set_blob_cutoff
 from dualmode.storage.engines.rocksdb.snapshot import RocksDbSnapshot, Walk, check_cursor
 from dualmode.storage.engines.rocksdb.table_files import TableFiles
 from dualmode.storage.failures import FailureLatch
@@ -67,6 +68,8 @@ class RocksDbEngine:
         self._directory = directory
         self._failures = failures
         self._database = Database.open(directory, read_only)
+        #: The value that `flush` last gave RocksDB, or None if a manual compaction has set another since.
+        self._blob_cutoff: float | None = automatic_blob_cutoff(directory)
         #: Decides when memtables are flushed and whether a batch may be written.
         self.flushing = FlushControl(self._database, directory, failures)
         self._tombstones = self.flushing.tombstones
@@ -241,12 +244,17 @@ class RocksDbEngine:
         self.flushing.check_for_flush()
         self.flushing.note_flush()
         try:
+            cutoff = automatic_blob_cutoff(self._directory)
+            if cutoff != self._blob_cutoff:
+                set_blob_cutoff(self._database.records, cutoff)
+                self._blob_cutoff = cutoff
             self._database.flush(True)
         except Exception as error:
             raise self._failures.record("flush", error) from error
 
     def compact(self, low: bytes, high: bytes) -> None:
         self.flushing.check_for_flush()
+        self._blob_cutoff = None
         try:
             self._database.compact_range(low, high)
         except Exception as error:

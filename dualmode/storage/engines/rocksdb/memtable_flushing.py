@@ -19,7 +19,7 @@ from dualmode.storage import disk_space
 from dualmode.storage.engines.rocksdb.tombstones import Tombstones
 from dualmode.storage.failures import FailureLatch
 
-#: The size at which a memtable is flushed if there is disk space. Up to three exist while flushes lag.
+#: The size at which a memtable is flushed if there is space, or less on a small disk. Up to three may exist at a time.
 STORE_MEMTABLE_BYTES: Final = 16 * 1024 * 1024
 #: The size at which RocksDB itself would flush. Without disk space a memtable may grow to half of this.
 STORE_HELD_MEMTABLE_BYTES: Final = 192 * 1024 * 1024
@@ -52,6 +52,7 @@ class FlushControl:
         self._directory = directory
         self._failures = failures
         self._statvfs = statvfs
+        self._memtable_bytes = int(STORE_MEMTABLE_BYTES * disk_space.reserve_share(statvfs(directory)))
         self._unseen_bytes = 0
         self._range_deletions = 0
         #: The store reports its deletions and scans to this.
@@ -168,14 +169,14 @@ class FlushControl:
         return True
 
     def _flush_if_large(self) -> None:
-        is_large = self._number("cur-size-active-mem-table") >= STORE_MEMTABLE_BYTES
+        is_large = self._number("cur-size-active-mem-table") >= self._memtable_bytes
         if is_large or self._range_deletions >= STORE_RANGE_DELETIONS:
             self._start_flush()
 
     def _start_flush(self) -> bool:
         """Request a flush in the background, and return False if it has to wait for disk space."""
-        can_wait = self._number("cur-size-active-mem-table") < 3 * STORE_MEMTABLE_BYTES
-        if can_wait and self._free_bytes() < 4 * STORE_MEMTABLE_BYTES:
+        can_wait = self._number("cur-size-active-mem-table") < 3 * self._memtable_bytes
+        if can_wait and self._free_bytes() < 4 * self._memtable_bytes:
             return False  # another process may be filling the disk
         try:
             self.check_for_flush()

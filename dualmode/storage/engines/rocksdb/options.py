@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -21,6 +22,7 @@ from rocksdict import (
 
 from dualmode import limits
 from dualmode.runtime import platform
+from dualmode.storage import disk_space
 from dualmode.storage.engines.rocksdb.memtable_flushing import STORE_HELD_MEMTABLE_BYTES, STORE_MEMTABLE_BYTES
 from dualmode.storage.engines.rocksdb.tombstones import STORE_DELETION_WINDOW_ROWS
 from dualmode.storage.layout import BLOB_BYTES
@@ -36,6 +38,9 @@ MARKS_MEMTABLE_BYTES: Final = 64 * 1024
 #: The size of level 1 and of its files. Each flush rewrites this level, so a larger one increases write amplification.
 STORE_FIRST_LEVEL_BYTES: Final = 32 * 1024 * 1024
 STORE_FILE_BYTES: Final = 32 * 1024 * 1024
+#: The input at which RocksDB divides a compaction. The input can reach twice this size, and is deleted only at the end,
+#: so the output must fit into the disk's reserve.
+STORE_COMPACTION_BYTES: Final = 64 * 1024 * 1024
 #: The cache for blocks, filters and indexes, in front of the operating system's page cache.
 STORE_CACHE_BYTES: Final = 16 * 1024 * 1024
 #: A point read reads one block, so blocks are small. The index costs a few bytes per block.
@@ -92,16 +97,49 @@ def open_families(directory: Path, read_only: bool) -> Families:
     options = {RECORDS: _options_of_records(read_only, cache), MARKS: _options_of_marks()}
     access = AccessType.read_only(False) if read_only else AccessType.read_write()
     main_options = options_for(read_only, cache)
+    _fit_into_reserve(main_options, directory)
+    _fit_into_reserve(options[RECORDS], directory)
     if exists:  # RocksDB takes a file that access(2) refuses for a missing one, and would overwrite it.
         main_options.create_if_missing(False)
     main = Rdict(path, main_options, {name: options[name] for name in names}, access_type=access)
     return Families(main, options, names)
 
 
+def _fit_into_reserve(options: Options, directory: Path) -> None:
+    """Size a family's files and compactions for the disk of `directory`."""
+    share = disk_space.reserve_share(platform.disk_status(directory))
+    options.set_max_bytes_for_level_base(int(STORE_FIRST_LEVEL_BYTES * share))
+    options.set_target_file_size_base(int(STORE_FILE_BYTES * share))
+    options.set_max_compaction_bytes(int(STORE_COMPACTION_BYTES * share))
+    options.set_blob_file_size(int(STORE_MEMTABLE_BYTES * share))
+    options.set_blob_gc_age_cutoff(automatic_blob_cutoff(directory))
+
+
+def _affordable_blob_cutoff(directory: Path) -> float:
+    """Return the share of the blob files, oldest first, that fits into half of the free space. At least one counts."""
+    files = sorted(directory.glob("*.blob"), key=lambda path: (len(path.name), path.name))
+    left_bytes = disk_space.free_bytes(platform.disk_status(directory)) // 2
+    for count, path in enumerate(files):
+        with suppress(FileNotFoundError):
+            left_bytes -= path.stat().st_size
+        if left_bytes < 0 and count:
+            return (count + 0.5) / len(files)  # RocksDB rounds down.
+    return 1.0
+
+
+def automatic_blob_cutoff(directory: Path) -> float:
+    """Return the share of the blob files whose live values an automatic compaction may rewrite now."""
+    return min(_BLOB_AGE_CUTOFF, _affordable_blob_cutoff(directory))
+
+
+def set_blob_cutoff(family: Any, cutoff: float) -> None:
+    """Let the family's compactions rewrite the live values of this share of its blob files. This writes a file."""
+    family.set_options({"blob_garbage_collection_age_cutoff": str(cutoff)})
+
+
 def options_for(read_only: bool, cache: Cache | None = None) -> Options:
     """Return the options of the main family. The families of one database share one `cache`."""
     options = _options_of_data(read_only, cache, pins_new_files=True)
-    options.set_target_file_size_multiplier(2)
     # Lease churn and queues leave runs of tombstones that slow down scans, so such files are compacted early.
     options.add_compact_on_deletion_collector_factory(STORE_DELETION_WINDOW_ROWS, STORE_DELETION_WINDOW_ROWS // 2, 0.0)
     return options
@@ -153,8 +191,6 @@ def _options_of_data(read_only: bool, cache: Cache | None, pins_new_files: bool)
     options.set_bytes_per_sync(1 << 20)
     # RocksDB can only move a file down a level without rewriting it if both levels use the same compression.
     options.set_compression_type(DBCompressionType.lz4())
-    options.set_max_bytes_for_level_base(STORE_FIRST_LEVEL_BYTES)
-    options.set_target_file_size_base(STORE_FILE_BYTES)
     options.set_max_open_files(limits.store_open_files(platform.descriptor_limit()))
     options.set_max_file_opening_threads(1)  # most files are opened on first use, so 16 threads only delay the start
     options.set_table_cache_num_shard_bits(0)  # each shard rounds its share of the open files up
@@ -213,9 +249,21 @@ def compact_fully(family: Any, low: bytes, high: bytes) -> None:
     options = CompactOptions()
     options.set_bottommost_level_compaction(BottommostLevelCompaction.force_optimized())
     options.set_exclusive_manual_compaction(False)
-    # One live value keeps a whole blob file on disk, so the live values of all files have to be moved.
-    family.set_options({"blob_garbage_collection_age_cutoff": "1.0"})
+    # One live value keeps a whole blob file on disk, so the live values of all files have to be moved. RocksDB does not
+    # count them as a compaction's input, so that takes several passes if space is short.
+    directory = Path(family.path())
+    left = _count_blob_files(family)
     try:
-        family.compact_range(low, high, options)
+        while True:
+            cutoff, count = _affordable_blob_cutoff(directory), _count_blob_files(family)
+            set_blob_cutoff(family, cutoff)
+            family.compact_range(low, high, options)
+            left -= max(1, int(cutoff * count))
+            if left <= 0 or cutoff == 1.0:
+                return
     finally:
-        family.set_options({"blob_garbage_collection_age_cutoff": str(_BLOB_AGE_CUTOFF)})
+        set_blob_cutoff(family, automatic_blob_cutoff(directory))
+
+
+def _count_blob_files(family: Any) -> int:
+    return int(family.property_int_value("rocksdb.num-blob-files") or 0)
