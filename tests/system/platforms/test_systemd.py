@@ -99,6 +99,7 @@ def test_the_restore_procedure(boot):
     install, enable = MANUAL["Starting the members"].strip().rsplit("\n", 1)
     install += f"\necho '{CONTINUOUS}' >>/etc/dualmode/client.env"
     cluster = [boot(name) for name in machines.ADDRESSES]
+    cluster[1].run(f"mount --mkdir -t tmpfs disk {BACKUPS}")
     for machine in cluster:
         machine.run(f"{install}\n{enable}")
     m1, m2, m3 = cluster
@@ -141,6 +142,20 @@ def test_a_job_that_is_behind_fails_its_check_and_catches_up_without_a_restart(b
     machine.wait_for(has_passed)
     machine.wait_for(f"dualmode backup prepare {BACKUPS} --to 3 --dry-run")
     assert machine.run("systemctl show -P MainPID dualmode-backup") == process
+
+
+def test_a_power_off_lets_the_job_store_the_last_write(boot):
+    machine = boot()
+    machine.write(CONFIGURATION, "name: default\n")
+    machine.write("/etc/dualmode/client.env", "BACKUP_FLAGS=--continuous")
+    # The last write comes when the job is about to be stopped. A member that was stopped with it would be gone by then.
+    last_write = "[Service]\nExecStop=sleep 5\nExecStop=/usr/local/bin/dualmode ctl put last write\n"
+    machine.write("/etc/systemd/system/dualmode-backup.service.d/last-write.conf", last_write)
+    machine.run("systemctl daemon-reload; systemctl start dualmode dualmode-backup")
+    machine.wait_for(f"{JOB_IS_READY} && test -d {BACKUPS}/changes")
+    machine.shut_down()
+    machine.boot()
+    assert "The state has 1 key" in machine.run(f"dualmode backup prepare {BACKUPS} --dry-run")
 
 
 def test_a_member_and_its_backup_job_wait_for_an_address_that_appears_late(boot):
