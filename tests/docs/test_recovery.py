@@ -125,7 +125,8 @@ def test_the_pages_for_space_speed_and_certificates(reader):
     recover(reader, "connections")
     recover(reader, "settings")
     recover(reader, "certificates", {"Symptom": AGE_CERTIFICATES})
-    recover(reader, "quota", {"Symptom": FILL_QUOTA}, value="again")
+    raised = f"{FILL_QUOTA}; stop m2; ETCD_QUOTA_BACKEND_BYTES=16000000 start m2"
+    recover(reader, "quota", {"Symptom": FILL_QUOTA, "Raising the quota": raised}, value="again")
 
 
 def test_every_recovery_page_is_run_and_listed():
