@@ -32,7 +32,7 @@ PARSE_ERRORS: Final = (
 _PEM_CERTIFICATE = re.compile(rb"-----BEGIN (?:TRUSTED |X509 )?CERTIFICATE-----(.*?)-----END", re.DOTALL)
 
 # `cryptography` warns of unusual names and serial numbers without naming the file. `irregularities` reports them.
-warnings.filterwarnings("ignore", module=r"dualmode\.(edge\.tls\.|ctl\.cert)")
+warnings.filterwarnings("ignore", module=r"dualmode\.(edge|ctl)\.tls\.")
 
 
 def read_certificates(pem: bytes) -> list[x509.Certificate]:

@@ -5,6 +5,9 @@ from __future__ import annotations
 import datetime
 import io
 import os
+import ssl
+import subprocess
+import sys
 from contextlib import redirect_stdout
 from pathlib import Path
 
@@ -203,6 +206,17 @@ def test_show_names_the_file_in_a_library_warning(tmp_path, capsys) -> None:
     (tmp_path / "usa.pem").write_bytes(with_three_letter_country())
     assert main(["show", str(tmp_path / "usa.pem")]) == 0
     assert capsys.readouterr().err.startswith(f"warning: a certificate in {tmp_path / 'usa.pem'} is not standard")
+
+
+@pytest.mark.slow
+def test_show_prints_no_python_warning_for_serial_number_0(tmp_path) -> None:
+    """This needs a process of its own, because pytest replaces the filters of warnings."""
+    der = ssl.PEM_cert_to_DER_cert("-----BEGIN" + with_three_letter_country().decode().rpartition("-----BEGIN")[2])
+    version, serial_1, serial_0 = b"\xa0\x03\x02\x01\x02", b"\x02\x01\x01", b"\x02\x01\x00"
+    (tmp_path / "0.pem").write_text(ssl.DER_cert_to_PEM_cert(der.replace(version + serial_1, version + serial_0)))
+    command = [sys.executable, "-m", "dualmode", "certs", "show", tmp_path / "0.pem"]
+    printed = subprocess.run(command, capture_output=True, text=True, timeout=60, check=True).stderr
+    assert all(line.startswith("warning: a certificate in") for line in printed.splitlines())
 
 
 def test_a_closed_pipe_is_left_to_the_program_after_all_files_are_created(directory: Path, capsys) -> None:
