@@ -16,7 +16,7 @@ from typing import Final
 import trio
 
 from dualmode import limits
-from dualmode.config.settings import ServingSettings, TlsSettings
+from dualmode.config.settings import ServingSettings, TlsSettings, UpstreamTls
 from dualmode.edge.address import listen_sockets
 from dualmode.edge.admission import Admission, connections_within
 from dualmode.edge.flusher import Flusher
@@ -70,23 +70,23 @@ class Serving:
         flusher: Flusher,
         peer_urls: Sequence[Url] = (),
         peer_tls: TlsSettings | None = None,
-        other_certificates: tuple[str, ...] = (),
+        upstream_tls: UpstreamTls | None = None,
         peer_write_seconds: float = 0.0,
         processes: int = 1,
     ) -> None:
         """Bind the sockets and load the certificates, including those for peers if `peer_tls` is given.
 
-        Raises StartError and leaves nothing open. `other_certificates` are further files for the certificate monitor.
+        Raises StartError and leaves nothing open. `upstream_tls` has further files for the certificate monitor.
         `processes` is the number of workers that share the memory limit.
         """
         self._settings = settings
         self._flusher = flusher
         #: Shared by the client servers and the peer transport. The peer server has its own: clients cannot starve it.
         self.polling = Polling(flusher)
-        #: Warns of expiring and incompatible certificates. The caller runs it.
-        self.certificates = _certificate_monitor(settings.tls, peer_tls, other_certificates)
         client_urls = settings.client_urls + settings.client_http_urls
         tls = server_tls(settings.tls, data_dir / "fixtures" / "client", client_urls + settings.metrics_urls)
+        #: Warns of expiring and incompatible certificates. The caller runs it.
+        self.certificates = _certificate_monitor(tls, settings.tls, peer_tls, upstream_tls)
         read_limit = partial(_memory_limit, settings.memory_limit_bytes, processes)
         self.budget = MemoryBudget(read_limit()[0])
         within = partial(connections_within, has_tls=any(url.is_tls for url in client_urls))
@@ -161,8 +161,7 @@ class Serving:
             "dualmode_audit_records_dropped_total": lambda: 0 if self._audit_log is None else self._audit_log.dropped,
             "dualmode_connections": lambda: self.admission.open,
             "dualmode_connections_refused_total": lambda: self.admission.refused,
-            "dualmode_certificate_expiry_timestamp_seconds": self.certificates.metric,
-            "dualmode_certificate_lifetime_seconds": self.certificates.lifetime_metric,
+            **self.certificates.bindings(),
             "dualmode_memory_limit_bytes": lambda: self.budget.limit_bytes,
             "dualmode_memory_budget_bytes": lambda: {labels: pool.limit_bytes for labels, pool in pools},
             "dualmode_memory_budget_used_bytes": lambda: {labels: pool.used_bytes for labels, pool in pools},
@@ -298,13 +297,18 @@ def _memory_limit(configured_bytes: int, processes: int) -> tuple[int, int]:
 
 
 def _certificate_monitor(
-    client_tls: TlsSettings, peer_tls: TlsSettings | None, other_certificates: tuple[str, ...]
+    served: ServerTls | None, client_tls: TlsSettings, peer_tls: TlsSettings | None, upstream_tls: UpstreamTls | None
 ) -> CertificateMonitor:
     groups = [client_tls] if peer_tls is None else [client_tls, peer_tls]
-    return CertificateMonitor(
-        (*(file for one in groups for file in (one.cert_file, one.client_cert_file)), *other_certificates),
-        (one.trusted_ca_file for one in groups),
-    )
+    chain_files = [file for one in groups for file in (one.cert_file, one.client_cert_file)]
+    ca_files = [one.trusted_ca_file for one in groups]
+    if served is not None:  # Clients may verify the certificate of --auto-tls. Peers ignore that of --peer-auto-tls.
+        chain_files.append(served.settings.cert_file)
+    if upstream_tls is not None:
+        chain_files.append(upstream_tls.cert_file)
+        if not upstream_tls.skip_verify:
+            ca_files.append(upstream_tls.trusted_ca_file)
+    return CertificateMonitor(chain_files, ca_files)
 
 
 def _client_options(settings: ServingSettings, tls: ServerTls | None, budget: MemoryBudget) -> ServerOptions:

@@ -12,10 +12,10 @@ from typing import Final
 
 from dualmode.diagnosis.findings import LOST_FOR_GOOD, Finding, RemedyKind, causes, finding, sentences
 from dualmode.diagnosis.lasting import lasting_findings
-from dualmode.diagnosis.observation import Explanation, Observation, ObservedPeer
+from dualmode.diagnosis.observation import Explanation, Observation, ObservedCertificate, ObservedPeer
 from dualmode.diagnosis.waits import WaitKind
 from dualmode.peer.failures import FailureKind
-from dualmode.runtime.certificate_expiry import describe_remaining, notice_seconds
+from dualmode.runtime.certificate_expiry import describe_remaining, notice_seconds, self_signed_remedy
 from dualmode.runtime.problems import NOTE, Problem
 
 #: A bound of the histogram of WAL syncs. The disk is slow if that many syncs, and that share of them, exceed it.
@@ -318,18 +318,27 @@ def _disk(seen: Observation) -> Iterator[Finding]:
 
 
 def _certificates(seen: Observation) -> Iterator[Finding]:
-    remedy = "Replace the files with renewed certificates. No restart is needed."
+    return certificate_findings(seen.certificates, seen.name)
+
+
+def certificate_findings(certificates: Sequence[ObservedCertificate], member: str = "") -> Iterator[Finding]:
+    """Yield the findings for the certificates that have expired or soon will. Without `member`, they are `ctl`'s."""
+    remedy, place = "Replace the files with renewed certificates. No restart is needed.", member or "this machine"
     expired, soon = [], []
-    for one in seen.certificates:
+    for one in certificates:
         if one.remaining_seconds <= 0:
-            expired.append(f"{one.file} on {seen.name} has expired")
+            expired.append(f"{one.file} on {place} has expired")
         elif one.remaining_seconds < notice_seconds(one.lifetime_seconds, _EXPIRY_SECONDS):
-            soon.append(f"{one.file} on {seen.name} expires in {describe_remaining(one.remaining_seconds)}")
+            soon.append(f"{one.file} on {place} expires in {describe_remaining(one.remaining_seconds)}")
+        else:
+            continue
+        if regenerate := self_signed_remedy(one.file):
+            remedy += f" But {regenerate}."
     if expired:
-        clock = f"If they should still be valid, correct the clock of {seen.name}."
-        yield finding(Problem.CERTIFICATE_EXPIRED, seen.name, sentences(*expired), f"{remedy} {clock}")
+        clock = f"If they should still be valid, correct the clock of {place}."
+        yield finding(Problem.CERTIFICATE_EXPIRED, member, sentences(*expired), f"{remedy} {clock}")
     if soon:
-        yield finding(Problem.CERTIFICATE_EXPIRING, seen.name, sentences(*soon), remedy)
+        yield finding(Problem.CERTIFICATE_EXPIRING, member, sentences(*soon), remedy)
 
 
 def _tokens(seen: Observation) -> Iterator[Finding]:

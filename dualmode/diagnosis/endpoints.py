@@ -27,6 +27,11 @@ _FIX_PROXY: Final = (
     "The proxy is running. Run this command with the members' own URLs. If they are healthy, check the proxy's "
     "--endpoints, --cacert and --cert, and the network between them. It reconnects automatically."
 )
+_FIX_PROXY_TLS: Final = (
+    "The proxy and a member are running, but TLS fails between them. `certificate verify failed` is about the member's "
+    "certificate or the proxy's --cacert, and an `alert` about the proxy's --cert. `dualmode certs show --ca CA_FILE "
+    "FILE` inspects one. Corrected files need no restart."
+)
 #: The remedies for endpoints, by whether their members are known to run, and whether the connections were refused.
 _REACHING: Final = {
     (True, True): "The member is running, but does not listen at the address that it advertises. Make its "
@@ -47,6 +52,10 @@ class ProxyFailure(Failure):
     """The error from a proxy that runs, but reports that it has no working member."""
 
 
+class ProxyTlsFailure(ProxyFailure):
+    """The error from a proxy whose TLS handshakes with a member fail."""
+
+
 def failed_endpoints(failures: Mapping[str, Failure], diagnoses: Sequence[Diagnosis]) -> Iterator[Finding]:
     """Yield one finding for the URLs at which TLS has failed, one for proxies, and one for the other `failures`."""
     rejected = {url: failure for url, failure in failures.items() if failure.kind is FailureKind.TLS}
@@ -55,9 +64,10 @@ def failed_endpoints(failures: Mapping[str, Failure], diagnoses: Sequence[Diagno
         yield replace(found, summary="TLS fails at an endpoint")
     proxies = {url: failure for url, failure in failures.items() if isinstance(failure, ProxyFailure)}
     if proxies:
-        yield replace(
-            finding(Problem.ENDPOINT_DOWN, "", _errors(proxies), _FIX_PROXY), summary="a proxy reaches no member"
-        )
+        is_tls = any(isinstance(failure, ProxyTlsFailure) for failure in proxies.values())
+        remedy, kind = (_FIX_PROXY_TLS, RemedyKind.FIX_TLS) if is_tls else (_FIX_PROXY, RemedyKind.OTHER)
+        found = finding(Problem.ENDPOINT_DOWN, "", _errors(proxies), remedy, kind)
+        yield replace(found, summary="a proxy reaches no member")
     others = {url: failure for url, failure in failures.items() if url not in rejected and url not in proxies}
     if others:
         yield finding(Problem.ENDPOINT_DOWN, "", _errors(others), _reaching(others, diagnoses))

@@ -84,4 +84,4 @@ def endpoints(upstreams: Upstreams) -> HttpResponse:
         {"endpoint": str(target), "up": is_up, "reason": "" if is_up else upstreams.reason(target)}
         for target, is_up in upstreams.states().items()
     ]
-    return HttpResponse(200, json.dumps({"endpoints": rows}).encode(), JSON)
+    return HttpResponse(200, json.dumps({"endpoints": rows, "tls_fails": upstreams.has_tls_problem}).encode(), JSON)

@@ -114,7 +114,7 @@ async def run(
         settings.serving,
         settings.data_dir,
         flusher,
-        other_certificates=(settings.upstream_tls.cert_file,),
+        upstream_tls=settings.upstream_tls,
         processes=settings.workers,
     )
     try:

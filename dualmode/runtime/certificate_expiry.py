@@ -16,3 +16,10 @@ def notice_seconds(lifetime_seconds: float, max_seconds: float) -> float:
 def describe_remaining(seconds: float) -> str:
     """Return the time until an expiry, in days or, on the last day, in hours."""
     return f"{seconds / 86_400:.1f} days" if seconds >= 86_400 else f"{seconds / 3600:.1f} hours"
+
+
+def self_signed_remedy(file: str) -> str:
+    """Return how to renew `file` if it is the certificate that --auto-tls has generated, and otherwise ""."""
+    if not file.endswith("fixtures/client/cert.pem"):
+        return ""
+    return f"to renew the certificate of --auto-tls, delete {file}, restart, and give clients that trust it the new one"

@@ -56,7 +56,14 @@ class JobStatus:
     It measures results rather than counting errors, so a call that hangs is reported too.
     """
 
-    def __init__(self, every_seconds: float, log: Log, lag: Callable[[], Lag] | None = None) -> None:
+    def __init__(
+        self,
+        every_seconds: float,
+        log: Log,
+        lag: Callable[[], Lag] | None = None,
+        more_metrics: Callable[[], str] = str,
+    ) -> None:
+        self._more_metrics = more_metrics
         self._every_seconds = every_seconds
         self._log = log
         self._lag = lag
@@ -84,9 +91,8 @@ class JobStatus:
 
     def metrics(self) -> str:
         """Return the metrics in Prometheus' text format."""
-        if self._lag is None:
-            return self._run_metrics
-        return self._run_metrics + changes_text(round(time.time() - self._lag().seconds, 3))
+        changes = changes_text(round(time.time() - self._lag().seconds, 3)) if self._lag else ""
+        return self._run_metrics + changes + self._more_metrics()
 
     def log_lag(self) -> None:
         """Log a lag once per minute, and its end. Call this regularly, from one thread."""

@@ -55,7 +55,7 @@ async def connect(
     except OSError as error:
         raise PeerError(f"{target}: {error.strerror or reason_of(error)}") from error
     if not connection.is_open:
-        raise PeerError(f"{target}: {connection.reason}")
+        raise PeerError(f"{target}: {connection.reason}") from connection.early_failure
     return connection
 
 

@@ -131,6 +131,8 @@ class UpstreamConnection(FlusherMember):
         self._is_narrow = self._was_memory_short = False
         self._is_greeted = False
         self._reason = "transport is closing"
+        #: The cause of a failure before the server's first bytes. In TLS 1.3, a certificate is rejected only then.
+        self.early_failure: BaseException | None = None
         #: When bytes last arrived from the server.
         self.received_at = trio.current_time()
         self._when_capacity: list[Callable[[], None]] = []
@@ -294,6 +296,7 @@ class UpstreamConnection(FlusherMember):
             await self._receive(first)
         except PeerError as error:
             self._reason = str(error)
+            self.early_failure = None if self._is_greeted else error.__cause__
         except (OSError, trio.ClosedResourceError) as error:
             self._reason = getattr(error, "strerror", None) or self._reason
         except Exception:

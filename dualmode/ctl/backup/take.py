@@ -29,6 +29,7 @@ from dualmode.ctl.invocation.session import Session
 from dualmode.ctl.output.go_strings import format_size
 from dualmode.ctl.terminal.progress import ProgressPrinter, print_status
 from dualmode.ctl.terminal.termination import clean_up_on_signal
+from dualmode.ctl.tls.own_certificates import OwnCertificates
 from dualmode.errors import DualmodeError
 from dualmode.runtime import log_backlog
 from dualmode.urls import Url, parse_url
@@ -75,6 +76,8 @@ def _take(
     plan = BackupPlan(location, to_command, keep, recipients, keep_changes, reserve_bytes)
     source = Source(session.endpoints, session.cluster, partial(save, session.options), reserve_bytes)
     take_one = partial(take, plan, source.save, ProgressPrinter())
+    certificates = OwnCertificates(session)
+    certificates.warn(_log)
     if not every:
         if problem := _report(_attempt(take_one, directory), directory):
             raise problem
@@ -90,13 +93,14 @@ def _take(
         elif directory is not None:
             with suppress(OSError):  # After continuous backup is turned off, its metric would raise the alert for ever.
                 (directory / CHANGES_FILE_NAME).unlink()
-        status = JobStatus(every, _log, lag)
+        status = JobStatus(every, _log, lag, certificates.metrics)
         stack.enter_context(publishing(status, listen_metrics_urls))
         # After a boot, the members may start later than this job. That is no failure, and the first run reports others.
         with suppress(DualmodeError, OSError):
             source.wait_for_quorum(min(every, _RETRY_SECONDS), _log)
         while True:
             started = time.monotonic()
+            certificates.warn(_log)
             is_stored = _take_scheduled(take_one, directory, status)
             wait(started + (every if is_stored else min(every, _RETRY_SECONDS)))
 

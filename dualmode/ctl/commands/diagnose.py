@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import textwrap
+import time
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, replace
 from typing import Any, Final
@@ -15,9 +16,12 @@ from dualmode.ctl.diagnosis.recent_writes import describe_recent_writes
 from dualmode.ctl.errors import CommandError, Exit, bad_arguments, check_count
 from dualmode.ctl.invocation.concurrent_session import ConcurrentSession, concurrent_command
 from dualmode.ctl.tls.certificate_dates import check_dates
+from dualmode.ctl.tls.own_certificates import OwnCertificates
+from dualmode.diagnosis.checks import certificate_findings
 from dualmode.diagnosis.comparison import compare, is_filling
 from dualmode.diagnosis.endpoints import Outcomes
-from dualmode.diagnosis.findings import Diagnosis, Finding, urgency
+from dualmode.diagnosis.findings import Diagnosis, Finding, causes, urgency
+from dualmode.diagnosis.observation import ObservedCertificate
 from dualmode.edge.tls import ClientTlsOptions
 from dualmode.peer.failures import Failure, FailureKind
 
@@ -40,6 +44,7 @@ async def diagnose(session: ConcurrentSession, words: tuple[str, ...]) -> int:
     inspected = await _inspect_failures(outcomes, session.tls)
     given_urls = set(map(session.url_of, session.endpoints))
     findings = compare(outcomes, inspected, await _recent_writes(outcomes, session), given_urls)
+    findings = causes([*findings, *_expiring_certificates(session)])
     status = max(map(urgency, findings), default=0) if diagnoses else _EXIT_UNREACHABLE
     members = sorted((_row(*pair) for pair in outcomes.items()), key=lambda row: (not row["name"], row["name"]))
     if session.options.form == "json":
@@ -68,6 +73,15 @@ async def _inspect_failures(outcomes: Outcomes, tls: ClientTlsOptions) -> dict[s
         if found:
             inspected[url] = found
     return inspected
+
+
+def _expiring_certificates(session: ConcurrentSession) -> list[Finding]:
+    """Report this command's certificates that expire soon. `check_dates` names those that have caused a failure."""
+    own = [
+        ObservedCertificate(file, one.not_after.timestamp() - time.time(), one.lifetime_seconds)
+        for file, one in OwnCertificates(session).monitor.validities().items()
+    ]
+    return list(certificate_findings([one for one in own if one.remaining_seconds > 0]))
 
 
 async def _recent_writes(outcomes: Outcomes, session: ConcurrentSession) -> str:

@@ -21,6 +21,7 @@ from dualmode.ctl.commands.keys import range_of
 from dualmode.ctl.errors import bad_arguments, check_count
 from dualmode.ctl.invocation.concurrent_session import ConcurrentSession, concurrent_command
 from dualmode.ctl.keyspace.batching import batches
+from dualmode.ctl.tls.own_certificates import WARNING_SECONDS, OwnCertificates
 
 #: Keys per page of the initial copy.
 _PAGE_KEYS: Final = 1000
@@ -50,6 +51,8 @@ async def mirror(session: ConcurrentSession, words: tuple[str, ...], **flags: An
         source.timeout = target.timeout = UNLIMITED_TIMEOUT_SECONDS
         copied = MirroredCount()
         nursery.start_soon(_report_count, session, copied)
+        for one in (session, target_session):
+            nursery.start_soon(_warn_of_expiry, one)
         async for operations in _changes(source, source_prefix, target_prefix, flags["rev"]):
             for batch in batches(operations, flags["max_txn_ops"], _MAX_BYTES):
                 # Only the mirror writes to these keys, so repeating the transaction is safe.
@@ -63,6 +66,13 @@ class MirroredCount:
 
     def __init__(self) -> None:
         self.keys = 0
+
+
+async def _warn_of_expiry(session: ConcurrentSession) -> None:
+    certificates = OwnCertificates(session)
+    while True:
+        certificates.warn(session.warn)
+        await trio.sleep(WARNING_SECONDS)
 
 
 async def _report_count(session: ConcurrentSession, copied: MirroredCount) -> None:

@@ -14,9 +14,11 @@ from datetime import UTC, datetime
 from typing import Final
 
 import trio
+from cryptography import x509
 
 from dualmode.diagnosis.findings import Finding, RemedyKind, finding
 from dualmode.edge.tls import ClientTls, ClientTlsOptions
+from dualmode.edge.tls.bundles import limiting_ca
 from dualmode.edge.tls.certificates import read_certificates
 from dualmode.runtime.frozen import frozen
 from dualmode.runtime.problems import Problem
@@ -49,10 +51,11 @@ async def check_dates(url: str, options: ClientTlsOptions) -> Finding | None:
     tls = ClientTls(replace(options, insecure_skip_verify=True))
     served, alert = await _handshake(parse_address(url), tls.context(trio.current_time()))
     files = tls.loaded_files(trio.current_time())
-    own = _validities(f"This command's certificate {options.cert_file}", files.get(options.cert_file, b""))
-    cas = _validities(f"The CA {options.trusted_ca_file}", files.get(options.trusted_ca_file, b""))
-    newest_ca = sorted(cas, key=lambda ca: ca.ends)[-1:]
-    periods = [*_validities(f"The certificate of {url}", served), *newest_ca, *(own if alert else ())]
+    chain, bundle = (read_certificates(files.get(file, b"")) for file in (options.cert_file, options.trusted_ca_file))
+    theirs = read_certificates(served)
+    own = _validities(f"This command's certificate {options.cert_file}", chain)
+    ca = _validities(f"The CA {options.trusted_ca_file}", [limiting_ca(bundle, [*theirs, *chain])] if bundle else [])
+    periods = [*_validities(f"The certificate of {url}", theirs), *ca, *(own if alert else ())]
     now = datetime.now(UTC)
     return _outside_validity(periods, now) or (_rejected_while_valid(url, own[0], alert) if own else None)
 
@@ -93,8 +96,8 @@ def _clock_finding(evidence: str, remedy: str) -> Finding:
     return replace(found, summary="TLS fails at an endpoint, and a clock or CA may be wrong")
 
 
-def _validities(name: str, pem: bytes) -> list[_Validity]:
-    return [_Validity(name, one.not_valid_before_utc, one.not_valid_after_utc) for one in read_certificates(pem)]
+def _validities(name: str, certificates: Sequence[x509.Certificate]) -> list[_Validity]:
+    return [_Validity(name, one.not_valid_before_utc, one.not_valid_after_utc) for one in certificates]
 
 
 async def _handshake(target: Url, context: ssl.SSLContext) -> tuple[bytes, str]:

@@ -83,10 +83,10 @@ def _purpose_problems(certificate: x509.Certificate) -> Iterator[str]:
 
 
 def _issuer_problems(certificate: x509.Certificate, others: Sequence[x509.Certificate]) -> Iterator[str]:
-    if _is_signed_by(certificate, certificate):
+    if is_signed_by(certificate, certificate):
         return
     identifier = _extension(certificate, x509.AuthorityKeyIdentifier)
-    issuers = [other for other in others if _is_signed_by(certificate, other)]
+    issuers = [other for other in others if is_signed_by(certificate, other)]
     if identifier is not None:
         if issuers and not any(_identifies(identifier, issuer) for issuer in issuers):
             yield (
@@ -127,7 +127,8 @@ def _identifies(identifier: x509.AuthorityKeyIdentifier, issuer: x509.Certificat
     return identifier.authority_cert_serial_number in (None, issuer.serial_number)
 
 
-def _is_signed_by(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
+def is_signed_by(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
+    """Return whether `certificate` names `issuer`, and has a signature by its key."""
     try:
         certificate.verify_directly_issued_by(issuer)
     except (InvalidSignature, TypeError):

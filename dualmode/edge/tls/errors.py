@@ -11,14 +11,16 @@ _HANG_UP: Final = "UNEXPECTED_EOF_WHILE_READING"
 _UNTRUSTED: Final = "no trusted CA signed it"
 _WEAK_KEY: Final = "OpenSSL requires RSA keys of at least 2048 bits; reissue the certificate with a stronger key"
 _INSPECT: Final = "`dualmode certs show --ca CA_FILE FILE` names the cause and the fix"
+_RENEW: Final = "renew it or its CA, or correct the clock; see `dualmode help certificates`"
 #: Explanations by OpenSSL's verification code (X509_V_ERR_*). The peer's certificate is not available after a failed
 #: handshake, so a code with several causes lists them all.
 _VERIFY_CODES: Final = {
-    2: _UNTRUSTED,
+    2: f"{_UNTRUSTED}; {_INSPECT}",
     7: f"{_UNTRUSTED}, or several trusted CAs have the same subject and it has no authority key identifier; {_INSPECT}",
     9: "check the clock of this machine",
+    10: _RENEW,
     18: f"{_UNTRUSTED}, or it has the same subject as its CA and no authority key identifier; {_INSPECT}",
-    19: _UNTRUSTED,
+    19: f"{_UNTRUSTED}; {_INSPECT}",
     20: f"{_UNTRUSTED}, an intermediate is missing, or its authority key identifier does not match the CA; {_INSPECT}",
     26: (
         "its extended key usage lacks clientAuth or serverAuth, which anyExtendedKeyUsage does not replace, its key "
@@ -32,11 +34,11 @@ _VERIFY_CODES: Final = {
 _REASONS: Final = {
     _HANG_UP: "the peer closed the connection; it timed out or rejected the handshake",
     "WRONG_VERSION_NUMBER": "the peer does not use TLS",
-    "UNKNOWN_CA": "the peer does not trust the CA of the certificate sent to it",
+    "UNKNOWN_CA": f"the peer does not trust the CA of the certificate sent to it; {_INSPECT}",
     "BAD_CERTIFICATE": "the peer rejected the certificate sent to it; its log has the reason",
     "CERTIFICATE_UNKNOWN": "the peer rejected the certificate sent to it; its log has the reason",
     "UNSUPPORTED_CERTIFICATE": f"the peer rejected the key usage of the certificate sent to it; {_INSPECT}",
-    "CERTIFICATE_EXPIRED": "the peer reports that the certificate sent to it has expired",
+    "CERTIFICATE_EXPIRED": f"the peer reports that the certificate sent to it has expired; {_RENEW}",
     "CERTIFICATE_REQUIRED": "the peer requires a client certificate",
     "HANDSHAKE_FAILURE": "the peer does not serve TLS on this port, or supports none of the offered cipher suites",
     "PROTOCOL_VERSION": "the peer supports none of the offered TLS versions",

@@ -1,8 +1,8 @@
-"""A periodic check of a server's certificate files, reported in the log and as a metric."""
+"""A periodic check of a program's certificate files, reported in the log and as a metric."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -10,14 +10,15 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import trio
 
 from dualmode.runtime import log
-from dualmode.runtime.certificate_expiry import describe_remaining, notice_seconds
+from dualmode.runtime.certificate_expiry import describe_remaining, notice_seconds, self_signed_remedy
 from dualmode.runtime.lazy_imports import import_in_thread, lazily
 
 if TYPE_CHECKING:
     from cryptography import x509
 
-    from dualmode.edge.tls import ClientTls, ServerTls, certificates, compatibility
+    from dualmode.edge.tls import ClientTls, ServerTls, bundles, certificates, compatibility
 else:  # slow to import, and not needed by a server without TLS
+    bundles = lazily("dualmode.edge.tls.bundles")
     certificates, compatibility = lazily("dualmode.edge.tls.certificates"), lazily("dualmode.edge.tls.compatibility")
 
 #: Warnings start this long before a certificate expires, unless it is short-lived.
@@ -59,7 +60,8 @@ class CertificateMonitor:
     ) -> None:
         """Monitor the server's own certificate chains and its CA bundles. Empty file names are ignored."""
         self._ca_files = [file for file in dict.fromkeys(ca_files) if file]
-        self._files = [file for file in dict.fromkeys((*chain_files, *self._ca_files)) if file]
+        self._chain_files = [file for file in chain_files if file]
+        self._files = list(dict.fromkeys((*self._chain_files, *self._ca_files)))
         self._now = now
         self._users: list[ServerTls | ClientTls] = []
         #: These do no harm here, so each is logged once.
@@ -70,15 +72,21 @@ class CertificateMonitor:
         self._users += [user for user in users if user is not None]
 
     def validities(self) -> dict[str, Validity]:
-        """Return each readable file's validity. A chain expires with its first certificate, a bundle with its last."""
+        """Return the validity of the certificate with which each readable file expires."""
         loaded = [user.loaded_files(trio.current_time()) for user in self._users]
-        times = {}
+        versions = {}
         for file in self._files:
-            in_use = {files[file] for files in loaded if file in files}
-            versions = [certificates.read_certificates(pem) for pem in in_use] or [_read(file)]
-            choose = max if file in self._ca_files else min
-            if found := [choose(map(_validity, version)) for version in versions if version]:
-                times[file] = min(found)
+            in_use = {files[file] for files in loaded if file in files} or {_contents(file)}
+            versions[file] = [found for pem in in_use if (found := certificates.read_certificates(pem))]
+        own = [one for file in self._chain_files for chain in versions[file] for one in chain]
+        times = {}
+        for file, contents in versions.items():
+            if file in self._ca_files:
+                limiting = [bundles.limiting_ca(bundle, own) for bundle in contents]
+            else:
+                limiting = [one for chain in contents for one in chain]
+            if limiting:
+                times[file] = min(map(_validity, limiting))
         return times
 
     def metric(self) -> dict[tuple[str, ...], float]:
@@ -89,6 +97,13 @@ class CertificateMonitor:
         """Return the lifetime in seconds of the certificate with which each file expires."""
         return {(file,): one.lifetime_seconds for file, one in self.validities().items()}
 
+    def bindings(self) -> dict[str, Callable[[], dict[tuple[str, ...], float]]]:
+        """Return the function that reads each metric, by the metric's name."""
+        return {
+            "dualmode_certificate_expiry_timestamp_seconds": self.metric,
+            "dualmode_certificate_lifetime_seconds": self.lifetime_metric,
+        }
+
     async def run(self) -> None:
         """Check the files now and then daily, or twice within the shortest notice, until cancelled."""
         while self._files:
@@ -98,21 +113,19 @@ class CertificateMonitor:
             intervals = [CHECK_INTERVAL_SECONDS, *(one.notice_seconds / 2 for one in self.validities().values())]
             await trio.sleep(max(_MIN_INTERVAL_SECONDS, min(intervals)))
 
-    def _report_expiry(self) -> None:
+    def notices(self) -> Iterator[tuple[str, datetime]]:
+        """Yield a message and the expiry time for each file that has expired or soon will."""
         now = self._now()
         for file, validity in self.validities().items():
-            expiry = validity.not_after
-            if expiry <= now:
-                _log.error(
-                    f"the certificate in {file} has expired; replace the file (no restart is needed)",
-                    not_after=expiry.isoformat(),
-                )
-            elif (seconds := (expiry - now).total_seconds()) < validity.notice_seconds:
-                _log.warning(
-                    f"the certificate in {file} expires in {describe_remaining(seconds)}; "
-                    "replace the file (no restart is needed)",
-                    not_after=expiry.isoformat(),
-                )
+            seconds = (validity.not_after - now).total_seconds()
+            if seconds < validity.notice_seconds:
+                state = f"expires in {describe_remaining(seconds)}" if seconds > 0 else "has expired"
+                remedy = self_signed_remedy(file) or "replace the file (no restart is needed)"
+                yield f"the certificate in {file} {state}; {remedy}", validity.not_after
+
+    def _report_expiry(self) -> None:
+        for text, expiry in self.notices():
+            (_log.error if expiry <= self._now() else _log.warning)(text, not_after=expiry.isoformat())
 
     async def _report_problems(self) -> None:
         trusted = [ca for file in self._ca_files for ca in _read(file)]

@@ -102,7 +102,7 @@ class ProcessState:
         self._probes = trio.CancelScope()
         task_status.started()
         with self._probes:
-            await serving.run_interim_metrics(self.waiting.mux(self.bindings()))
+            await serving.run_interim_metrics(self.waiting.mux({**self.bindings(), **serving.certificates.bindings()}))
 
     def end_wait(self) -> None:
         """Note that the member is about to serve clients, and free the metrics listeners."""

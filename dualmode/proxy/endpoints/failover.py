@@ -22,6 +22,7 @@ from dualmode.client.allowed_addresses import EndpointInfo
 from dualmode.client.upstream.connection import UpstreamConnection
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import PeerError
+from dualmode.peer.failures import is_tls_failure
 from dualmode.proxy.endpoints.connecting import ProbedConnection
 from dualmode.proxy.endpoints.dialling_ahead import DialsAhead
 from dualmode.proxy.endpoints.leader_search import LeaderSearch
@@ -135,6 +136,8 @@ class Upstreams:
         self.lost = self.rounds_failed = self.calls = self.repeated = 0
         #: Why the last round failed.
         self.problem = "no endpoint was tried yet"
+        #: Whether TLS failed at an endpoint in the last round, and that round reached no other.
+        self.has_tls_problem = False
 
     @property
     def ready(self) -> UpstreamConnection | None:
@@ -359,7 +362,7 @@ class Upstreams:
         return best
 
     async def _choose(self, targets: Sequence[Url], dials: DialsAhead) -> UpstreamConnection | None:
-        problems = []
+        problems, has_tls_problem = [], False
         unfit: ProbedConnection | None = None
         for target in targets:
             if target not in self._order:
@@ -368,6 +371,7 @@ class Upstreams:
                 opened = await dials.connect(target)
             except PeerError as error:
                 problems.append(str(error))
+                has_tls_problem |= is_tls_failure(error)
             else:
                 if not opened.info.problem:
                     if unfit is not None:
@@ -380,6 +384,7 @@ class Upstreams:
         if unfit is not None and unfit.connection.is_open:
             return self._found(unfit)
         problem = "; ".join(problems) or "no endpoint is known"
+        self.has_tls_problem = has_tls_problem
         if problem != self.problem:
             _log.warning("no endpoint is reachable; retrying", fault=problem)
             self.problem = problem
@@ -394,7 +399,7 @@ class Upstreams:
             )
         else:
             _log.info("connected to an endpoint", endpoint=target)
-        self.problem, self.degradation = "", problem
+        self.problem, self.degradation, self.has_tls_problem = "", problem, False
         return opened.connection
 
     def _notify(self) -> None:

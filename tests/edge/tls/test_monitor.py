@@ -51,11 +51,10 @@ def test_invalid_certificates_are_skipped() -> None:
 
 
 async def test_expiry_warnings_start_weeks_ahead_and_repeat_daily(tmp_path: Path, autojump_clock: Any) -> None:
-    """A chain expires with its earliest certificate, and a CA bundle with its latest."""
+    """A chain expires with its earliest certificate, and a bundle of unrelated roots with its latest."""
     chain, bundle, missing = tmp_path / "server.pem", tmp_path / "ca.pem", str(tmp_path / "missing.pem")
-    pems = certificate(NOW + timedelta(days=31)), certificate(NOW + timedelta(days=400))
-    chain.write_bytes(b"".join(pems))
-    bundle.write_bytes(b"".join(pems))
+    for file in (chain, bundle):
+        file.write_bytes(certificate(NOW + timedelta(days=31)) + certificate(NOW + timedelta(days=400)))
     started_at = trio.current_time()
     monitor = CertificateMonitor(
         [str(chain), "", missing], [str(bundle)], lambda: NOW + timedelta(seconds=trio.current_time() - started_at)
