@@ -1,18 +1,55 @@
-# Prometheus alerting rules. List this file under `rule_files`. See docs/monitoring.md.
+# Prometheus alerting rules, for prometheus.yml. See docs/monitoring.md.
+# A process may be away for 5 minutes, as for a reboot. Its series end with it, so some rules look back for them.
 groups:
   - name: dualmode
     rules:
       - alert: MemberDown
-        expr: up{job=~".*(etcd|dualmode).*"} == 0
-        for: 1m
+        expr: up{job=~".*(etcd|dualmode).*", job!~".*(proxy|backup)"} == 0
+        for: 5m
         labels: {severity: warning}
         annotations:
           runbook_url: "{{ $externalLabels.manual }}docs/recover/member-down.md"
           summary: "{{ $labels.instance }} is not responding"
 
+      # Service discovery drops a pod that no longer exists, so only its peers miss it.
+      - alert: MemberMissing
+        expr: >-
+          max by (job, Remote) (etcd_network_active_peers) == 0
+          unless on (job) (up == 0 or etcd_server_has_leader == 0)
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          runbook_url: "{{ $externalLabels.manual }}docs/recover/member-down.md"
+          summary: "No member can reach member {{ $labels.Remote }}"
+
+      # A member exports etcd_server_is_leader only once it has started.
+      - alert: MemberWaiting
+        expr: etcd_server_has_leader == 0 unless etcd_server_is_leader
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          runbook_url: "{{ $externalLabels.manual }}docs/recover/member-waiting.md"
+          summary: "{{ $labels.instance }} does not serve clients yet. Its /readyz page says why"
+
+      - alert: ClusterDown
+        expr: >-
+          (max by (job, namespace) (up and last_over_time(etcd_server_has_leader[7d])) == 0)
+          or on (namespace) (
+            group by (namespace) (last_over_time(etcd_server_has_leader[1d]))
+            unless on (namespace) etcd_server_has_leader
+          )
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          runbook_url: "{{ $externalLabels.manual }}docs/recover/no-leader.md"
+          summary: "No member of the cluster is responding"
+
+      # A member that is still starting or copying the data counts only if no other has a leader.
       - alert: NoLeader
-        expr: etcd_server_has_leader == 0
-        for: 10s
+        expr: >-
+          (etcd_server_has_leader == 0 and etcd_server_is_leader)
+          or (etcd_server_has_leader == 0 unless on (job) etcd_server_has_leader == 1)
+        for: 30s
         labels: {severity: critical}
         annotations:
           runbook_url: "{{ $externalLabels.manual }}docs/recover/no-leader.md"
@@ -65,6 +102,14 @@ groups:
           runbook_url: "{{ $externalLabels.manual }}docs/limits.md#prefix-quotas"
           summary: "{{ $labels.prefix }} is {{ $value | humanizePercentage }} full. Delete keys, or raise its limit"
 
+      - alert: DiskFull
+        expr: dualmode_disk_full == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          runbook_url: "{{ $externalLabels.manual }}docs/recover/disk-full.md"
+          summary: "The disk of {{ $labels.instance }} is full. Enlarge it, or delete unrelated files"
+
       - alert: SlowDisk
         expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket[5m])) > 0.1
         for: 10m
@@ -73,8 +118,15 @@ groups:
           runbook_url: "{{ $externalLabels.manual }}docs/recover/slow.md"
           summary: "WAL syncs on {{ $labels.instance }} take {{ $value | humanizeDuration }} at the 99th percentile"
 
+      # etcd's counter includes the handovers of a rolling restart, so it serves only for members that lack the other.
       - alert: LeaderChanges
-        expr: increase(etcd_server_leader_changes_seen_total[1h]) > 3
+        expr: >-
+          increase(dualmode_elections_total[1h]) >= 4
+          or (
+            increase(etcd_server_leader_changes_seen_total[1h]) >= 4
+            unless last_over_time(dualmode_elections_total[1h])
+            unless on (job) changes(process_start_time_seconds[1h]) > 0
+          )
         labels: {severity: warning}
         annotations:
           runbook_url: "{{ $externalLabels.manual }}docs/recover/slow.md"
@@ -105,6 +157,39 @@ groups:
           runbook_url: "{{ $externalLabels.manual }}docs/recover/slow.md"
           summary: "The event loop of {{ $labels.instance }} is stalling, which delays all clients. Its log names the cause"
 
+      - alert: AuditRecordsDropped
+        expr: increase(dualmode_audit_records_dropped_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          runbook_url: "{{ $externalLabels.manual }}docs/security.md#audit-log"
+          summary: "{{ $labels.instance }} has dropped audit records. Check the disk or the program that receives them"
+
+      - alert: ProxyDown
+        expr: up{job=~".*(etcd|dualmode).*proxy"} == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          runbook_url: "{{ $externalLabels.manual }}docs/recover/member-down.md"
+          summary: "The proxy on {{ $labels.instance }} is not responding"
+
+      - alert: ProxyDisconnected
+        expr: dualmode_proxy_connected == 0 or dualmode_gateway_endpoints_active == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          runbook_url: "{{ $externalLabels.manual }}docs/recover/member-down.md"
+          summary: "The proxy on {{ $labels.instance }} reaches no member. Its log names the cause"
+
+      - alert: BackupJobDown
+        expr: >-
+          up{job=~".*(etcd|dualmode).*backup"} == 0
+          or (up == 0 and on (job, instance) last_over_time(dualmode_backup_last_run_failed[7d]))
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          runbook_url: "{{ $externalLabels.manual }}docs/recover/backup-check.md"
+          summary: "The backup job on {{ $labels.instance }} is not responding. Read its log, and start it"
+
       - alert: BackupFailing
         expr: dualmode_backup_last_run_failed == 1
         for: 15m
@@ -121,7 +206,12 @@ groups:
           summary: "The continuous backup on {{ $labels.instance }} is {{ $value | humanizeDuration }} behind, or its clock is wrong"
 
       - alert: NoBackup
-        expr: time() - dualmode_backup_last_success_timestamp_seconds > 86400
+        expr: >-
+          time() - (
+            dualmode_backup_last_success_timestamp_seconds
+            or on (namespace) max by (namespace) (last_over_time(dualmode_backup_last_success_timestamp_seconds[7d]))
+          ) > 86400
+        for: 15m
         labels: {severity: warning}
         annotations:
           runbook_url: "{{ $externalLabels.manual }}docs/recover/backup-check.md"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dualmode.backups.recording.metrics import GAUGES, PREFIX
 from dualmode.status.catalogue import FAMILIES
 
 _HEAD = """\
@@ -36,10 +37,18 @@ _HEAD = """\
 
 ## dualmode's own metrics
 
-Members and proxies serve each of these where its feature is in use. [Backup jobs](backup.md) have their own.
+Members and proxies serve each of these where its feature is in use.
 
 | Metric | Type | Labels | Meaning |
 | --- | --- | --- | --- |
+"""
+_BACKUPS = """
+## The backup job's metrics
+
+A [backup job](backup.md#monitoring) serves these gauges, and the two on certificates from the table above.
+
+| Metric | Meaning |
+| --- | --- |
 """
 
 
@@ -47,7 +56,8 @@ def page() -> str:
     """Return the page."""
     own = [FAMILIES[name] for name in sorted(FAMILIES) if name.startswith("dualmode_")]
     rows = [(f"`{one.name}`", one.kind, ", ".join(f"`{label}`" for label in one.labels), one.help) for one in own]
-    return _HEAD + "".join(f"| {' | '.join(row)} |\n" for row in rows)
+    gauges = "".join(f"| `{PREFIX}{name}` | {meaning} |\n" for name, meaning in GAUGES.items())
+    return _HEAD + "".join(f"| {' | '.join(row)} |\n" for row in rows) + _BACKUPS + gauges
 
 
 if __name__ == "__main__":

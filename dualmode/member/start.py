@@ -278,7 +278,7 @@ async def _serve_until_stopped(
     ready: Callable[[], None],
     stopping: trio.Event,
 ) -> None:
-    bindings = {**serving.bindings(), **supervision.bindings()}
+    bindings = {**serving.bindings(), **supervision.bindings(), **observer.bindings()}
     scrubber = Scrubber(member.store, settings.core.scrub_seconds, member.environment.unix_seconds)
     if settings.core.scrub_seconds:
         bindings = {**bindings, "dualmode_scrub_completed_timestamp_seconds": lambda: scrubber.completed_at}

@@ -270,6 +270,8 @@ _PROCESS: Final = (
         COUNTER,
         "Number of client connections closed because of a connection limit.",
     ),
+    Family("dualmode_elections_total", COUNTER, "Number of leader changes seen by this member, except for handovers."),
+    Family("dualmode_disk_full", GAUGE, "Whether the data or WAL volume has too little free space (1) or not (0)."),
     Family("dualmode_loop_longest_turn_seconds", GAUGE, "Longest event-loop iteration in the last one to two minutes."),
     Family("dualmode_memory_limit_bytes", GAUGE, "Memory limit from which the budget is sized, or 0 if there is none."),
     Family("dualmode_memory_budget_bytes", GAUGE, "Memory use at which the heaviest clients wait.", ("pool",)),

@@ -15,27 +15,30 @@ CHANGES_FILE_NAME: Final = "backup-changes.prom"
 #: The exporter runs as another user, and the file holds nothing secret.
 _MODE: Final = 0o644
 _FAILED: Final = "last_run_failed"
+PREFIX: Final = "dualmode_backup_"
+#: The description of each gauge, by its name after `PREFIX`.
+GAUGES: Final = {
+    "last_success_timestamp_seconds": "Unix time of the last successful backup.",
+    "last_revision": "Revision of the last successful backup.",
+    "last_size_bytes": "Size of the last successful backup.",
+    "last_duration_seconds": "Time spent taking and verifying the last successful backup.",
+    _FAILED: "Whether the last run failed or needs an operator.",
+    "changes_timestamp_seconds": "Unix time up to which the continuous backup has stored every write.",
+}
 
 
-def _gauge(name: str, text: str, value: float) -> str:
-    return (
-        f"# HELP dualmode_backup_{name} {text}\n# TYPE dualmode_backup_{name} gauge\ndualmode_backup_{name} {value}\n"
-    )
-
-
-def _failure(has_failed: bool) -> str:
-    return _gauge(_FAILED, "Whether the last run failed or needs an operator.", int(has_failed))
+def _gauge(name: str, value: float) -> str:
+    return f"# HELP {PREFIX}{name} {GAUGES[name]}\n# TYPE {PREFIX}{name} gauge\n{PREFIX}{name} {value}\n"
 
 
 def metrics_text(taken: BackupResult, at: float) -> str:
     """Return the metrics of a backup that succeeded at the Unix time `at`."""
-    seconds = round(taken.took_seconds, 3)
     return (
-        _gauge("last_success_timestamp_seconds", "Unix time of the last successful backup.", round(at, 3))
-        + _gauge("last_revision", "Revision of the last successful backup.", taken.revision)
-        + _gauge("last_size_bytes", "Size of the last successful backup.", taken.size_bytes)
-        + _gauge("last_duration_seconds", "Time spent taking and verifying the last successful backup.", seconds)
-        + _failure(bool(taken.pruning_error))
+        _gauge("last_success_timestamp_seconds", round(at, 3))
+        + _gauge("last_revision", taken.revision)
+        + _gauge("last_size_bytes", taken.size_bytes)
+        + _gauge("last_duration_seconds", round(taken.took_seconds, 3))
+        + _gauge(_FAILED, int(bool(taken.pruning_error)))
     )
 
 
@@ -46,7 +49,7 @@ def run_text(previous: str, taken: BackupResult | None, at: float) -> str:
     """
     if taken is not None and not taken.problems:
         return metrics_text(taken, at)
-    return "".join(line for line in previous.splitlines(keepends=True) if _FAILED not in line) + _failure(True)
+    return "".join(line for line in previous.splitlines(keepends=True) if _FAILED not in line) + _gauge(_FAILED, 1)
 
 
 def write_metrics(directory: Path, taken: BackupResult | None, at: float) -> None:
@@ -58,8 +61,7 @@ def write_metrics(directory: Path, taken: BackupResult | None, at: float) -> Non
 
 def changes_text(until: float) -> str:
     """Return the metric which says that every write up to the Unix time `until` is stored."""
-    text = "Unix time up to which the continuous backup has stored every write."
-    return _gauge("changes_timestamp_seconds", text, until)
+    return _gauge("changes_timestamp_seconds", until)
 
 
 def write_changes_metric(directory: Path, until: float) -> None:

@@ -64,6 +64,13 @@ class Observer:
         finally:
             self._running = None  # The store is about to be closed.
 
+    def bindings(self) -> Bindings:
+        """Return the metrics with which alerts see what the diagnosis sees."""
+        return {
+            "dualmode_elections_total": lambda: self._running.count_elections() if self._running else 0,
+            "dualmode_disk_full": lambda: int(self._running is not None and self._running.is_disk_full),
+        }
+
     async def run(self) -> None:
         """Sample the slowly changing values until cancelled."""
         while True:

@@ -96,7 +96,7 @@ class RunningMember:
             or store.compacted > self._compacted
             or now - self._compacted_at < _COMPACTION_SECONDS
         )
-        is_disk_full = not replica.free_space.has_space or member.log_writer.is_disk_full
+        is_disk_full = self.is_disk_full
         return replace(
             seen,
             has_joined=self.has_joined,
@@ -120,7 +120,7 @@ class RunningMember:
             ready_learners=self._ready_learners(seen.is_serving, now),
             max_learners=member.settings.max_learners,
             heartbeat_seconds=member.settings.heartbeat_seconds,
-            elections=round(self._recent_elections.increase(self._count_elections(), now)),
+            elections=round(self._recent_elections.increase(self.count_elections(), now)),
             stalled_syncs=round(self._stalled_syncs.increase(self._count_syncs(STALLED_SYNC_SECONDS)[1], now)),
             blocked_share=min(1.0, self._blocked.increase(LOOP_MONITOR.blocked_seconds, now) / _LOAD_SECONDS),
             failing_writes_seconds=self._failing_writes.seconds(member.counters.proposals_failed, now),
@@ -193,7 +193,11 @@ class RunningMember:
             self._growth = Recent(_LOAD_SECONDS)
         return round(self._growth.increase(self.member.store.total_size, now))
 
-    def _count_elections(self) -> int:
+    @property
+    def is_disk_full(self) -> bool:
+        return not self.member.replica.free_space.has_space or self.member.log_writer.is_disk_full
+
+    def count_elections(self) -> int:
         """Return the elections since the first leader. A learner counts none, since it is not told of handovers."""
         replica = self.member.replica
         if replica.has_leader and replica.node.term > self._led_term:
