@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from datetime import UTC, datetime
 from itertools import cycle
 from pathlib import Path
@@ -50,7 +50,7 @@ class Campaign:
     def _run_commands(self, commands: str) -> str:
         return self._operator.run(moved(commands, self._address))
 
-    def run(self, seconds: float, clients: int = 6) -> dict[str, object]:
+    def run(self, seconds: float, incidents: Iterable[Incident], clients: int = 6) -> dict[str, object]:
         """Inject incidents for `seconds` and return a summary. Raises AssertionError or StuckError."""
         until = time.monotonic() + seconds
         self._note("== the cluster is set up")
@@ -58,7 +58,7 @@ class Campaign:
         self._clients.start(clients)
         completed = 0
         try:
-            for incident in cycle(INCIDENTS):
+            for incident in incidents:
                 if time.monotonic() > until:
                     break
                 self._run_incident(incident)
@@ -122,8 +122,10 @@ class Campaign:
         (self._directory / "timeline.txt").write_text(timeline(logs, self._notes))
 
 
-def run_campaign(directory: Path, seconds: float, report: Callable[[str], None]) -> dict[str, object]:
+def run_campaign(
+    directory: Path, seconds: float, report: Callable[[str], None], incidents: Iterable[Incident] = ()
+) -> dict[str, object]:
     """Set up a cluster, run the campaign, stop all processes, and return the summary."""
     environment = operators_environment(directory) | {"DUALMODE_QUOTA_BACKEND_BYTES": str(QUOTA_BYTES)}
     with Operator(directory, environment) as operator:
-        return Campaign(directory, operator, report).run(seconds)
+        return Campaign(directory, operator, report).run(seconds, incidents or cycle(INCIDENTS))
