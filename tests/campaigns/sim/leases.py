@@ -95,6 +95,8 @@ class LeaseHolder:
             lease = await self._grant(await self._world.any_voter(self._rng), self._rng.choice((1, 1, 2)))
             self.held += [lease] if lease else []
             if lease is not None and await self._attach_key(lease):
+                if self._world.plan.lease_checkpoints and lease.ttl_seconds > 1:
+                    await self._renew_during_checkpoint(lease)
                 await self._keep_alive(lease)
                 await self._query(lease)
                 ending = self._rng.random()
@@ -103,6 +105,15 @@ class LeaseHolder:
                 elif ending < 0.6:
                     nursery.start_soon(self._replace, lease)
             await trio.sleep(self._rng.expovariate(1 / 0.2))
+
+    async def _renew_during_checkpoint(self, lease: HeldLease) -> None:
+        """Leave a lease alone until its first checkpoint is proposed, which frequent renewals would prevent."""
+        while trio.current_time() < lease.until and (leader := self._world.leader) is not None:
+            known = leader.member.lessor.get(lease.lease_id)
+            if known is not None and known.proposed_checkpoint:
+                await self._renew_once(lease, leader)
+                return
+            await trio.sleep_until(next_multiple(leader.member.settings.lease_expiry_interval_seconds) + 0.0001)
 
     async def _replace(self, old: HeldLease) -> None:
         """Revoke a lease just before the leader finds it expired, and hold a new lease with its ID."""
