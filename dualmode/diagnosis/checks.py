@@ -24,6 +24,7 @@ _SLOW_SYNCS: Final = 5
 _SLOW_SHARE: Final = 0.01
 #: These two match conf/alerts.yml.
 _QUOTA_SHARE: Final = 0.8
+_SQLITE_BYTES: Final = 10**9
 _EXPIRY_SECONDS: Final = 14 * 86_400
 #: Missing compaction is reported from these shares of the quota and numbers of revisions. Large values need few.
 _MANY_REVISIONS: Final = ((0.0, 100_000), (0.5, 1_000), (_QUOTA_SHARE, 100))
@@ -267,15 +268,23 @@ def _alarms(seen: Observation) -> Iterator[Finding]:
         yield finding(Problem.CORRUPT, name, f"The CORRUPT alarm is active for {name or 'no current member'}.", remedy)
 
 
+def _exceeds_engine(seen: Observation) -> bool:
+    return seen.uses_sqlite and seen.size_bytes > _SQLITE_BYTES
+
+
 def _freeing_space(seen: Observation) -> str:
     compact = "compact and defragment" if seen.is_etcd else "compact"
-    return (
-        f"`dualmode ctl du` shows what uses the space. Raise --quota-backend-bytes on every member, or delete "
-        f"unneeded keys and {compact}."
-    )
+    grow = "Raise --quota-backend-bytes on every member"
+    if _exceeds_engine(seen):
+        grow = "Move to RocksDB as `dualmode help storage` describes and only then raise the quota"
+    return f"`dualmode ctl du` shows what uses the space. {grow}, or delete unneeded keys and {compact}."
 
 
 def _space(seen: Observation) -> Iterator[Finding]:
+    if _exceeds_engine(seen):
+        evidence = f"{seen.name} stores {seen.size_bytes:,} bytes in SQLite, which is supported up to 1 GB."
+        remedy = "Move to RocksDB as `dualmode help storage` describes, or delete unneeded keys and compact."
+        yield finding(Problem.STORE_TOO_LARGE, seen.name, evidence, remedy)
     share = seen.size_bytes / seen.quota_bytes if seen.quota_bytes else 0.0
     if share >= _QUOTA_SHARE:
         evidence = f"{seen.name} uses {share:.0%} of its quota of {seen.quota_bytes:,} bytes."
@@ -292,7 +301,10 @@ def _space(seen: Observation) -> Iterator[Finding]:
 def _disk(seen: Observation) -> Iterator[Finding]:
     name = seen.name
     if seen.is_disk_full:
-        remedy = "Enlarge the volume, or delete unrelated files, but none in member/. Writes resume automatically."
+        remedy = (
+            "Enlarge the volume, or delete unrelated files, but none in member/. Otherwise delete keys, compact and "
+            "defragment. Writes resume automatically."
+        )
         evidence = f"The data or WAL volume of {name} has too little free space."
         if seen.lacks_inodes:
             evidence = f"The data or WAL volume of {name} has run out of inodes, so no file can be created."

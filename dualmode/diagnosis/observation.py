@@ -100,6 +100,7 @@ class Observation:
     size_bytes: int = 0
     #: 0 if there is none, or it is unknown.
     quota_bytes: int = 0
+    uses_sqlite: bool = False
     #: What writes have added to the store in the last minute, while this member led and nothing compacted.
     minute_growth_bytes: int = 0
     #: Whether the last minute added `lasting.HEAVY_WRITES_BYTES` in any way, as by an import or by catching up.

@@ -143,6 +143,10 @@ class Problem(StrEnum):
         "discovery-failing", WARNING, "membership", "the discovery service cannot be used",
         "A new member cannot query `--discovery-endpoints`",
     )
+    STORE_TOO_LARGE = (
+        "store-too-large", WARNING, "quota", "the store is larger than its engine supports",
+        "A store on SQLite exceeds 1 GB",
+    )
     QUOTA_NEARLY_FULL = (
         "quota-nearly-full", WARNING, "quota", "the store is close to its quota",
         "The store uses 80% of its quota",

@@ -255,3 +255,11 @@ def test_a_member_that_cannot_replace_itself_gets_the_commands(lost, others, fla
 def test_an_etcd_member_beside_unattended_ones_is_not_expected_to_repair_itself():
     [found] = findings(peers=(UP, ObservedPeer("m3", error="refused", may_be_etcd=True)), unattended=Explanation())
     assert "member add m3" in found.remedy
+
+
+def test_a_store_beyond_the_size_for_sqlite_is_sent_to_rocksdb_instead_of_a_larger_quota():
+    assert not findings(uses_sqlite=True, size_bytes=10**9)
+    assert not findings(size_bytes=2 * 10**9)
+    found = findings(uses_sqlite=True, size_bytes=2 * 10**9, quota_bytes=2**31)
+    assert {one.problem for one in found} == {"store-too-large", "quota-nearly-full"}
+    assert all("Move to RocksDB" in one.remedy and "--quota" not in one.remedy for one in found)

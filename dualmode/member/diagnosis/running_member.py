@@ -28,6 +28,7 @@ from dualmode.peer.member_state import MemberState
 from dualmode.rpc.loop_monitor import LOOP_MONITOR
 from dualmode.runtime.conditions import QUIET_SECONDS, Condition
 from dualmode.storage.disk_space import lacks_inodes
+from dualmode.storage.engines import choice
 
 #: A client, such as kube-apiserver, is taken to compact regularly for this long after each compaction.
 _COMPACTION_SECONDS: Final = 86_400.0
@@ -109,6 +110,7 @@ class RunningMember:
             ),
             size_bytes=store.total_size,
             quota_bytes=member.settings.quota_bytes or 0,
+            uses_sqlite=store.backend.engine_name == choice.SQLITE,
             minute_growth_bytes=self._growth_bytes(now),
             has_heavy_writes=self._written.increase(store.total_size, now) >= HEAVY_WRITES_BYTES,
             uncompacted_revisions=0 if is_compacting else store.revision - self._compacted,
