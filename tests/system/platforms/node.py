@@ -58,8 +58,8 @@ _KUBELET = {
     "protectKernelDefaults": True,
     "resolvConf": "",
 }
-_API_SERVER = (
-    f"kube-apiserver --etcd-servers=http://127.0.0.1:2379 --advertise-address={ADDRESS} --cert-dir=/etc/kubernetes "
+API_SERVER = (
+    f"kube-apiserver --advertise-address={ADDRESS} --cert-dir=/etc/kubernetes "
     "--token-auth-file=/etc/kubernetes/tokens --service-cluster-ip-range=10.96.0.0/16 --service-account-issuer=test "
     "--service-account-key-file=/etc/kubernetes/key --service-account-signing-key-file=/etc/kubernetes/key"
 )
@@ -81,6 +81,13 @@ def mounts():
 def install(enclosure):
     """Configure and start Kubernetes, whose own store is a dualmode member too, and load the image."""
     enclosure.install_dualmode()
+    configure(enclosure)
+    start(enclosure)
+    load_images(enclosure, "/mnt/nonroot.tar", "localhost/dualmode:nonroot")
+
+
+def configure(enclosure):
+    """Write the configuration of Kubernetes and of its container runtime."""
     token = secrets.token_hex()
     enclosure.write("/etc/kubernetes/tokens", f"{token},admin,1,system:masters\n")
     enclosure.write("/etc/kubernetes/kubelet.json", json.dumps(_KUBELET))
@@ -95,17 +102,20 @@ def install(enclosure):
         kubectl config set-context test --cluster=test --user=test
         kubectl config use-context test
     """)
-    start(enclosure)
+
+
+def load_images(enclosure, archive, name):
+    """Give the running containerd the image of a pod's sandbox, and the image `name` of `archive` as `IMAGE`."""
     enclosure.run(f"""
         tar -C /usr/bin -c catatonit | podman import --change 'ENTRYPOINT ["/catatonit", "-P"]' - localhost/pause:test
         podman save localhost/pause:test | ctr -n k8s.io images import -
-        ctr -n k8s.io images import /mnt/nonroot.tar
-        ctr -n k8s.io images tag localhost/dualmode:nonroot {IMAGE}
+        ctr -n k8s.io images import {archive}
+        ctr -n k8s.io images tag {name} {IMAGE}
     """)
 
 
-def start(enclosure):
-    """Start Kubernetes in an enclosure that has just booted."""
+def start_runtime(enclosure):
+    """Prepare the network and the kernel's settings for a kubelet, and start containerd."""
     for name, value in _EXPECTED_SYSCTLS.items():
         enclosure.run(f"file=$(mktemp -p /run); echo {value} >$file; mount --bind $file /proc/sys/{name}")
     enclosure.run(f"""
@@ -114,13 +124,24 @@ def start(enclosure):
         ip route add 10.96.0.0/16 dev lan
     """)
     enclosure.start("containerd", "containerd")
+    enclosure.wait_for("ctr version")
+
+
+def start(enclosure):
+    """Start Kubernetes in an enclosure that has just booted."""
+    start_runtime(enclosure)
     enclosure.start("store", "dualmode member --data-dir=/var/lib/store")
-    enclosure.start("kube-apiserver", _API_SERVER)
-    enclosure.wait_for("kubectl get --raw /readyz && ctr version")
-    for name, flags in _COMPONENTS.items():
-        enclosure.start(name, f"{name} --kubeconfig={_KUBECONFIG} {flags}")
+    enclosure.start("kube-apiserver", f"{API_SERVER} --etcd-servers=http://127.0.0.1:2379")
+    enclosure.wait_for("kubectl get --raw /readyz")
+    for name in _COMPONENTS:
+        start_component(enclosure, name)
     enclosure.start("coredns", "coredns -conf /etc/kubernetes/Corefile")
     enclosure.wait_for("kubectl wait --for=condition=Ready node/node")
+
+
+def start_component(enclosure, name, flags=""):
+    """Start a client of kube-apiserver, such as the kubelet, with additional `flags`."""
+    enclosure.start(name, f"{name} --kubeconfig={_KUBECONFIG} {_COMPONENTS[name]} {flags}")
 
 
 def add_volume(enclosure, namespace, claim, path):
