@@ -38,7 +38,7 @@ def _detailed(name: str) -> Command:
         return Command(name, help="", commands=group.commands, shared_flags=(*CTL.shared_flags, *group.shared_flags))
     if name == "config":
         return Command(name, help="", commands=map(_detailed, ("member", "proxy")))
-    return Command(name, help="", flags=_options_of(name))
+    return Command(name, help="", flags=_options_of("member" if name == "back-to-etcd" else name))
 
 
 def _options_of(mode: str) -> list[Flag]:

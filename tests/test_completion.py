@@ -39,6 +39,7 @@ def test_every_subcommand_of_the_dispatcher_is_offered(complete, monkeypatch):
         ("member --data", "--data-dir"),
         ("member --data-dir ", "file,"),
         ("config proxy --names", "--namespace"),
+        ("back-to-etcd --data", "--data-dir"),
         ("help tut", "tutorial"),
         ("help disk-h", "disk-hung"),
     ],
