@@ -10,7 +10,8 @@ from dualmode.raft import MessageType
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.storage.engines import choice
 from dualmode.storage.engines.sqlite import engine, flushing
-from tests.member.cluster.group import running_group, until
+from tests.harness.waiting import until
+from tests.member.cluster.group import running_group
 from tests.member.harness import submit
 
 
@@ -83,7 +84,7 @@ async def test_leases_are_renewed_while_all_stores_wait_and_by_the_first_member_
         put = pb.PutRequest(key=b"key")
         leader.replica.pending.propose(put.SerializeToString(), put, AwaitableReply())
         try:
-            await until(lambda: leader.replica.is_cut_off_by_disk, seconds=40)
+            await until(lambda: leader.replica.is_cut_off_by_disk, timeout_seconds=40)
             assert all(member.replica.has_leader_for_keep_alives for member in group.members.values())
             assert await leader.lease.renew_as_leader([1]) == [600]
 
