@@ -161,6 +161,13 @@ class Access:
             self._authorizer.check_txn(transaction, caller)
             self._permissions.check_unchanged(caller)
 
+    def check_gets(self, call: ClientCall, keys: list[bytes]) -> None:
+        """Require what `check_txn` does for a transaction that reads one or more single keys."""
+        if self._accounts.is_enabled:
+            caller = self.named_caller_of(call)
+            self._permissions.check_read_keys(caller, keys)
+            self._permissions.check_unchanged(caller)
+
     # --- lease.interface.Guard ----------------------------------------------------------------------------------
 
     def readable_keys(self, call: ClientCall) -> KeySet | None:

@@ -259,7 +259,7 @@ class KvService:
 
     def txn(self, call: UnaryCall, message: bytes) -> None:
         """Propose a transaction that may write, or read it locally like a range if it cannot."""
-        keys = None if self._accounts.is_enabled else fast_path.parse_gets(message, self._max_txn_operations)
+        keys = fast_path.parse_gets(message, self._max_txn_operations)
         if keys is not None:
             self._replica.pending.when_readable(lambda: self._send_gets(call, message, keys), call)
             return
@@ -320,10 +320,11 @@ class KvService:
     def _send_gets(self, call: UnaryCall, message: bytes, keys: list[bytes]) -> None:
         if self._queue.is_active and self._queue.defers(call, partial(self._send_gets, call, message, keys)):
             return
-        if self._accounts.is_enabled or self._range_limit.is_on:
+        if self._range_limit.is_on:
             self._send_txn(call, message, parse_transaction(decode(etcdserverpb.TxnRequest, message)))
             return
         store, began = self._store, time.perf_counter()
+        self._access.check_gets(call, keys)
         try:
             found = store.get_all(keys, most_large=_LARGE_READS)
         except TooManyLargeRecordsError:

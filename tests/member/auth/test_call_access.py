@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import product
 from typing import Any
 
 import pytest
@@ -147,6 +148,19 @@ def test_a_token_from_another_auth_revision_is_rejected(auth: AuthHarness, token
     assert error_of(access.check_read, make_call(token=token), b"r", b"") == expected
     read_txn = parse_transaction(pb.TxnRequest(success=[pb.RequestOp(request_range=pb.RangeRequest(key=b"r"))]))
     assert error_of(access.check_txn, make_call(token=token), read_txn) == expected
+    assert error_of(access.check_gets, make_call(token=token), [b"r"]) == expected
+
+
+@pytest.mark.parametrize("name", ["alice", "root", "unknown", None])
+def test_single_keys_are_checked_like_the_transaction_that_reads_them(harness: ApplierHarness, name) -> None:
+    auth = AuthHarness(harness)
+    readable = permission(READ, b"b", b"d"), permission(READ, b"f"), permission(READ, b"x", b"\0")
+    auth.add_user(*readable, permission(WRITE, b"d"))
+    auth.enable()
+    access, call = make_access(auth), make_call(name)
+    for keys in product([b"a", b"b", b"c", b"d", b"f", b"f\0", b"z"], repeat=3):
+        transaction = parse_transaction(pb.TxnRequest(success=[{"request_range": {"key": key}} for key in keys]))
+        assert error_of(access.check_gets, call, list(keys)) == error_of(access.check_txn, call, transaction), keys
 
 
 def test_read_only_transactions_require_read_permission(auth: AuthHarness) -> None:

@@ -139,6 +139,8 @@ def check_reads(users, rng):
     for user in users:
         for key in KEYS:  # A request with only a key has a path of its own.
             compare(user, pb.RangeRequest(key=key), user.member, user.proxy)
+            gets = [{"request_range": {"key": one}} for one in (*sorted(user.visible), key)]  # So has a Txn of those.
+            compare(user, pb.TxnRequest(success=gets), user.member)
         for lease_id in LEASES:
             compare(user, pb.LeaseTimeToLiveRequest(ID=lease_id, keys=True), user.member, user.proxy)
 

@@ -36,6 +36,12 @@ class Permissions:
         if not permissions.is_root and not permissions.readable.covers(low, high):
             raise errors.PERMISSION_DENIED
 
+    def check_read_keys(self, caller: Caller, keys: list[bytes]) -> None:
+        """Require read permission for each of the keys."""
+        permissions = self._permissions_of(caller)
+        if not permissions.is_root and not permissions.readable.has_all(keys):
+            raise errors.PERMISSION_DENIED
+
     def check_write(self, caller: Caller, key: bytes, range_end: bytes) -> None:
         """Require write permission for the whole interval."""
         permissions = self._permissions_of(caller)

@@ -64,6 +64,17 @@ class KeySet:
         at = bisect_right(self._lows, key) - 1
         return self._lows[at], self._highs[at]
 
+    def has_all(self, keys: list[bytes]) -> bool:
+        """Return whether each of the keys is in the set."""
+        low = b""
+        high: bytes | None = b""
+        for key in keys:
+            if key < low or (high is not None and key >= high):  # It is outside the previous key's interval.
+                if not self.covers(key, key + b"\0"):
+                    return False
+                low, high = self.interval_around(key)
+        return True
+
     def covers(self, low: bytes, high: bytes | None) -> bool:
         """Return whether every key of [low, high) is in the set.
 
