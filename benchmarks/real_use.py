@@ -76,10 +76,10 @@ class Requests:
         self._list_revision = client.Range(key=PREFIX, range_end=END, limit=_PAGE_KEYS).header.revision
         put_all(client, [prefix + b"%06d" % number for number in range(KEYS)] * 2, self._value())
 
-    def fall_behind(self, client: Client) -> None:
-        """Overwrite every key, and then make more changes elsewhere than dualmode's undo log holds."""
+    def fall_behind(self, client: Client, step: int = 1) -> None:
+        """Overwrite one in `step` keys, and then make more changes elsewhere than dualmode's undo log holds."""
         self._list_revision = client.Range(key=PREFIX).header.revision
-        put_all(client, [key(number) for number in range(KEYS)], self._value())
+        put_all(client, [key(number) for number in range(0, KEYS, step)], self._value())
         put_all(client, [b"far/%06d" % number for number in range(_FAR_KEYS)] * 2, bytes(_FAR_VALUE_BYTES))
 
     def _key(self, limit: int = KEYS) -> bytes:

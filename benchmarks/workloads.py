@@ -28,6 +28,23 @@ from tests.harness.programs import label
 from tests.harness.servers import Server
 
 
+@contextlib.contextmanager
+def _logged_in(member: Server) -> Iterator[str]:
+    """Enable authentication during the block, and provide the token of a user who may use only the workloads' keys."""
+    with connect(member) as client:
+        if not client.UserList().users:
+            for name in ("root", "user"):
+                client.UserAdd(name=name, password=name)
+                client.RoleAdd(name=name)
+                client.UserGrantRole(user=name, role=name)
+            permission = {"permType": "READWRITE", "key": real_use.PREFIX, "range_end": real_use.END}
+            client.RoleGrantPermission(name="user", perm=permission)
+        client.AuthEnable()
+        yield client.Authenticate(name="user", password="user").token
+        client.log_in("root", "root")
+        client.AuthDisable()
+
+
 @dataclass(frozen=True, slots=True)
 class Workload:
     """One row of the table."""
@@ -42,6 +59,7 @@ class Workload:
     events: int = 0
     per_second: float = 0.0
     is_json: bool = False
+    has_authentication: bool = False
 
     @contextlib.contextmanager
     def connected(self, member: Server, shape: str) -> Iterator[Session]:
@@ -52,14 +70,19 @@ class Workload:
         connections, streams = map(int, shape.split("x"))
         if self.is_json:  # HTTP/1.1 has one request in flight on a connection.
             connections, streams = connections * streams, 1
-        with Session(
-            [member.target],
-            lambda: requests.script(self.operation, self.has_puts),
-            connections,
-            streams,
-            per_second=self.per_second,
-            is_json=self.is_json,
-        ) as session:
+        login = _logged_in(member) if self.has_authentication else contextlib.nullcontext("")
+        with (
+            login as token,
+            Session(
+                [member.target],
+                lambda: requests.script(self.operation, self.has_puts),
+                connections,
+                streams,
+                token=token,
+                per_second=self.per_second,
+                is_json=self.is_json,
+            ) as session,
+        ):
             session.watch(self.watches, self.events)
             yield session
 
@@ -78,7 +101,10 @@ WORKLOADS: Final = {
     "Get a later page of 500 keys, all overwritten twice": Workload(
         Requests.get_later_page, True, partial(Requests.begin_list, prefix=real_use.PREFIX)
     ),
-    "Get 500 adjacent keys at a revision far behind": Workload(
+    "Get 500 adjacent keys at a revision far behind, 5% overwritten": Workload(
+        Requests.get_adjacent_far_behind, True, partial(Requests.fall_behind, step=20)
+    ),
+    "Get 500 adjacent keys at a revision far behind, all overwritten": Workload(
         Requests.get_adjacent_far_behind, True, Requests.fall_behind
     ),
     "Get the first key after a random key": Workload(Requests.get_next, has_puts=True),
@@ -87,6 +113,7 @@ WORKLOADS: Final = {
     "Count a key range": Workload(Requests.count, has_puts=True),
     "Get a 100 kB value": Workload(Requests.get_large, has_puts=True),
     "Txn of 50 Gets": Workload(Requests.get_in_txn, has_puts=True),
+    "Txn of 50 Gets with authentication": Workload(Requests.get_in_txn, has_puts=True, has_authentication=True),
     "Put": Workload(Requests.put),
     "Compare and swap": Workload(Requests.compare_and_swap),
     "Create and delete a key": Workload(Requests.create_and_delete),

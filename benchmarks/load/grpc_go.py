@@ -30,7 +30,7 @@ _HUFFMAN: Final = HuffmanEncoder(REQUEST_CODES, REQUEST_CODES_LENGTH)
 class GoLikeConnection(Connection):
     """A connection whose calls exchange complete protobuf messages."""
 
-    def __init__(self, authority: str, has_tls: bool = True) -> None:
+    def __init__(self, authority: str, has_tls: bool = True, token: str = "") -> None:
         super().__init__()
         self._static_fields = _POST + (_HTTPS if has_tls else _HTTP)
         self._fields: tuple[Header, ...] = (
@@ -38,6 +38,7 @@ class GoLikeConnection(Connection):
             (b"content-type", b"application/grpc"),
             (b"user-agent", b"grpc-go/1.59.0"),
             (b"te", b"trailers"),
+            *([(b"token", token.encode())] if token else []),
         )
         self._random = Random(0)
         #: For each field in the HPACK table, how many fields and bytes had been inserted before it.

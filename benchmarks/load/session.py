@@ -47,13 +47,13 @@ def after(seconds: float) -> Callable[[], bool]:
 class _Connection:
     """A socket, its protocol state and the workers that wait for its streams."""
 
-    def __init__(self, address: str, context: ssl.SSLContext | None, is_json: bool = False) -> None:
+    def __init__(self, address: str, context: ssl.SSLContext | None, is_json: bool, token: str) -> None:
         host, _, port = address.partition(":")
         self.socket = socket.create_connection((host, int(port)), _TIMEOUT_SECONDS)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if context:
             self.socket = context.wrap_socket(self.socket, server_hostname=host)
-        self.http: Any = JsonConnection(address) if is_json else GoLikeConnection(address, context is not None)
+        self.http: Any = JsonConnection(address) if is_json else GoLikeConnection(address, context is not None, token)
         self.workers: dict[int, _Worker] = {}
 
     def flush(self) -> None:
@@ -99,12 +99,14 @@ class Session:
         streams: int = 1,
         *,
         context: ssl.SSLContext | None = None,
+        token: str = "",
         per_second: float = 0.0,
         is_json: bool = False,
         counts_failures: bool = False,
     ) -> None:
         self._addresses = addresses
         self._context = context
+        self._token = token
         self._per_second = per_second
         self._counts_failures = counts_failures
         # epoll rounds its timeout to milliseconds, which is too coarse for a schedule.
@@ -187,7 +189,7 @@ class Session:
         self.close()
 
     def _connect(self, number: int, is_json: bool = False) -> _Connection:
-        connection = _Connection(self._addresses[number % len(self._addresses)], self._context, is_json)
+        connection = _Connection(self._addresses[number % len(self._addresses)], self._context, is_json, self._token)
         self._selector.register(connection.socket, selectors.EVENT_READ, connection)
         return connection
 
