@@ -1,7 +1,5 @@
 """The loss of a continuous backup that is 40 ms from a cluster with 500 writes and 100 new leases per second.
 
-python -m benchmarks.backup_loss [SECONDS]
-
 The cluster has three members with mutual TLS and authentication, and is compacted completely once per minute. The job
 has its default intervals, and writes to a directory. The loss is the age of the oldest acknowledged write that the
 directory lacks. The exit status is 1 if that reaches 15 s, or if the machine cannot sustain the load.
@@ -20,6 +18,7 @@ from contextlib import AsyncExitStack, suppress
 from functools import partial
 from pathlib import Path
 
+import click
 import psutil
 
 import dualmode
@@ -144,16 +143,14 @@ async def _measure(cluster: Cluster, tls: Certificates, backups: Path, seconds: 
     return is_equal and run.max_loss_seconds < _MAX_LOSS_SECONDS and rate >= 0.98 * _WRITES_PER_SECOND
 
 
-def main(seconds: int) -> int:
-    """Print the result of writing for `seconds`, and return the exit status."""
+@click.command()
+@click.option("--seconds", type=click.IntRange(1), default=600, help="Duration of the load.")
+def main(seconds: int) -> None:
+    """Measure the age of the oldest write that a continuous backup lacks."""
     with tempfile.TemporaryDirectory() as directory:
         tls, backups = make_certificates(Path(directory, "tls")), Path(directory, "backups")
         backups.mkdir()
         with Cluster(Path(directory), tls=tls, has_relays=False) as cluster:
             cluster.start_new(dict.fromkeys(("m1", "m2", "m3"), "dualmode"))
             cluster.enable_authentication()
-            return 0 if asyncio.run(_measure(cluster, tls, backups, seconds)) else 1
-
-
-if __name__ == "__main__":
-    sys.exit(main(int(sys.argv[1]) if sys.argv[1:] else 600))
+            sys.exit(0 if asyncio.run(_measure(cluster, tls, backups, seconds)) else 1)

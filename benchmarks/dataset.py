@@ -34,7 +34,7 @@ def make_value(rng: Random, size: int = 0, outliers: float = 0.0) -> bytes:
     return _NOISE[start : start + size]
 
 
-def write_all(address: str, keys: Sequence[bytes], value_bytes: int = 0) -> None:
+def write_all(address: str, keys: Sequence[bytes]) -> None:
     """Put every key once, in concurrent transactions. Raises `LoadFailedError` if one fails."""
     rng, starts = Random(2), iter(range(0, len(keys), _PUTS_PER_TXN))
 
@@ -43,7 +43,7 @@ def write_all(address: str, keys: Sequence[bytes], value_bytes: int = 0) -> None
             yield READY
             request = pb.TxnRequest()
             for key in keys[start : start + _PUTS_PER_TXN]:
-                request.success.add(request_put=pb.PutRequest(key=key, value=make_value(rng, value_bytes)))
+                request.success.add(request_put=pb.PutRequest(key=key, value=make_value(rng)))
             yield "KV/Txn", request
 
     with Session([address], script, _WRITERS) as session:

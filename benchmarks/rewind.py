@@ -1,16 +1,14 @@
-"""The CPU time of preparing a restore from a chain of 1 KiB writes to 10,000 keys, without download or decryption.
-
-python -m benchmarks.rewind [REVISIONS]
-"""
+"""The CPU time of preparing a restore from 1 KiB writes to 10,000 keys, without download or decryption."""
 
 from __future__ import annotations
 
 import hashlib
 import os
-import sys
 import tempfile
 import time
 from pathlib import Path
+
+import click
 
 from dualmode.api import mvccpb
 from dualmode.backups.format.folded_snapshots import row_name
@@ -48,15 +46,13 @@ def _write_chain(directory: Path, revisions: int) -> None:
         Directory(directory).write(segment.path, data)
 
 
+@click.command()
+@click.option("--revisions", type=click.IntRange(1), default=500_000, help="Length of the chain.")
 def main(revisions: int) -> None:
-    """Print the result for a chain of `revisions`."""
+    """Measure the CPU time of preparing a restore from a chain of changes."""
     with tempfile.TemporaryDirectory() as directory:
         _write_chain(Path(directory), revisions)
         started = time.process_time()
         with Past(Directory(Path(directory)), None, progress=ProgressPrinter()) as past:
             prepared = prepare(past, past.find(None), (), time.time())
         print(f"{revisions} revisions, {prepared.keys.total} keys: {time.process_time() - started:.1f} CPU s")
-
-
-if __name__ == "__main__":
-    main(int(sys.argv[1]) if sys.argv[1:] else 500_000)

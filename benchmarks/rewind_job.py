@@ -1,7 +1,4 @@
-"""The cost of a continuous backup, with encryption, that follows 2,000 writes of 1 KiB per second to one member.
-
-python -m benchmarks.rewind_job [SECONDS]
-"""
+"""The cost of a continuous backup, with encryption, that follows 2,000 writes of 1 KiB per second to one member."""
 
 from __future__ import annotations
 
@@ -14,6 +11,7 @@ import tempfile
 import time
 from pathlib import Path
 
+import click
 import psutil
 import pyrage
 
@@ -80,12 +78,10 @@ def _with_job(writes: int, directory: Path) -> None:
     )
 
 
+@click.command()
+@click.option("--seconds", type=click.IntRange(1), default=30, help="Duration of each load.")
 def main(seconds: int) -> None:
-    """Print the results of writing for `seconds` without the job, and then with it."""
+    """Measure the cost of writes without a continuous backup, and then with one."""
     _without_job(seconds * _WRITES_PER_SECOND)
     with tempfile.TemporaryDirectory() as directory:
         _with_job(seconds * _WRITES_PER_SECOND, Path(directory))
-
-
-if __name__ == "__main__":
-    main(int(sys.argv[1]) if sys.argv[1:] else 30)

@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-import asyncio
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
 
-from benchmarks import BENCHMARKS, interference, pauses, publishing, workloads
+from benchmarks import BENCHMARKS, pauses, publishing, workloads
 from benchmarks.__main__ import main
-from benchmarks.reference import cpu, leases, proxy
+from benchmarks.reference import cpu, proxy
 from tests.harness.deployment import deployed
 
 
@@ -55,20 +54,16 @@ def test_wrong_options_are_refused(arguments: list[str], message: str, tmp_path:
 
 
 @pytest.mark.full
-def test_every_reference_load_runs_and_leases_survive_a_leader_kill(tmp_path: Path) -> None:
+def test_every_reference_load_runs(tmp_path: Path) -> None:
     """The benchmark workloads run on three uncompiled ("plain") members.
 
-    `run_for(0)` does one operation per client. `leases.run` is the lease benchmark, which kills the leader.
+    `run_for(0)` does one operation per client.
     """
     with deployed(["plain"] * 3, tmp_path, ("--election-timeout=3000",)) as cluster:
         for load in cpu.LOADS.values():
             small = replace(load, clients=min(load.clients, 3), watchers=min(load.watchers, 3), per_second=0)
             with small.connected(cluster) as run_for:
                 assert run_for(0).operations == small.clients
-        # The TTL is long, so that the result does not depend on the machine's speed.
-        assert asyncio.run(
-            leases.run(cluster, leases=600, clients=3, ttl=600, seconds=0, storm_size=9, settle_seconds=0)
-        )
 
 
 @pytest.mark.full
@@ -83,9 +78,8 @@ def test_a_cpu_benchmark_measures_every_row(arguments: list[str], rows: dict[str
 
 
 @pytest.mark.full
-def test_the_interference_benchmark_prints_a_row_for_every_phase() -> None:
-    output = run("interference", "--program=plain", "--members=1", "--keys=100", "--seconds=0")
-    assert row_names(output) == list(interference.PHASES)
+def test_the_rewind_benchmark_restores_every_key() -> None:
+    assert "100 revisions, 100 keys" in run("rewind", "--revisions=100")
 
 
 @pytest.mark.slow

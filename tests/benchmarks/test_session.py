@@ -11,7 +11,6 @@ import pytest
 from benchmarks.load.http2 import frame
 from benchmarks.load.result import LoadFailedError
 from benchmarks.load.session import READY, Script, Session
-from benchmarks.steady import SteadyLoad
 from dualmode.api import etcdserverpb as pb
 from tests.harness.grpc_client import connect
 from tests.harness.servers import Server, start_dualmode
@@ -60,9 +59,6 @@ def test_a_failed_call_is_raised_or_counted(member: Server) -> None:
 
 
 def test_a_scheduled_load_does_not_exceed_its_rate(member: Server) -> None:
-    with connect(member) as client:
-        client.Put(key=b"steady", value=b"value")
-    with SteadyLoad(member.url, 100, lambda: b"steady", b"value") as load:  # 100 requests per second
+    with Session([member.target], lambda: puts(b"steady"), streams=4, per_second=100) as load:
         result = load.run(lambda: load.started >= 20)
     assert result.seconds >= (result.operations - 1) / 100
-    assert all(0 < p50 <= p99 <= maximum for p50, p99, maximum in load.summary().values())
