@@ -9,7 +9,7 @@ BENCHMARKS: Final = {
     "engines": ("engines", "Costs of SQLite compared with RocksDB"),
     "large-store": ("large_store", "Costs of a Kubernetes-shaped store of gigabytes"),
     "sustained-writes": ("sustained_writes", "Whether compaction keeps up with writes at full speed"),
-    "failover": ("reference.failover", "Time until writes resume after the leader is killed"),
+    "failover": ("reference.failover", "Time until writes resume after the leader is killed or frozen"),
     "proxy": ("reference.proxy", "CPU per call of the gRPC proxy"),
     "workloads": ("workloads", "CPU per operation of one member, for many kinds of request"),
     "pauses": ("pauses", "How long reads and keep-alives wait while very large entries are applied"),

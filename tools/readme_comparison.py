@@ -16,8 +16,8 @@ _LOADS: Final = {
     "Puts by 32 concurrent clients": "32 writers: Puts/s",
 }
 _FAILURES: Final = {
-    "After the leader's process is killed": "Leader killed: next Put, ms",
-    "After the leader freezes": "Leader frozen: next Put, ms",
+    "After the leader's process is killed": "leader killed",
+    "After the leader freezes": "leader frozen",
 }
 _CPU_LOADS: Final = {
     "A put at the leader, with 1 client": "Put at the leader, 1 client",
@@ -29,7 +29,6 @@ _CPU_LOADS: Final = {
 _SPEED_GROUPS: Final = [
     ("Speed with 2 ms disk syncs", "3 members, RTT 1 ms, sync 2 ms", _LOADS),
     ("Speed with 8 ms disk syncs", "3 members, RTT 1 ms, sync 8 ms", _LOADS),
-    ("Resuming writes, in one trial", "5 members, RTT 10 ms, sync 8 ms", _FAILURES),
 ]
 
 
@@ -51,9 +50,10 @@ def with_comparison(readme: str, benchmarks: str) -> str:
     Raises ValueError if its tables measure different versions of dualmode or etcd.
     """
     networks, reference = _section(benchmarks, "real-networks"), _section(benchmarks, "reference")
-    programs = sorted(set(re.findall(r"(?:dualmode|etcd) \d+\.\d+\.\d+", networks + reference)))
+    failover = _section(benchmarks, "failover")
+    programs = sorted(set(re.findall(r"(?:dualmode|etcd) \d+\.\d+\.\d+", networks + reference + failover)))
     if len(programs) != 2:
-        raise ValueError(f"cannot compare {', '.join(programs)}: run `make bench` and `make bench-networks` again")
+        raise ValueError(f"cannot compare {', '.join(programs)}: measure reference, real-networks and failover again")
 
     rows = []
     builds = [_table(networks, "Compiled, ratio"), _table(networks, "Plain, ratio")]
@@ -62,6 +62,13 @@ def with_comparison(readme: str, benchmarks: str) -> str:
         for label, name in names.items():
             ratios = [cells[name][head.index(column)] for head, cells in builds]
             rows.append([label, *(speed_in_words(float(ratio)) for ratio in ratios)])
+
+    if trials := re.search(r"\d+ trials", failover):
+        rows.append([f"**Time until writes resume, median of {trials[0]}**", "", ""])
+        _, cells = _table(failover, "Program")
+        for label, name in _FAILURES.items():
+            etcd, *times = (f"{cells[f'{program}, {name}'][1]} s" for program in (programs[1], "Compiled", "Plain"))
+            rows.append([f"{label} (etcd: {etcd})", *times])
 
     rows.append(["**CPU time, with authentication and 2 ms syncs**", "", ""])
     head, cells = _table(reference, "CPU")

@@ -11,10 +11,7 @@ import itertools
 import os
 import re
 import shutil
-import signal
 import tempfile
-import threading
-import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -23,7 +20,7 @@ import click
 
 from benchmarks.load import go_client
 from benchmarks.load.result import Result
-from benchmarks.networks.members import KEY, Member, leader_first
+from benchmarks.networks.members import Member, leader_first
 from benchmarks.networks.site import Site
 from benchmarks.options import programs_options
 from benchmarks.publishing import Measured, published
@@ -32,12 +29,11 @@ from tests.harness.programs import label
 
 
 class Condition(NamedTuple):
-    """A cluster size and its delays. If `has_failover` is true, the leader is also killed and frozen."""
+    """A cluster size and its delays."""
 
     members: int
     round_trip_ms: int
     sync_ms: int
-    has_failover: bool = False
 
     def __str__(self) -> str:
         return f"{self.members} members, RTT {self.round_trip_ms} ms, sync {self.sync_ms} ms"
@@ -49,13 +45,11 @@ CONDITIONS: Final = (
     Condition(3, 1, 15),
     Condition(3, 1, 100),
     Condition(3, 10, 2),
-    Condition(3, 50, 2, has_failover=True),
-    Condition(5, 10, 8, has_failover=True),
+    Condition(3, 50, 2),
+    Condition(5, 10, 8),
 )
 #: The rows that are counts, and so are not part of any median.
 ELECTIONS, FAILED = "Elections under load", "Failed calls"
-_FAILOVERS: Final = {"Leader killed: next Put, ms": signal.SIGKILL, "Leader frozen: next Put, ms": signal.SIGSTOP}
-_FAILOVER_TIMEOUT_SECONDS: Final = 15
 #: The rate of the requests whose latency is measured while others write.
 _PROBES_PER_SECOND: Final = 40
 
@@ -109,30 +103,7 @@ def _many_writers(run: RunLoads, leader: Member, follower: Member) -> dict[str, 
     }
 
 
-def _failover_ms(members: list[Member], signal_number: signal.Signals) -> float:
-    """Send the leader a signal, and return the time until a Put at a follower succeeds. Then restore the leader."""
-    (leader, follower, *_), _ = leader_first(members)
-    succeeded_at: list[float] = []
-
-    def put() -> None:
-        if follower.call("kv/put", KEY, timeout_seconds=8):
-            succeeded_at.append(time.monotonic())
-
-    began = time.monotonic()
-    os.kill(leader.process.pid, signal_number)
-    while not succeeded_at and time.monotonic() - began < _FAILOVER_TIMEOUT_SECONDS:
-        threading.Thread(target=put, daemon=True).start()
-        time.sleep(0.025)
-    ended = min(succeeded_at, default=time.monotonic())
-    if signal_number == signal.SIGSTOP:
-        os.kill(leader.process.pid, signal.SIGCONT)
-    else:
-        leader.process.kill()
-        leader.launch()
-    return (ended - began) * 1000
-
-
-def _measure(clusters: dict[str, list[Member]], has_failover: bool, run: RunLoads) -> Rows:
+def _measure(clusters: dict[str, list[Member]], run: RunLoads) -> Rows:
     """Return the rows of the current condition."""
     before = {program: leader_first(members) for program, members in clusters.items()}
     rows: Rows = {}
@@ -141,8 +112,6 @@ def _measure(clusters: dict[str, list[Member]], has_failover: bool, run: RunLoad
         rows |= transposed({program: scenario(run, *members[:2]) for program, (members, _) in before.items()})
         failed = {program: failed[program] + count for program, count in rows.pop(FAILED).items()}
     elections = {program: leader_first(members)[1] - term for program, (members, term) in before.items()}
-    for name, signal_number in _FAILOVERS.items() if has_failover else ():
-        rows[name] = {program: _failover_ms(members, signal_number) for program, members in clusters.items()}
     return rows | {ELECTIONS: elections, FAILED: failed}
 
 
@@ -185,7 +154,7 @@ def main(programs: list[str], generator: str | None, seconds: float, only: str) 
                         leader_first(members)
                     site.delays.set(condition.round_trip_ms, condition.sync_ms)
                     run = functools.partial(_run_loads, site, go_program, seconds * (1 + (condition.sync_ms >= 100)))
-                    rows = figures[str(condition)] = _measure(clusters, condition.has_failover, run)
+                    rows = figures[str(condition)] = _measure(clusters, run)
                     click.echo(_condition_table(str(condition), rows) + "\n", err=True)
     return figures, f"load from etcd's Go client; one run of {seconds:g} s per load"
 

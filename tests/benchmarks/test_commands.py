@@ -78,6 +78,14 @@ def test_a_cpu_benchmark_measures_every_row(arguments: list[str], rows: dict[str
 
 
 @pytest.mark.full
+def test_the_failover_benchmark_kills_and_freezes_the_leader() -> None:
+    assert row_names(run("failover", "--program=plain", "--kills=1")) == [
+        "Plain, leader killed",
+        "Plain, leader frozen",
+    ]
+
+
+@pytest.mark.full
 def test_the_rewind_benchmark_restores_every_key() -> None:
     assert "100 revisions, 100 keys" in run("rewind", "--revisions=100")
 

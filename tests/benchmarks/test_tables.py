@@ -106,11 +106,13 @@ def test_publishing_replaces_only_the_benchmarks_section(tmp_path: Path, monkeyp
     page, record = tmp_path / "page.md", tmp_path / "record.json"
     monkeypatch.setattr(publishing, "PAGE", page)
     page.write_text("before\n<!-- failover: begin -->\nold\n<!-- failover: end -->\nafter\n")
-    record.write_text(json.dumps({"benchmark": "failover", "conditions": "2 cores.", "figures": {"Plain": [9, 1, 2]}}))
+    record.write_text(
+        json.dumps({"benchmark": "failover", "conditions": "2 cores.", "figures": {"Plain": [900, 100, 200]}})
+    )
     assert CliRunner().invoke(publishing.main, [str(record)]).exit_code == 0
     text = page.read_text()
     assert text.startswith("before\n<!-- failover: begin -->\n\n| Program |")
-    assert text.endswith("| Plain | 2 | 1 | 9 |\n\n2 cores.\n\n<!-- failover: end -->\nafter\n")
+    assert text.endswith("| Plain | 0.20 | 0.10 | 0.90 |\n\n2 cores.\n\n<!-- failover: end -->\nafter\n")
 
     record.write_text("{}")
     assert "not a benchmark's result file" in CliRunner().invoke(publishing.main, [str(record)]).output
@@ -122,10 +124,15 @@ def test_publishing_adds_a_missing_section_and_names_only_another_machine(machin
     page, file = tmp_path / "page.md", tmp_path / "record.json"
     monkeypatch.setattr(publishing, "PAGE", page)
     page.write_text("Measured on 2\ncores.\n")
-    record = {"benchmark": "failover", "conditions": "3 kills.", "machine": machine, "figures": {"Plain": [9, 1, 2]}}
+    record = {
+        "benchmark": "failover",
+        "conditions": "3 kills.",
+        "machine": machine,
+        "figures": {"Plain": [900, 100, 200]},
+    }
     file.write_text(json.dumps(record))
     assert CliRunner().invoke(publishing.main, [str(file), str(file)]).exit_code == 0
     text = page.read_text()
     assert text.startswith("Measured on 2\ncores.\n\n## Failover\n\n<!-- failover: begin -->\n\n| Program |")
-    assert text.endswith(f"| Plain | 2 | 1 | 9 |\n\n{line}\n\n<!-- failover: end -->\n")
+    assert text.endswith(f"| Plain | 0.20 | 0.10 | 0.90 |\n\n{line}\n\n<!-- failover: end -->\n")
     assert text.count("## Failover") == 1

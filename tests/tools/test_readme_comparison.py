@@ -4,6 +4,8 @@ import re
 
 import pytest
 
+from benchmarks.reference import failover
+from benchmarks.tables import with_section
 from tools.readme_comparison import ROOT, speed_in_words, with_comparison
 
 README = (ROOT / "README.md").read_text(encoding="utf-8")
@@ -24,6 +26,18 @@ def test_a_ratio_is_described_with_its_direction(ratio: float, words: str) -> No
 def test_each_build_gets_its_own_ratio() -> None:
     benchmarks = re.sub(r"(\| Put at the leader, 1 client \|).*", r"\1 60 | 30 | 2.00 | 240 | 0.25 |", BENCHMARKS)
     assert "with 1 client | 50% less | 300% more |" in with_comparison(README, benchmarks)
+
+
+def test_a_failover_is_given_as_the_median_in_seconds() -> None:
+    etcd = re.search(r"compared with (etcd [\d.]+)", README)[1]
+    outages_ms = {
+        f"{program}, leader {failure}": [0, killed_ms + more_ms, 9000]
+        for program, killed_ms in ((etcd, 300), ("Compiled", 100), ("Plain", 200))
+        for failure, more_ms in (("killed", 0), ("frozen", 1000))
+    }
+    readme = with_comparison(README, with_section(BENCHMARKS, "failover", f"{failover.render(outages_ms)}\n\n3 trials"))
+    assert "is killed (etcd: 0.30 s) | 0.10 s | 0.20 s |" in readme
+    assert "freezes (etcd: 1.30 s) | 1.10 s | 1.20 s |" in readme
 
 
 def test_tables_of_different_releases_are_not_combined() -> None:
