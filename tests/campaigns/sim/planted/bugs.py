@@ -106,13 +106,6 @@ WITHOUT_DIRECT_TEST: Final = (
     ),
     Bug("interrupted-count-gets-no-response", "member/kv/service.py", "while pending is not None:", "if pending:"),
     Bug(
-        "outdated-jwt-hides-leases",
-        "member/lease/service.py",
-        'readable = self._guard.readable_keys(call) if attachments.first_from(0, b"") else None',
-        "try: readable = self._guard.readable_keys(call)\n"
-        "                except RpcError: readable = listing.KeySet(())",
-    ),
-    Bug(
         "slow-watchers-fill-the-reserve",
         "proxy/sharing/client_output.py",
         "max(free_bytes // _FREE_DIVISOR, _LEAST_PART_BYTES)",
