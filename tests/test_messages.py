@@ -35,6 +35,7 @@ READERS = {
     "": ("member", "proxy"),
     "backups/": ("backup",),
     "backups/recording/": ("backup take",),
+    "client/srv": ("proxy", "ctl version"),
     "config/": ("config",),
     "container/": ("member",),
     "ctl/": ("ctl version",),  # It has only the global flags.
