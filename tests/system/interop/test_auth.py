@@ -150,7 +150,7 @@ def test_user_and_role_management_matches_etcd(clients: ClientPair) -> None:
                 (WRITE, b"k"),
                 (READWRITE, b"a", b"c"),
                 (READ, b"a", b"d"),
-                (WRITE, b"a", b"d"),
+                (READWRITE, b"a", b"d"),  # This adds a second permission. Only etcd would accept WRITE.
                 (READ, b"a"),
                 (READ, b"z", b"\0"),
             )
