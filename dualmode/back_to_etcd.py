@@ -21,6 +21,7 @@ from dualmode.member.conversion.exchange import Exchange
 from dualmode.member.conversion.peers import make_client, notify_peers
 from dualmode.member.conversion.records import read_returned
 from dualmode.member.conversion.to_etcd import convert_to_etcd
+from dualmode.member.directory.data_dir_record import read_record
 from dualmode.peer.identity_headers import release_of
 from dualmode.peer.member import Member
 from dualmode.runtime import log
@@ -36,6 +37,7 @@ The command is safe to repeat, also while etcd runs. See `dualmode help migratin
 
 Exit codes: 0 if the directory has etcd's format, even if a peer was not notified; 1 on an error; 2 if the
 configuration is invalid."""
+_FORCING: Final = "because etcd would remove all other members at every start"
 
 
 def main(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
@@ -47,6 +49,9 @@ def main(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
     start.apply_packaged_data_dir(loaded)
     settings = loaded.settings(Mode.MEMBER)
     assert isinstance(settings, MemberSettings)
+    if settings.cluster.force_new_cluster:
+        source = loaded.values.source("force-new-cluster")
+        raise StartError(f"cannot go back to etcd with --force-new-cluster, {_FORCING}. Remove {source} first")
     log.configure("warn", "auto")
     for notice in loaded.notices:
         print_status(f"warning: {notice}")
@@ -73,7 +78,10 @@ def _convert(settings: MemberSettings) -> None:
             listing = datadir.read_listing(settings.data_dir, settings.wal_dir)
             if not listing.has_etcd_data:
                 datadir.check_is_member(listing)
+                record = read_record(settings.member_dir)
                 originals += convert_to_etcd(settings.member_dir, settings.wal_dir, ProgressPrinter())
+                if record and record.forced_new_cluster:
+                    print_status(f"warning: start etcd without --force-new-cluster, which this member had, {_FORCING}")
     except InUseError:
         raise StartError(f"{data_dir} is in use by a running member: stop the member first") from None
     except StorageError as error:
@@ -101,7 +109,8 @@ def _differences(loaded: Loaded, settings: MemberSettings) -> Iterator[str]:
         source = values.source(option.name)
         if Mode.MEMBER not in option.modes or option.ignored:
             continue
-        if option.since == DUALMODE and not option.aliases:
+        has_etcd_name = source.text.lower().replace("_", "-").endswith(option.aliases)
+        if option.since == DUALMODE and not has_etcd_name:
             yield f"Remove {source}, which etcd lacks: {option.help.partition('. ')[0].removesuffix('.')}."
         elif values["config-file"] and source.kind != "file" and option.name != "config-file":
             yield f"Set {option.name} in the configuration file, because etcd will ignore {source}."

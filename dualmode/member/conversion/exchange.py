@@ -24,7 +24,7 @@ import os
 import re
 import shutil
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -36,6 +36,7 @@ from dualmode.runtime import platform
 from dualmode.runtime.directories import make_private_directory, sync_directory, unfinished_path
 from dualmode.storage.disk_space import free_bytes
 from dualmode.storage.failures import classify, corruption
+from dualmode.storage.wal.files import list_segments, open_locked
 
 #: etcd parses only the start and the end of this name, and prints all of it when it fails.
 FENCE: Final = "ffffffffffffffff-0000000000000000.wal.UNFINISHED-CONVERSION.run-dualmode-back-to-etcd.wal"
@@ -84,8 +85,12 @@ class Exchange:
         Yields the name for `kept_directories`. If the block fails, nothing is changed. Raises `StorageError`, and
         `StartError` for a layout that cannot be converted.
         """
+        locks = ExitStack()
         try:
             self._check_layout()
+            # A copy of a data directory can share the log of a running member, through a link or --wal-dir.
+            for _, _, path in list_segments(self._wal_dir)[-1:]:
+                locks.callback(os.close, open_locked(path))
             names = (f"outdated-{program}-{number}" for number in itertools.count(1))
             kept = next(name for name in names if not self.kept_directories(name))
             try:
@@ -99,6 +104,8 @@ class Exchange:
             self._clean_up()
         except OSError as error:
             raise classify("convert", self._member_dir.parent, error) from error
+        finally:
+            locks.close()
 
     def recover(self) -> list[Path]:
         """Finish an interrupted exchange and return the directories of the originals, or else abandon it.

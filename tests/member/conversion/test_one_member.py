@@ -107,6 +107,28 @@ def test_a_refused_start_changes_nothing(site):
         assert "in use by a running etcd" in Site(site.root).refusal(DUALMODE)
 
 
+@pytest.mark.parametrize("program", [ETCD_3_5, DUALMODE], ids=["etcd", "dualmode"])
+def test_a_trial_on_a_copy_leaves_the_log_of_the_running_member_alone(program, tmp_path):
+    site, trial = Site(tmp_path / "disk", has_wal_dir=True), Site(tmp_path / "trial")
+    site.put(program, "a")
+    shutil.copytree(site.member_dir, trial.member_dir)
+    trial.flags.append(f"--wal-dir={site.wal_dir}")
+    with site.running(program) as client:
+        printed = back_to_etcd(*trial.flags, code=1) if program == DUALMODE else trial.refusal(DUALMODE)
+        assert ".wal is in use by another process" in printed
+        client.Put(key=b"b")
+    assert site.put(program, "c") == ["a", "b", "c"]
+
+
+def test_a_forgotten_force_new_cluster_is_not_passed_on_to_etcd(site):
+    site.put(DUALMODE, "b", "--force-new-cluster")
+    before = read_tree(site.root)
+    assert "Remove ETCD_FORCE_NEW_CLUSTER" in back_to_etcd(*site.flags, code=1, ETCD_FORCE_NEW_CLUSTER="true")
+    assert read_tree(site.root) == before
+    assert "without --force-new-cluster" in back_to_etcd(*site.flags)
+    assert site.put(ETCD_3_5, "c") == ["a", "b", "c"]
+
+
 @pytest.mark.parametrize("snapshot_count", [1, 1000])
 def test_v2_keys_are_refused_until_they_are_deleted_as_advised(site, snapshot_count, tmp_path):
     def with_v2(*words):
@@ -149,6 +171,9 @@ def test_settings_that_etcd_would_not_apply_are_named(site, tmp_path):
     assert "max-range-keys, which etcd lacks" in printed
     assert "Set quota-backend-bytes in the configuration file" in printed
     assert "or etcd will refuse writes" in printed
+    printed = back_to_etcd(*site.flags, "--enable-lease-checkpoint", ETCD_EXPERIMENTAL_INITIAL_CORRUPT_CHECK="true")
+    assert "Remove --enable-lease-checkpoint," in printed
+    assert "CORRUPT" not in printed
     assert "etcd will ignore DUALMODE_DATA_DIR" in back_to_etcd(DUALMODE_DATA_DIR=str(site.member_dir.parent))
 
 
