@@ -12,7 +12,7 @@ from dualmode.member.conversion.exchange import Exchange
 from dualmode.member.conversion.records import read_returned, write_found_version
 from dualmode.member.directory.data_dir_record import DataDirRecord, write_record
 from dualmode.member.offline.etcd_data import EtcdData, open_etcd_data
-from dualmode.member.offline.importing import Imported, import_data
+from dualmode.member.offline.importing import Imported, ReleaseFinder, import_data
 from dualmode.member.offline.restoring import ProgressCallback
 from dualmode.member.replica.free_space import reserve_of
 from dualmode.peer.data_dir_identity import DataDir
@@ -32,7 +32,12 @@ class Converted:
 
 
 def convert_from_etcd(
-    member_dir: Path, wal_dir: Path, engine: str, progress: ProgressCallback, locks: ExitStack
+    member_dir: Path,
+    wal_dir: Path,
+    engine: str,
+    progress: ProgressCallback,
+    locks: ExitStack,
+    find_releases: ReleaseFinder | None = None,
 ) -> Converted:
     """Replace etcd's files with a store of `engine` and its log. The caller holds the lock on `member_dir`.
 
@@ -48,7 +53,7 @@ def convert_from_etcd(
     wal_bytes = sum(path.stat().st_size for path in data.segments)
     exchange.check_space(data.used_bytes + reserve_bytes, wal_bytes + wal_reserve_bytes)
     with exchange.replacing("etcd") as kept:
-        imported = import_data(data, exchange.staging_dir, exchange.new_wal_dir, progress, engine)
+        imported = import_data(data, exchange.staging_dir, exchange.new_wal_dir, progress, engine, find_releases)
         exchange.check_space(reserve_bytes, 0)  # The size of the store was only an estimate.
         write_found_version(exchange.new_member_dir, _supported_version(member_dir.parent, imported, data))
         _keep_identity(member_dir, exchange.new_member_dir, imported)

@@ -156,10 +156,10 @@ class ManualStarter:
     async def prepare(self, serving: Serving, client: PeerClient) -> Opened:
         with ExitStack() as locks:
             if self._lock is not None:
-                await self._convert_etcd_data(serving, locks)
+                await self._convert_etcd_data(serving, client, locks)
             return await self._open(serving, client)
 
-    async def _convert_etcd_data(self, serving: Serving, locks: ExitStack) -> None:
+    async def _convert_etcd_data(self, serving: Serving, client: PeerClient, locks: ExitStack) -> None:
         """Finish or abandon an interrupted conversion, and convert the data if it is etcd's."""
         settings = self._settings
         originals = Exchange(settings.member_dir, settings.wal_dir).recover()
@@ -167,7 +167,7 @@ class ManualStarter:
         if listing.has_etcd_data and settings.converts_etcd_data:
             alive, busy = text_route(200, "ok\n"), text_route(503, "converting etcd's data\n")
             probes = MuxBuilder().path(b"/livez", alive).prefix(b"/livez/", alive).fallback(busy).build()
-            await _responding(serving, partial(at_start.convert, settings, locks), probes=probes)
+            await _responding(serving, partial(at_start.convert, settings, client, locks), probes=probes)
         elif listing.has_etcd_data:
             datadir.identify(listing)  # It was converted after the dispatcher had looked at it.
         elif originals:

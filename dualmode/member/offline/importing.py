@@ -7,6 +7,7 @@ crash. They are decoded during the import, so that an invalid entry is found ear
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -14,6 +15,7 @@ from google.protobuf.message import DecodeError
 
 from dualmode.config.option import Mode
 from dualmode.errors import StorageError
+from dualmode.member.cluster.etcd_members import missing_in_any
 from dualmode.member.directory import store_directories
 from dualmode.member.directory.log_snapshot import LogSnapshot
 from dualmode.member.directory.open_member import Bootstrap, OpenMember, open_member
@@ -26,14 +28,18 @@ from dualmode.member.offline.restoring import (
     creating_member_dir,
     write_records,
 )
-from dualmode.member.state import requests
+from dualmode.member.state import missing_checks, requests
 from dualmode.member.state.cluster.membership import Membership
+from dualmode.peer.member import Member
 from dualmode.raft import EntryType
 from dualmode.storage.backend import Backend
 from dualmode.storage.bbolt.load import LoadedDatabase, load
 from dualmode.storage.engines.choice import AUTO
 from dualmode.storage.failures import classify
 from dualmode.storage.mvcc.store import Store
+
+#: Returns the releases of those of the given members that run etcd and respond.
+ReleaseFinder = Callable[[Sequence[Member]], list[str]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,7 +72,14 @@ def import_data_dir(
         return import_data(data, target, target_wal_dir or target / Mode.MEMBER / "wal", progress, storage_engine)
 
 
-def import_data(data: EtcdData, target: Path, wal_dir: Path, progress: ProgressCallback, engine: str) -> Imported:
+def import_data(
+    data: EtcdData,
+    target: Path,
+    wal_dir: Path,
+    progress: ProgressCallback,
+    engine: str,
+    find_releases: ReleaseFinder | None = None,
+) -> Imported:
     """Write `data` to the new data directory `target`, with its log in `wal_dir`. Raises as `import_data_dir` does."""
     check_is_unused(target, wal_dir)
     with creating_member_dir(target, wal_dir) as member_dir:
@@ -80,10 +93,22 @@ def import_data(data: EtcdData, target: Path, wal_dir: Path, progress: ProgressC
         opened = open_member(member_dir, wal_dir, Bootstrap("", {}, ""), segment_bytes=0)
         try:
             members, waiting = Membership(opened.store), check_entries(opened, data.meta.consistent_index)
+            peers = [member for member in members.members() if member.id != opened.member_id]
+            _assume_checks(opened.store, data, find_releases(peers) if find_releases else [])
             version = members.cluster_version if members.knows_releases else None
             return Imported(loaded, len(members), opened.member_id, opened.cluster_id, waiting, version, data.v2_keys)
         finally:
             opened.close()
+
+
+def _assume_checks(store: Store, data: EtcdData, peer_releases: list[str]) -> None:
+    """Make the member apply its next entries as its etcd peers have, or else as the log has last specified."""
+    found = (missing_checks.read(entry.data) for entry in reversed(data.applied_entries))
+    logged, _ = next(filter(None, found), (0, 0))
+    store.begin_batch()
+    missing_checks.MissingChecks(store).assume(missing_in_any(peer_releases) if peer_releases else logged)
+    store.end_batch(store.applied_index, store.applied_term)
+    store.backend.flush()  # Closing the member would not report a full disk.
 
 
 def check_entries(opened: OpenMember, consistent_index: int) -> int:

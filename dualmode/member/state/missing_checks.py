@@ -43,6 +43,7 @@ _ALL: Final = (
 
 _BUCKET: Final = b"cluster"
 _ROW: Final = b"uncheckedByMembers"
+_ASSUMED_ROW: Final = b"assumedUnchecked"
 
 #: An empty InternalRaftRequest.lease_checkpoint, which no member proposes for leases, and the header's tag.
 _LEAD: Final = b"\x5a\x00\xa2\x06"
@@ -62,7 +63,7 @@ class MissingChecks:
         #: The checks that an etcd lacks which may still replace a member, and then applies earlier entries. Unlike
         #: `checks`, this is not replicated, and affects only what this member proposes.
         self.expected = 0
-        #: Whether the store has the value. A snapshot from etcd does not.
+        #: Whether the store has the value of an entry. A snapshot from etcd does not.
         self.is_kept = False
         self.load()
 
@@ -78,13 +79,28 @@ class MissingChecks:
         """
         stored = self._rows.bucket_get(_BUCKET, _ROW)
         self.is_kept = stored is not None
+        stored = stored or self._rows.bucket_get(_BUCKET, _ASSUMED_ROW)
         if stored is not None:
             self.checks = int(stored)
+
+    def assume(self, checks: int) -> None:
+        """Disable `checks` in a store that was imported from etcd, until an entry sets the disabled checks.
+
+        etcd does not apply those entries, so any value in its database is outdated.
+        """
+        self.checks = checks & _ALL
+        self.is_kept = False
+        self._rows.bucket_delete(_BUCKET, _ROW)
+        self._rows.bucket_delete(_BUCKET, _ASSUMED_ROW)
+        if self.checks:
+            self._rows.bucket_put(_BUCKET, _ASSUMED_ROW, b"%d" % self.checks)
 
     def set(self, checks: int) -> None:
         """Apply an entry that sets the disabled checks."""
         self.checks = checks & _ALL
         self.is_kept = True
+        if self._rows.bucket_get(_BUCKET, _ASSUMED_ROW) is not None:
+            self._rows.bucket_delete(_BUCKET, _ASSUMED_ROW)
         self._rows.bucket_put(_BUCKET, _ROW, b"%d" % self.checks)
 
 

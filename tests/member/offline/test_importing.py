@@ -18,6 +18,7 @@ from dualmode.errors import StartError, StorageError
 from dualmode.member.directory.open_member import Bootstrap, open_member
 from dualmode.member.offline.importing import import_data_dir
 from dualmode.member.snapshots.conf_state import decode_conf_state, encode_conf_state
+from dualmode.member.state import missing_checks
 from dualmode.member.state.cluster.conf_changes import add_change, promote_change, remove_change, update_change
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.peer.member import Member
@@ -140,6 +141,19 @@ def test_an_updated_learner_that_the_database_lists_as_a_voter_votes_only_if_pro
     etcd = EtcdDir(tmp_path / "etcd", changes, [other])
     etcd.write(10, 10, 10)
     assert [member.is_learner for member in _imported_members(etcd, target)] == [not is_promoted, False]
+
+
+def test_the_disabled_checks_are_those_of_the_last_such_entry_that_etcd_has_skipped(etcd, target):
+    etcd.write(12, 10, 10)
+    wal, _ = WriteAheadLog.open(etcd.wal_dir, 0, 0)
+    with closing(wal):
+        entries = [Entry(EntryType.NORMAL, 2, 10 + checks, missing_checks.encode(checks, 1)) for checks in (1, 2, 3)]
+        wal.append(entries, HardState(2, MEMBER.id, 13))
+        wal.sync()
+    import_data_dir(etcd.path, target)
+    with closing(open_member(target / "member", target / "member" / "wal", Bootstrap("", {}, ""))) as opened:
+        found = missing_checks.MissingChecks(opened.store)
+        assert (found.checks, found.is_kept) == (2, False)
 
 
 @pytest.mark.parametrize("is_volume", [False, True])
