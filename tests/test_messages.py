@@ -33,6 +33,7 @@ PACKAGE = Path(__file__).parents[1] / "dualmode"
 #: ctl/commands needs no entry, because it defines its commands.
 READERS = {
     "": ("member", "proxy"),
+    "back_to_etcd": ("member",),
     "backups/": ("backup",),
     "backups/recording/": ("backup take",),
     "client/srv": ("proxy", "ctl version"),
@@ -66,6 +67,7 @@ ELSEWHERE = {
     "container/users": {"--user": ""},
     "ctl/commands/changes": {"--to": "ctl undo"},
     "ctl/commands/completion": dict.fromkeys(("--no-files", "--command", "--arguments"), ""),
+    "ctl/commands/snapshots": {"--highest-cluster-version": "member"},
     "ctl/commands/undo": {"--max-txn-ops": "member"},
     "ctl/tls/certificate_dates": {"--trusted-ca-file": "member"},
     "diagnosis/endpoints": dict.fromkeys(("--cacert", "--cert", "--user", "--endpoints"), "ctl diagnose"),

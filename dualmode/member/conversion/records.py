@@ -61,4 +61,4 @@ def read_returned(member_dir: Path) -> Returned | None:
         record_files.verify(fields)
         peers = tuple(map(Member.from_json, fields["peers"]))
         returned = Returned(ReturnNotice.from_json(fields["notice"]), peers, fields["clusterVersion"])
-    return returned
+    return returned  # noqa: RET504  # the block can suppress an error
