@@ -10,6 +10,7 @@ from functools import partial
 import grpc
 import pytest
 
+from dualmode.api import etcdserverpb
 from dualmode.member.directory.data_dir_record import new_record, read_record, write_record
 from tests.harness.cluster import Cluster
 from tests.harness.grpc_client import Client
@@ -83,8 +84,10 @@ class Load:
             self.events += response.events
 
     def _renew(self, client):
-        for response in client.stream("LeaseKeepAlive", {"ID": self._lease}, keep_open=False):
-            assert response.TTL > 0
+        # A stream of grpcio that is half-closed while its connection fails can outlast its deadline.
+        call = client.channel.unary_unary("/etcdserverpb.Lease/LeaseKeepAlive")
+        response = call(etcdserverpb.LeaseKeepAliveRequest(ID=self._lease).SerializeToString(), timeout=3)
+        assert etcdserverpb.LeaseKeepAliveResponse.FromString(response).TTL > 0
         self._stop.wait(1)
 
 
