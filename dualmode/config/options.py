@@ -67,7 +67,7 @@ GROUPS: Final = (
                    etcd_default="100000 in 3.5, 10000 in 3.6"),
             Option("snapshot-catchup-entries", COUNT, "5000",
                    "Number of applied Raft entries kept in memory so that slow followers can catch up "
-                   "without a snapshot. 0 selects the default.", since="3.5",
+                   "without a snapshot.", since="3.5",
                    aliases=("experimental-snapshot-catchup-entries", "experimental-snapshot-catch-up-entries")),
             Option("max-wals", COUNT, str(limits.WAL_SEGMENTS_KEPT),
                    "Maximum number of old WAL files to retain. 0 retains all of them."),
@@ -313,7 +313,7 @@ GROUPS: Final = (
                    "Maximum number of revisions processed in one compaction batch. 0 selects the default.",
                    aliases=("experimental-compaction-batch-limit",)),
             Option("compaction-sleep-interval", DURATION, f"{COMPACTION_PAUSE_SECONDS * 1000:g}ms",
-                   "Minimum pause between compaction batches. 0 selects the default.", since="3.5",
+                   "Minimum pause between compaction batches.", since="3.5", etcd_default="0s, which selects 10ms",
                    aliases=("experimental-compaction-sleep-interval",), etcd_default="10ms"),
             Option("watch-progress-notify-interval", DURATION, "10m",
                    "Interval between progress notifications to idle watches that request them. 0 selects the default.",

@@ -40,7 +40,14 @@ def test_an_omitted_flag_has_etcds_default_unless_the_reference_names_that():
     omitted = settings()
     set_above = {"enable-log-rotation", "log-outputs"}
     different = {name for name in DEFAULTS.keys() - set_above if settings(f"--{name}={DEFAULTS[name]}") != omitted}
-    assert different == {"corrupt-check-time", "cors", "log-format", "max-concurrent-streams", "snapshot-count"}
+    assert different == {
+        "compaction-sleep-interval",
+        "corrupt-check-time",
+        "cors",
+        "log-format",
+        "max-concurrent-streams",
+        "snapshot-count",
+    }
     assert all(BY_NAME[name].etcd_default for name in different)
 
 
@@ -53,12 +60,17 @@ def test_an_empty_flag_is_accepted_where_etcd_accepts_it():
     "flag",
     [
         *("--data-dir=", "--wal-dir=", "--listen-client-urls=", "--initial-advertise-peer-urls=", "--log-format="),
-        *("--log-level=", "--metrics=", "--snapshot-count=0", "--snapshot-catchup-entries=0"),
-        *("--compaction-batch-limit=0", "--compaction-sleep-interval=0", "--watch-progress-notify-interval=0"),
+        *("--log-level=", "--metrics=", "--snapshot-count=0"),
+        *("--compaction-batch-limit=0", "--watch-progress-notify-interval=0"),
     ],
 )
 def test_an_empty_or_zero_flag_selects_the_default(flag):
     assert settings(flag) == settings() is not None
+
+
+def test_zero_means_none_where_a_release_has_accepted_that():
+    core = settings("--snapshot-catchup-entries=0", "--compaction-sleep-interval=0").core
+    assert (core.snapshot_catch_up_entries, core.compaction_pause_seconds) == (0, 0)
 
 
 def test_zero_is_accepted_where_etcd_accepts_it():
