@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from dualmode.api import etcdserverpb as pb
-from dualmode.raft import MessageType
+from dualmode.raft import Message, MessageType
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.storage.engines import choice
 from dualmode.storage.engines.sqlite import engine, flushing
@@ -94,3 +94,17 @@ async def test_leases_are_renewed_while_all_stores_wait_and_by_the_first_member_
         finally:
             waiting_engines.clear()
         await group.assert_converged()
+
+
+async def test_a_transfer_that_arrives_during_a_brief_flush_succeeds(tmp_path, waiting_engines):
+    """The leader sends its request once, so `move-leader` would otherwise wait until its client gives up."""
+    async with running_group(tmp_path) as group:
+        leader, follower = await group.leader(), await group.follower()
+        await group.assert_converged()
+        waiting_engines.append(follower.store.backend._engine)
+        messages, node = follower.replica.peer_messages, leader.replica.node
+        messages.receive(Message(MessageType.TIMEOUT_NOW, to=follower.replica.node.id, sender=node.id, term=node.term))
+        messages.take_in()
+        waiting_engines.clear()
+        assert follower.replica.node.term == node.term
+        await until(lambda: follower.replica.is_leader, timeout_seconds=10)
