@@ -259,7 +259,8 @@ GROUPS: Final = (
                    "join the cluster and read its data.", since=DUALMODE),
             Option("cluster-witness-timeout", DURATION, "5s",
                    "With --cluster-hosts, how long a restarted member waits for absent members to confirm that its "
-                   "data is not an older copy. It then starts, as etcd would. 0 waits indefinitely.", since=DUALMODE),
+                   "data is not an older copy. It then starts, provided that a quorum or a leader has responded. "
+                   "0 waits indefinitely.", since=DUALMODE),
             Option("cluster-forbid-empty", BOOL, "false",
                    "With --cluster-hosts, never found an empty cluster. If all members are empty, they wait until "
                    "--restore-from provides a backup. Set it once the cluster exists.", since=DUALMODE),
