@@ -315,7 +315,7 @@ GROUPS: Final = (
                    aliases=("experimental-compaction-batch-limit",)),
             Option("compaction-sleep-interval", DURATION, f"{COMPACTION_PAUSE_SECONDS * 1000:g}ms",
                    "Minimum pause between compaction batches.", since="3.5", etcd_default="0s, which selects 10ms",
-                   aliases=("experimental-compaction-sleep-interval",), etcd_default="10ms"),
+                   aliases=("experimental-compaction-sleep-interval",)),
             Option("watch-progress-notify-interval", DURATION, "10m",
                    "Interval between progress notifications to idle watches that request them. 0 selects the default.",
                    aliases=("experimental-watch-progress-notify-interval",)),
