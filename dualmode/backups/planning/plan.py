@@ -42,8 +42,18 @@ class Interval(NamedTuple):
 class Plan:
     """The routes in one listing of a location."""
 
-    def __init__(self, histories: Histories, unusable: Mapping[str, str], rejected: Collection[Join] = ()) -> None:
-        """Plan without the joins in `rejected` and the files in `unusable`, which has the problem for each name."""
+    def __init__(
+        self,
+        histories: Histories,
+        unusable: Mapping[str, str],
+        rejected: Collection[Join] = (),
+        start: RecordedBackup | None = None,
+    ) -> None:
+        """Plan without the joins in `rejected` and the files in `unusable`, which has the problem for each name.
+
+        With `start`, every route begins at that backup, and the chains of the other backups are joined to it.
+        """
+        self.start = start
         self.histories = histories
         self.unusable = unusable
         self._location = histories.listing.location
@@ -53,7 +63,8 @@ class Plan:
         self.routes = {history: self._find_routes(history) for history in histories.by_name.values()}
 
     def _find_routes(self, history: History) -> list[Route]:
-        intact = [entry for entry in history.usable_entries if entry.backup.name not in self.unusable]
+        entries = (entry for entry in history.usable_entries if self.start in (None, entry))
+        intact = [entry for entry in entries if entry.backup.name not in self.unusable]
         routes, loose = [Route(entry) for entry in intact], []
         for run in self._runs:
             if run.chain.base and run.is_first and run.chain.base in intact:

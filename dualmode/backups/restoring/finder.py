@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
 
 from dualmode.backups.errors import AmbiguousBackupsError, DamagedBackupError, UnrestorablePointError
@@ -21,8 +22,17 @@ from dualmode.backups.restoring.reader import UNUSABLE, Reader
 class Finder:
     """One search. It reads what names do not show: marks, the history within a backup, and writes to compare."""
 
-    def __init__(self, plan: Plan, reader: Reader, comparer: Comparer, compares_backups: bool) -> None:
+    def __init__(
+        self,
+        plan: Plan,
+        plan_from: Callable[[RecordedBackup], Plan],
+        reader: Reader,
+        comparer: Comparer,
+        compares_backups: bool,
+    ) -> None:
+        """Search `plan`. `plan_from` returns the confirmed plan whose routes all begin at one backup."""
         self._plan = plan
+        self._plan_from = plan_from
         self._histories = plan.histories
         self._location = plan.histories.listing.location
         self._reader = reader
@@ -66,6 +76,9 @@ class Finder:
         routes = (route for route in self._plan.routes[history] if route.entry == entry)
         if states := [route.state_at(revision) for route in routes if route.first < revision <= route.last]:
             return states[0] if len({state.chain for state in states}) == 1 else self._unforked(states[0])
+        # The usual plan joins a run only to the best backups, which change as others are added or found to be damaged.
+        if state := self._plan_from(entry).at_revision(history, revision):
+            return self._unforked(state)
         causes = "".join(f"{cause}. " for cause in self._plan.damage_in(history, entry.record.revision, revision))
         raise UnrestorablePointError(
             f"{causes}{entry.backup} does not lead to revision {revision}. With --to {revision}, other backups are "

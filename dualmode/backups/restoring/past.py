@@ -10,7 +10,7 @@ from pathlib import Path
 from dualmode.backups.catalogue import read_histories
 from dualmode.backups.errors import DamagedBackupError, LocationError, UnrestorablePointError, WrongKeyError
 from dualmode.backups.format.folded_snapshots import Folded, KeyCounts, Row, write_folded
-from dualmode.backups.format.listing import Backup
+from dualmode.backups.format.listing import Backup, RecordedBackup
 from dualmode.backups.locations.interface import Location, Progress, no_progress
 from dualmode.backups.locations.scratch import private_scratch
 from dualmode.backups.planning.histories import Histories
@@ -78,15 +78,22 @@ class Past:
     @property
     def plan(self) -> Plan:
         """The plan without the files that are known to be unusable. Each of its joins has been confirmed."""
+        self._plan = self._confirmed_plan(self._plan)
+        return self._plan
+
+    def _plan_from(self, start: RecordedBackup) -> Plan:
+        return self._confirmed_plan(Plan(self.histories, self._plan.unusable, self._rejected, start))
+
+    def _confirmed_plan(self, plan: Plan) -> Plan:
         while True:
-            joins = set(self._plan.joins()) - self._confirmed
+            joins = set(plan.joins()) - self._confirmed
             rejected = {join for join in joins if not self._comparer.confirms(join)}
             self._confirmed |= joins - rejected
             self._rejected |= rejected
-            if not rejected and len(self._plan.unusable) == len(self.reader.failures):
-                return self._plan
+            if not rejected and len(plan.unusable) == len(self.reader.failures):
+                return plan
             unusable = {name: str(error) for name, error in self.reader.failures.items()}
-            self._plan = Plan(self.histories, unusable, self._rejected)
+            plan = Plan(self.histories, unusable, self._rejected, plan.start)
 
     def listed_plan(self) -> Plan:
         """Return the plan without the backups whose size shows damage. It needs no permission to read."""
@@ -114,7 +121,7 @@ class Past:
         while True:
             plan = self.plan
             try:
-                state = Finder(plan, self.reader, self._comparer, read_all).find(point, candidate)
+                state = Finder(plan, self._plan_from, self.reader, self._comparer, read_all).find(point, candidate)
                 self._verify(state, read_all)
             except (DamagedBackupError, WrongKeyError, UnrestorablePointError) as error:
                 if isinstance(error, DamagedBackupError):

@@ -8,6 +8,7 @@ import re
 import shlex
 import shutil
 import tempfile
+from copy import copy
 
 import pytest
 
@@ -15,8 +16,10 @@ pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'")
 
 import pyrage
 
+from dualmode.backups.format.names import SourceHealth
 from dualmode.backups.planning.points import format_time
 from dualmode.runtime import platform
+from tests.backups.scripted import ScriptedChain, flip_bit
 
 
 @pytest.mark.parametrize("flags", [(), ("--output", "out.db")])
@@ -142,3 +145,38 @@ def test_a_revision_of_a_named_backup_is_never_taken_from_another(site):
     assert "does not lead to revision 3" in site.run("prepare", "--to", f"{first.name}@3", status=1)
     for suffix in ("@", "@0", "@x", "@-1"):
         assert "a revision after @" in site.run("prepare", "--to", first.name + suffix, status=1)
+
+
+def test_its_command_outlasts_a_later_backup_if_it_has_joined_changes_to_a_backup_by_hand(site):
+    site.write("a")
+    chain = site.begin_chain()
+    site.write("b", chain)
+    by_hand = site.take()
+    site.write("cd", chain)
+    rehearsal = site.run("prepare", "--dry-run", "--to", 4)
+    site.take()
+    assert f"from {by_hand.name} and its changes" in repeated(site, rehearsal)
+    assert site.restored() == "abc"
+
+
+@pytest.mark.parametrize("health", [SourceHealth.SOUND, SourceHealth.ISOLATED])
+def test_its_command_takes_the_same_way_around_a_damaged_backup(site, health):
+    site.write("a")
+    first = ScriptedChain(site, site.take(health))
+    site.write("b", first)
+    second = site.begin_chain()
+    site.write("cd", second)
+    flip_bit(second.backup)
+    rehearsal = site.run("prepare", "--dry-run", "--to", 4)
+    assert f"from {first.backup.name} and its changes" in repeated(site, rehearsal)
+    assert site.restored() == "abc"
+
+
+def test_a_named_backup_is_not_joined_to_changes_with_another_past(site):
+    site.write("a")
+    wiped, chain = copy(site.cluster), site.begin_chain()
+    site.write("bcd", chain)
+    site.cluster = wiped
+    site.write("x")
+    other = site.take(SourceHealth.ISOLATED)
+    assert "does not lead to revision 4" in site.run("prepare", "--to", f"{other.name}@4", status=1)

@@ -194,10 +194,9 @@ class Checks:
         assert not failure or is_excused, f"{state} is restored, but the check fails: {failure}"
         assert state.revision >= listed_revision, f"{state} is older than the listed revision {listed_revision}"
         self._check_is_newest(state, restored)
-        if not self.has_damage:  # Around a damaged file, the plan can join changes to another backup.
-            with self.open() as past:
-                again = past.find(parse_point(state.exact_point, time.time()))
-                assert (again.entry, self.restore(past, again)) == (state.entry, restored), f"{again} is not {state}"
+        with self.open() as past:
+            again = past.find(parse_point(state.exact_point, time.time()))
+            assert (again.entry, self.restore(past, again)) == (state.entry, restored), f"{again} is not {state}"
         return restored
 
     def _check_refusal(self, error, listed_revision):
