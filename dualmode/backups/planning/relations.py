@@ -110,7 +110,7 @@ def _continued(
         if evidence[history] is _Evidence.PRESUMED:  # Without records, only the latest history can be meant.
             return history in histories.current and history.name == histories.entries[-1].record.history
         # The snapshot of a member that lags or is corrupt says nothing new about its cluster.
-        is_behind = origin.health is SourceHealth.ISOLATED and lineage.revision < history.last_revision
+        is_behind = origin.health is SourceHealth.ISOLATED and _may_lag(history, lineage)
         is_same = history.evidence is not None and history.evidence.cluster_id == origin.cluster_id != 0
         return (is_same and (is_behind or origin.health is SourceHealth.CORRUPT)) or _RULES[
             evidence[history]
@@ -124,6 +124,13 @@ def _continued(
     best = max(filter(may_continue, evidence), key=preference, default=None)
     # A superseded cluster that still runs must be noticed, whatever its revision and clock.
     return None if origin.health is SourceHealth.SOUND and best not in histories.current else best
+
+
+def _may_lag(history: History, lineage: Lineage) -> bool:
+    """Return whether the snapshot ends before `history`, and is not known to have other writes up to there."""
+    samples = (*(history.evidence.samples if history.evidence else ()), *history.later_samples)
+    reached = (sample for sample in samples if sample.revision <= lineage.revision)
+    return lineage.revision < history.last_revision and not any(map(lineage.contradicts, reached))
 
 
 def _evidence(history: History, origin: Origin, lineage: Lineage) -> _Evidence:

@@ -103,7 +103,9 @@ class Source:
         after = self.examine(endpoint, needs_quorum=False)
         health = SourceHealth.CORRUPT if after.health is SourceHealth.CORRUPT else origin.health
         # A member that was still starting has not reported its cluster, and its backup would begin a new history.
-        return Origin(origin.cluster_id or after.cluster_id, health, saved.epochs)
+        # If the cluster has changed, the snapshot can be from either, so only its writes may relate it to a history.
+        cluster_ids = {origin.cluster_id, after.cluster_id} - {0}
+        return Origin(cluster_ids.pop() if len(cluster_ids) == 1 else 0, health, saved.epochs)
 
     def examine(self, endpoint: str, needs_quorum: bool = True) -> Origin:
         """Return the cluster and the health of the member at `endpoint`. One that does not respond is isolated."""

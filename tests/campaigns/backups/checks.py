@@ -174,7 +174,7 @@ class Checks:
         world, life = self._world, self._world.server.life
         roots = {one.root for one in restored.lives}
         assert all(one.root in roots for one in self._promised - self.dismissed), f"{state} hides a wiped cluster"
-        if (world.has_impostor or life.root not in roots) and life not in self._promised:
+        if world.has_impostor and life not in self._promised:
             return  # Its only backup is from a member without a quorum, which resembles one that lags.
         if (stored := world.stored_revisions[life]) > life.first_revision:
             assert life in restored.lives, f"{state} is from before the recovery"
