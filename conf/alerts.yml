@@ -12,9 +12,11 @@ groups:
           summary: "{{ $labels.instance }} is not responding"
 
       # Service discovery drops a pod that no longer exists, so only its peers miss it.
+      # etcd still reports a member that was removed, so a dualmode member must know it too.
       - alert: MemberMissing
         expr: >-
           max by (job, Remote) (etcd_network_active_peers) == 0
+          and on (job, Remote) (etcd_network_active_peers and on (job, instance) dualmode_cluster_spare_voters)
           unless on (job) (up == 0 or etcd_server_has_leader == 0)
         for: 15m
         labels: {severity: warning}

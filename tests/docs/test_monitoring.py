@@ -176,6 +176,15 @@ def replay(states, directory):
     check_alerts(directory, [before, (healthy, 25 * 60)], set())
 
 
+@pytest.mark.parametrize(("reporter", "alerts"), [("etcd", set()), ("dualmode", {"MemberMissing"})])
+def test_a_removed_member_that_etcd_still_reports_is_not_missing(tmp_path, reporter, alerts):
+    state = {
+        'dualmode_cluster_spare_voters{job="etcd",instance="dualmode"}': (1, 0),
+        f'etcd_network_active_peers{{job="etcd",instance="{reporter}",Remote="3"}}': (0, 0),
+    }
+    check_alerts(tmp_path, [(state, 25)], alerts)
+
+
 def test_each_alert_fires_for_its_incident_and_none_for_a_routine_procedure(tmp_path):
     with open_reader(tmp_path) as reader:
         states = record(Deployment(reader, tmp_path))
