@@ -87,9 +87,12 @@ def _try_upload(bucket: Location) -> None:
     name = SCRATCH_PREFIX + secrets.token_hex(4)
     with private_scratch() as scratch:
         (scratch / name).write_bytes(b"\n")
-        bucket.store(scratch / name, name, no_progress)
-    with suppress(LocationError):  # The real command needs no permission to delete, and every command ignores the file.
-        bucket.delete(name)
+        try:
+            bucket.store(scratch / name, name, no_progress)
+        finally:
+            # The real command needs no permission to delete, and every command ignores the file.
+            with suppress(LocationError):
+                bucket.delete(name)
 
 
 @contextmanager

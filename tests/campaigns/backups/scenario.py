@@ -275,6 +275,7 @@ class Scenario:
                 world.is_read_only = True
         is_prepared = self.checks.prepare(revision, has_key=self.random.random() < 0.5)
         world.capacity_bytes, world.is_read_only = None, False
+        world.store.cuts_uploads = False  # That concurrent fault would be a cause.
         assert is_prepared or self.checks.prepare(revision, has_key=True), "prepare fails without a cause"
         return max(read_histories(world.location).listing.backups, key=lambda backup: backup.revision)
 

@@ -256,3 +256,12 @@ def test_a_lowered_reserve_applies_to_the_encrypted_backup_and_the_changes():
         assert scenario.job.status == "backups are up to date"
 
     play(DIRECTORY_SEED, script)
+
+
+def test_a_dry_run_whose_upload_breaks_off_leaves_nothing():
+    def script(scenario, world):
+        scenario.sleep(10)
+        world.store.cuts_uploads = True
+        assert not scenario.checks.prepare(2, has_key=True)
+
+    play(BUCKET_SEED, script)
