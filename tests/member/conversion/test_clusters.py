@@ -25,8 +25,10 @@ VOTERS = ("m1", "m2", "m3")
 
 
 def start_as(cluster, name, program):
-    cluster.members[name].program = program
-    cluster.restart(name)
+    member = cluster.members[name]
+    member.program = program
+    cluster.launch(member)
+    member.running.wait_ready(120)  # It converts its data, and catches up with the load.
 
 
 class Load:
