@@ -14,7 +14,7 @@ import threading
 import time
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AbstractAsyncContextManager, suppress
-from typing import TYPE_CHECKING, Any, Final, NoReturn, ParamSpec, Self, TypeVar
+from typing import Any, Final, ParamSpec, Self, TypeVar
 
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb
@@ -30,6 +30,7 @@ from dualmode.errors import Code
 RENEWALS_PER_TTL: Final = 3
 #: The delay before a failed renewal is retried.
 RETRY_SECONDS: Final = 0.1
+_USAGE: Final = " (granted by `async with` or `await lease.grant()`)"
 
 Arguments = ParamSpec("Arguments")
 Result = TypeVar("Result")
@@ -185,14 +186,6 @@ class AsyncLease:
             raise RuntimeError(NOT_GRANTED)
         return self.id
 
-    if not TYPE_CHECKING:  # A type checker should still reject the `await`.
-
-        def __await__(self) -> NoReturn:
-            raise TypeError(
-                "a lease cannot be awaited: use `async with etcd.lease(ttl) as lease`, "
-                "or `lease = await etcd.lease(ttl).grant()`"
-            )
-
     def __repr__(self) -> str:
         if self.is_alive:
             state = f"{self.remaining_seconds:.1f} s left"
@@ -200,7 +193,7 @@ class AsyncLease:
             state = f"of process {self._grant.pid}"
         else:
             state = "ended" if self.id else "not granted"
-        return f"<dualmode.{type(self).__name__} {self.id:x} of {self.ttl_seconds} s, {state}>"
+        return f"<dualmode.{type(self).__name__.removesuffix(_USAGE)} {self.id:x} of {self.ttl_seconds} s, {state}>"
 
     @property
     def id(self) -> int:
@@ -345,6 +338,11 @@ class AsyncLease:
         self, function: Callable[Arguments, Awaitable[Result]]
     ) -> Callable[Arguments, Coroutine[Any, Any, Result]]:
         return decorate(function, self.again)
+
+
+# Python's own error for `await etcd.lease(5)` quotes this name. An `__await__` that raises would break programs that
+# await a result if `inspect.isawaitable` is true.
+AsyncLease.__name__ += _USAGE
 
 
 def decorate(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import time
 
 import pytest
@@ -141,8 +142,16 @@ def test_on_lost_may_close_the_client(run, etcd: Server) -> None:
 
 async def test_awaiting_a_lease_names_a_call_that_works(shared_member):
     async with dualmode.AsyncClient(shared_member.url) as etcd:
-        with pytest.raises(TypeError, match=r"await etcd\.lease\(ttl\)\.grant\(\)"):
+        with pytest.raises(TypeError, match=r"`async with` or `await lease\.grant\(\)`"):
             await etcd.lease(60)
         lease = await etcd.lease(60).grant()
         assert lease.is_alive
         await lease.revoke()
+
+
+def test_a_lease_is_not_awaitable_and_shows_its_plain_name():
+    lease = dualmode.AsyncClient("127.0.0.1:1").lease(60)
+    assert not inspect.isawaitable(lease)
+    assert repr(lease) == "<dualmode.AsyncLease 0 of 60 s, not granted>"
+    assert type(lease) is dualmode.AsyncLease
+    assert dualmode.AsyncLease.__qualname__ == "AsyncLease"
