@@ -60,7 +60,8 @@ async def _check_connection(session: Session) -> None:
         async with session.client() as etcd:
             await etcd.status()
     except errors.RpcError as error:
-        if errors.USER_EMPTY.message not in error.message:  # The page asks for a password then.
+        # The page asks for a password if there is no user, and works without the status if only root may read it.
+        if not any(known.message in error.message for known in (errors.USER_EMPTY, errors.PERMISSION_DENIED)):
             raise
 
 

@@ -55,6 +55,21 @@ def page_client(member, *flags, **variables):
             yield client
 
 
+@contextmanager
+def grpc_only_member(handle_status):
+    """Yield a server that has only the Status call."""
+    methods = {"Status": grpc.unary_unary_rpc_method_handler(handle_status)}
+    server = grpc.server(
+        ThreadPoolExecutor(2), [grpc.method_handlers_generic_handler("etcdserverpb.Maintenance", methods)]
+    )
+    port = server.add_insecure_port("127.0.0.1:0")
+    server.start()
+    try:
+        yield SimpleNamespace(url=f"127.0.0.1:{port}")
+    finally:
+        server.stop(0).wait()
+
+
 @pytest.fixture(scope="module")
 def page(member):
     with page_client(member, ETCDCTL_USER="root:password", ETCD_NAMESPACE="of another proxy") as client:
@@ -154,17 +169,19 @@ def test_a_mistake_is_reported_instead_of_a_url(member, capsys, argument, error)
 def test_a_port_with_only_grpc_is_healthy_and_lacks_the_overview():
     """etcd has such a port with --listen-client-http-urls. Status 404 makes the page list the members itself."""
     status = etcdserverpb.StatusResponse(header={"cluster_id": 1, "member_id": 1}, leader=1).SerializeToString()
-    methods = {"Status": grpc.unary_unary_rpc_method_handler(lambda request, context: status)}
-    server = grpc.server(
-        ThreadPoolExecutor(2), [grpc.method_handlers_generic_handler("etcdserverpb.Maintenance", methods)]
-    )
-    port = server.add_insecure_port("127.0.0.1:0")
-    server.start()
-    try:
-        with page_client(SimpleNamespace(url=f"127.0.0.1:{port}")) as page:
-            assert [page.get(path).status_code for path in ("/health", "/status/members")] == [200, 404]
-    finally:
-        server.stop(0).wait()
+    with grpc_only_member(lambda request, context: status) as member, page_client(member) as page:
+        assert [page.get(path).status_code for path in ("/health", "/status/members")] == [200, 404]
+
+
+@pytest.mark.full
+def test_it_starts_for_a_user_who_may_not_read_the_status():
+    """etcd 3.5.30 requires the root role for that call."""
+
+    def refuse(request, context):
+        context.abort(grpc.StatusCode.PERMISSION_DENIED, "etcdserver: permission denied")
+
+    with grpc_only_member(refuse) as member, page_client(member) as page:
+        assert page.get("/proxy/endpoints").status_code == 200
 
 
 def test_exactly_the_calls_of_the_page_are_served():

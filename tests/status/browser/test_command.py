@@ -11,6 +11,16 @@ from tests.status.browser.screen import needs_browser
 
 pytestmark = [needs_browser, pytest.mark.slow, pytest.mark.full]
 
+#: Makes the page receive what etcd 3.5.30 sends to a user without the root role.
+REFUSE_STATUS = """const call = fetch;
+window.fetch = async (path, options) => path !== "/v3/maintenance/status" ? call(path, options)
+    : new Response('{"message": "etcdserver: permission denied"}', { status: 403 });"""
+
+#: Adds an alarm as etcd 3.7 writes it, with two spaces.
+ADD_ALARM = """const call = fetch;
+window.fetch = async (path, options) => path !== "/v3/maintenance/status" ? call(path, options)
+    : Response.json({ ...await (await call(path, options)).json(), errors: ["memberID:1  alarm:NOSPACE"] });"""
+
 
 def test_it_shows_the_members_and_keys_of_dualmode_cluster(browser, tmp_path):
     with local_cluster(tmp_path) as (instructions, _):
@@ -54,3 +64,17 @@ def test_it_shows_the_keys_of_an_etcd_that_the_certificate_may_read(browser, tmp
             browser.press("hers", "#tree")
             client.put("hers", "second")
             browser.wait_for_text("#value pre", "second")
+
+            browser.run(ADD_ALARM)
+            browser.wait_for_text("#alarms", "NOSPACE")
+
+            browser.run(REFUSE_STATUS)
+            browser.wait_for_text("#members", "voter", without="leader")
+            browser.wait_for_text("header", "healthy")
+            browser.wait_for_text("#alarms", "root role")
+            client.put("hers", "third")
+            browser.wait_for_text("#value pre", "third")
+
+        with status_page(f"--endpoints={etcd.target}", *tls.for_user("unknown").client_flags()) as url:
+            browser.open(url)
+            browser.wait_for_text("#empty", "do not grant access")

@@ -20,8 +20,14 @@ function merged(intervals) {
 const isLimitedByRoles = async () => session.user && session.user !== "root" &&
   (session.token || !await range("", ENDLESS, { limit: 1, keys_only: true }).catch(unlessDenied));
 
+// A certificate may name a user that does not exist.
+const ownRoles = () => call("auth/user/get", { name: session.user }).then(user => user.roles || [], error => {
+  if (!/user name not found/.test(error.message)) throw error;
+  return [];
+});
+
 async function learnAccess() {
-  const roles = await isLimitedByRoles() ? (await call("auth/user/get", { name: session.user })).roles || [] : ["root"];
+  const roles = await isLimitedByRoles() ? await ownRoles() : ["root"];
   if (roles.includes("root")) { access.intervals = [["", ENDLESS]]; return; }
   const permissions = (await Promise.all(roles.map(role => call("auth/role/get", { role })))).flatMap(role => role.perm || []);
   access.intervals = merged(permissions.filter(it => it.permType !== "WRITE").map(permissionInterval));

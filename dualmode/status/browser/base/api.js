@@ -32,7 +32,7 @@ function read({ status, text }) {
   let result;
   try { result = JSON.parse(text); } catch { result = { message: text.trim().slice(0, 200) }; }
   if (status === 200) return result;
-  throw new ServerError(status, result.message || result.error || `HTTP status ${status}`);
+  throw new ServerError(status, result.message || result.error || result.reason || `HTTP status ${status}`);
 }
 
 const call = async (method, request = {}, seconds = session.timeoutSeconds) =>

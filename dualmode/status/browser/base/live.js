@@ -12,12 +12,22 @@ const REST_MILLISECONDS = 5000;
 // Register a function that returns the queries for one part of the page.
 const follow = queries => live.queries.push(queries);
 
+// Return the status of the member in use, or null if only root may read it, as in etcd 3.5.30.
+const memberStatus = seconds => call("maintenance/status", {}, seconds).catch(unlessDenied);
+
+// Return the store's revision, or "0" if the user may read neither the status nor any key.
+async function revisionNow(seconds) {
+  const status = await memberStatus(seconds), [first] = access.intervals;
+  if (status) return status.header.revision;
+  return first ? (await range(first[0], "", { count_only: true })).revision : "0";
+}
+
 async function followStore() {
-  const status = await call("maintenance/status", {}, 3).catch(error => { invalidate(); throw error; });
-  if (live.revision && BigInt(status.header.revision) < BigInt(live.revision)) invalidate();
-  if (status.header.revision === live.revision || performance.now() < live.nextAt) return;
+  const revision = await revisionNow(3).catch(error => { invalidate(); throw error; });
+  if (live.revision && BigInt(revision) < BigInt(live.revision)) invalidate();
+  if (revision === live.revision || performance.now() < live.nextAt) return;
   await runQueries(live.queries.flatMap(queries => queries()));
-  live.revision = status.header.revision;
+  live.revision = revision;
   if (!live.areTransactionsServed) live.nextAt = performance.now() + REST_MILLISECONDS;
 }
 

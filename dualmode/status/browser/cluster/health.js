@@ -2,7 +2,7 @@
 // Shows the cluster's health in a word, and the findings of the member that serves this page.
 
 // Return {word, isGood, isStuck, findings, notes}. The texts have commands between backticks.
-function healthOf({ members, leader, fault, alarms, findings }) {
+function healthOf({ members, leader, fault, alarms, findings, isPartial }) {
   const voters = members.filter(member => member.role !== "learner"), needed = Math.floor(voters.length / 2) + 1;
   const silent = members.filter(member => member.fault && member.name);
   const isStuck = !leader || Boolean(fault) || voters.filter(member => !member.fault).length < needed;
@@ -11,6 +11,7 @@ function healthOf({ members, leader, fault, alarms, findings }) {
   // etcd members and earlier releases report no findings.
   const notes = findings || word === "healthy" ? []
     : [`${capitalized([word, ...alarms.map(it => it.alarm)].join(" "))}. For the cause and the remedy, run \`dualmode ctl diagnose\`.`];
+  if (isPartial) notes.push("This cluster reports its status only to users with the root role, so alarms may be missing here.");
   if (isStuck) notes.push("The data shown may be out of date.");
   return { word, isGood: word === "healthy", isStuck, findings, notes };
 }

@@ -15,16 +15,18 @@ async function fetchCluster() {
 
 // The fallback for a proxy in front of etcd members, which report only their own status.
 async function fetchEtcdCluster() {
-  const [status, list, health] = await Promise.all([call("maintenance/status", {}, STATUS_TIMEOUT_SECONDS), call("cluster/member/list", {}, STATUS_TIMEOUT_SECONDS),
+  const [status, list, health] = await Promise.all([memberStatus(STATUS_TIMEOUT_SECONDS), call("cluster/member/list", {}, STATUS_TIMEOUT_SECONDS),
     statusPage("/health", STATUS_TIMEOUT_SECONDS).catch(error => ({ reason: error.message }))]);
-  const hex = id => id && id !== "0" ? BigInt(id).toString(16) : "", own = hex(status.header.member_id), leader = hex(status.leader);
-  const size = { version: status.version, size_bytes: status.dbSize, in_use_bytes: status.dbSizeInUse, quota_bytes: status.dbSizeQuota };
+  const hex = id => id && id !== "0" ? BigInt(id).toString(16) : "", own = hex((status ?? list).header.member_id);
+  const leader = status ? hex(status.leader) : "unknown";
+  const size = status && { version: status.version, size_bytes: status.dbSize, in_use_bytes: status.dbSizeInUse, quota_bytes: status.dbSizeQuota };
   const members = (list.members || []).map(it => ({
-    id: hex(it.ID), name: it.name || "", role: it.isLearner ? "learner" : hex(it.ID) === leader ? "leader" : "follower",
+    id: hex(it.ID), name: it.name || "", role: it.isLearner ? "learner" : !status ? "voter" : hex(it.ID) === leader ? "leader" : "follower",
     client_urls: it.clientURLs || [], fault: "", ...(hex(it.ID) === own && size),
   }));
-  const alarms = (status.errors || []).map(text => /memberID:(\d+) alarm:(\w+)/.exec(text)).filter(Boolean).map(([, id, alarm]) => ({ id: hex(id), alarm }));
-  return { member_id: own, leader, fault: alarms.length ? "" : health.reason || "", alarms, members };
+  const alarms = (status?.errors || []).map(text => /(?:memberID:(\d+)\s+)?alarm:(\w+)/.exec(text)).filter(Boolean).map(([, id, alarm]) => ({ id: hex(id), alarm }));
+  if (!status && health.reason?.startsWith("ALARM ")) alarms.push({ id: "", alarm: health.reason.slice("ALARM ".length) });
+  return { member_id: own, leader, fault: alarms.length ? "" : health.reason || "", alarms, members, isPartial: !status };
 }
 
 // Without a quorum, the lag is unknown: the missing members may have later entries.

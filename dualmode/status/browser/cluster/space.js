@@ -127,7 +127,7 @@ async function measureSpace(signal) {
     const [[first]] = intervals, newest = BigInt((await range(first || "\0", "", { count_only: true })).revision);
     await countKeysAt(newest, "liveBytes");
     step = "history";
-    const { version } = isProxy ? await call("maintenance/status") : {};
+    const version = isProxy && (await memberStatus())?.version;
     if (OLD_ETCD.test(version)) throw new Error(`etcd ${version} does not mark its end`);
     const oldest = await oldestRevision(first, newest);
     if (oldest > 1n) await countKeysAt(oldest, "storedBytes");

@@ -15,10 +15,7 @@ async function* steps(pairs) {
   if (step.length) yield step;
 }
 
-// Reading at a fixed revision keeps a bulk operation from seeing its own writes.
-const revisionNow = async () => (await call("maintenance/status")).header.revision;
-
-// Yield all readable keys in a folder.
+// Yield all readable keys in a folder. Reading at a fixed revision keeps a bulk operation from seeing its own writes.
 async function* keysOf(prefix, options) {
   for (const [low, high] of readable(prefix, endOf(prefix))) for await (const { kvs } of pages(low, high, options)) yield* kvs;
 }
