@@ -14,6 +14,7 @@ from dataclasses import replace
 
 import pytest
 
+from dualmode.diagnosis.waits import WaitKind
 from dualmode.member.startup.forcing import begun_epoch, better_survivor
 from dualmode.member.startup.relations import fork_of, succeeds
 from dualmode.member.startup.reports import State
@@ -97,14 +98,25 @@ def after_removal(number: int, **fields):
     ("own", "peers"),
     [
         pytest.param(after_removal(1, is_leader=True), (after_removal(2),), id="serving"),
-        pytest.param(after_removal(1, state=State.STARTING), (), id="the first to restart"),
-        pytest.param(report_of_first(1, 0, 2, 3, log_end=EPOCH.fork), (after_removal(2),), id="has missed the removal"),
+        pytest.param(
+            after_removal(1, state=State.STARTING), (after_removal(2, state=State.STARTING),), id="restarting"
+        ),
+        pytest.param(
+            report_of_first(1, 0, 2, 3, log_end=EPOCH.fork, applied_index=30),
+            (after_removal(2),),
+            id="has missed the removal",
+        ),
     ],
 )
 def test_a_removed_member_that_is_forced_cannot_stop_its_old_cluster(own, peers, outcast):
     survey = Survey((outcast, *peers)).without_outcasts(own)
     assert (survey.outcasts, survey.successors_of(own)) == ((outcast,), [])
     assert isinstance(decide(own, survey, TIMED_OUT), Start)
+
+
+def test_the_leader_of_the_removed_member_does_not_end_the_wait_for_a_quorum():
+    own = after_removal(1, state=State.STARTING)
+    assert decide(own, Survey((FORCED_LEADER,)).without_outcasts(own), TIMED_OUT).advice.kind is WaitKind.WITNESSES
 
 
 def test_a_damaged_member_rejoins_its_own_cluster_and_not_the_removed_member():
