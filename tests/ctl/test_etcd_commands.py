@@ -8,7 +8,7 @@ import pytest
 from dualmode.ctl.command_line.commands import Invocation
 from dualmode.ctl.command_line.flags import UsageError
 from dualmode.ctl.program import commands_of, main
-from tests.ctl.test_snapshot import FakeOfflineTools
+from tests.ctl.fake_offline_tools import FakeOfflineTools
 
 TABLE = Path(__file__).with_name("etcd_commands.txt").read_text()
 COMMANDS = {

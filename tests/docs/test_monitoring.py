@@ -14,8 +14,8 @@ from dualmode.embed.member import wait_until
 from tests.campaigns.runbooks.page import ROOT, runbooks
 from tests.conf.chart import needs
 from tests.docs.alert_replay import ALERTS, METRICS, RULES, changed, check_alerts, state_of, without
+from tests.docs.incidents import FILL_QUOTA, FUNCTIONS
 from tests.docs.reader import open_reader
-from tests.docs.test_recovery import FILL_QUOTA, FUNCTIONS
 
 pytestmark = [pytest.mark.slow, pytest.mark.full, pytest.mark.timeout(1200), needs("prometheus", "promtool")]
 

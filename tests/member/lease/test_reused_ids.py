@@ -6,7 +6,7 @@ import trio
 from dualmode.api import etcdserverpb as pb
 from dualmode.rpc.local_calls import AwaitableReply
 from tests.member.harness import running_member, submit
-from tests.member.replica.test_write_path import HeldDisk
+from tests.member.replica.held_disk import HeldDisk
 
 #: The ID of the lease that is granted again, and that of a lease which is left alone.
 REUSED, OTHER = 1, 2

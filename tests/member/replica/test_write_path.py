@@ -12,7 +12,6 @@ import trio
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError, StorageError
 from dualmode.member.directory.open_member import open_member
-from dualmode.member.replica.environment import Environment
 from dualmode.member.replica.log_writer import BACKLOG_BYTES
 from dualmode.member.server import MemberServer
 from dualmode.member.state import requests
@@ -24,7 +23,7 @@ from dualmode.raft import Entry, Message, MessageType
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.storage.engines.sqlite.engine import SqliteEngine
 from tests.member.harness import BOOTSTRAP, QUICK_DISK, RecordingPeers, read_round, running_member, submit
-from tests.member.threadless_disk import ThreadlessDiskSync
+from tests.member.replica.held_disk import HeldDisk
 from tests.storage.wal.disk import FaultyDisk, io_error, no_space_error
 
 PUT = pb.PutRequest(key=b"a", value=b"v")
@@ -113,25 +112,6 @@ async def test_writes_survive_a_restart(tmp_path: Path) -> None:
         assert member.store.revision == revision
         # The empty entry of the new term follows it.
         assert member.replica.node.core.log.term(committed) < member.replica.node.term
-
-
-class HeldDisk(ThreadlessDiskSync):
-    """A slow disk, each of whose syncs ends only when the test calls `finish_sync`."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.environment = Environment(make_disk_sync=lambda observe, polling: self)
-        self.is_holding = False
-        self._permits = trio.Semaphore(0)
-
-    async def finish_sync(self) -> None:
-        self._permits.release()
-        await trio.testing.wait_all_tasks_blocked()
-
-    async def perform(self, function: Callable[[], object], is_sync: bool) -> None:
-        if self.is_holding and is_sync:
-            await self._permits.acquire()
-        function()
 
 
 async def put_and_settle(member: MemberServer) -> AwaitableReply:
