@@ -122,6 +122,7 @@ async def test_a_restarted_single_member_reads_only_after_committing_an_entry_of
             syncs.release()
 
 
+@pytest.mark.slow
 async def test_a_second_process_leaves_the_data_dir_untouched(tmp_path: Path) -> None:
     """The second process must fail before its cleanup can remove a snapshot that the first is about to install."""
     running = open_member(tmp_path, tmp_path / "wal", BOOTSTRAP)
