@@ -1,5 +1,6 @@
-"""Counts that are interrupted by large revisions, which discard the counted blocks, or by a client that leaves."""
+"""Counts that are interrupted by writes, which may discard the counted blocks, or by a client that leaves."""
 
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -7,8 +8,14 @@ import trio
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.member.kv.key_count import finish_count
-from dualmode.member.state.kv.counts import CountBounds, CountIncompleteError, KeyBlocks
-from dualmode.rpc.local_calls import AwaitableReply
+from dualmode.member.state.kv.counts import (
+    COUNT_STEP_KEYS,
+    COUNT_STEPS_AT_ONCE,
+    CountBounds,
+    CountIncompleteError,
+    KeyBlocks,
+)
+from dualmode.rpc.local_calls import AwaitableReply, LocalCall
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.budget import ApplyBudget
 from dualmode.storage.mvcc.store import Store
@@ -60,6 +67,25 @@ async def test_a_count_does_not_wait_until_large_revisions_stop(tmp_path: Path, 
         first = member.store.select(b"k", b"l", before + revoked)[: fields.get("limit", 0)]
         assert [kv.SerializeToString() for kv in response.kvs] == first
         assert response.more == ("limit" in fields)
+
+
+async def test_a_count_includes_many_keys_that_are_created_in_the_part_that_it_has_passed(tmp_path: Path) -> None:
+    """Both the old keys and the new keys are too many to count inline, so the request needs a second count."""
+    keys = (COUNT_STEPS_AT_ONCE + 2) * COUNT_STEP_KEYS
+
+    def create_keys(prefix: bytes, store: Store) -> None:
+        for number in range(keys):
+            store.put(b"%s%d" % (prefix, number), b"")
+
+    async with running_member(tmp_path) as member:
+        member.replica.applying.in_batch(partial(create_keys, b"k/old/"))
+        request = pb.RangeRequest(key=b"k", range_end=b"l", count_only=True, serializable=True)
+        member.kv.range(call := LocalCall(), request.SerializeToString())
+        assert not call.is_over
+        member.replica.applying.in_batch(partial(create_keys, b"k/new/"))
+        with trio.fail_after(20):
+            response = pb.RangeResponse.FromString(await call.result())
+        assert (response.count, response.header.revision) == (2 * keys, member.store.revision)
 
 
 async def test_a_cancelled_count_of_an_old_revision_releases_the_store(tmp_path: Path) -> None:

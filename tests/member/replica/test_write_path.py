@@ -226,6 +226,21 @@ async def test_a_follower_waits_for_the_sync_only_to_use_a_new_term_or_new_entri
         assert member.store.applied_index == index + 1
 
 
+async def test_a_membership_change_is_applied_only_once_its_commit_index_is_synced(tmp_path: Path) -> None:
+    """A crash could otherwise take the member back to a configuration that it has already left."""
+    disk = HeldDisk()
+    async with running_member(tmp_path, environment=disk.environment) as member:
+        await submit(member, PUT)
+        replica, disk.is_holding = member.replica, True
+        change = add_change(1, Member(77, ("http://127.0.0.1:1",), is_learner=True))
+        replica.pending.propose_change(change, added := AwaitableReply())
+        await disk.finish_sync()
+        assert replica.node.committed == replica.node.last_index
+        assert (replica.conf_state.learners, added.is_over) == ((), False)
+        await disk.finish_sync()
+        assert (replica.conf_state.learners, added.is_over) == ((77,), True)
+
+
 async def lead_with_fast_followers(member: MemberServer, peers: RecordingPeers) -> Callable[[], None]:
     """Add two voters, and return a function that makes them respond to all that was sent to them."""
     node = member.replica.node

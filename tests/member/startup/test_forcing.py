@@ -14,14 +14,17 @@ from dataclasses import replace
 
 import pytest
 
+from dualmode.config.load import load
+from dualmode.config.option import Mode
 from dualmode.diagnosis.waits import WaitKind
-from dualmode.member.startup.forcing import begun_epoch, better_survivor
+from dualmode.member.startup.forcing import begin_epoch, begun_epoch, better_survivor, inspect_data
 from dualmode.member.startup.relations import fork_of, succeeds
 from dualmode.member.startup.reports import State
 from dualmode.member.startup.survey import Survey
 from dualmode.member.unattended.decision import Circumstances, Join, Start, Wait, decide, find_defect
 from dualmode.peer.epoch import MAX_EPOCHS, Epoch, ancestry, bounded, restored_epoch
 from dualmode.raft.log_end import LogEnd
+from tests.member.harness import running_member
 from tests.member.startup.reports import empty_report, members, restarting_report, running_report
 
 
@@ -211,6 +214,16 @@ def test_later_forcings_keep_the_fork_of_each_remembered_epoch(forcings):
     assert fork_of(running_report(1), leader) == EPOCH.fork
     assert fork_of(running_report(6, epoch=epoch.parent), leader) == epoch.fork
     assert len(ancestry(epoch)) <= MAX_EPOCHS
+
+
+async def test_a_second_forcing_of_a_data_directory_keeps_the_fork_of_the_first(tmp_path):
+    """With only the later fork, a member that missed both forcings would give up writes that the first one lost."""
+    async with running_member(tmp_path):
+        settings = load("member", [f"--data-dir={tmp_path}"], {}).settings(Mode.MEMBER)
+    forks = [LogEnd(2, 40), LogEnd(3, 60)]
+    for fork in forks:
+        begin_epoch(settings, empty_report(0), fork)
+    assert [epoch.fork for epoch in ancestry(inspect_data(settings, empty_report(0)).epoch)] == forks
 
 
 #: m1 was started on an older copy of its volume, which ended at entry 44, and has led term 99 from there.

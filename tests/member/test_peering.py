@@ -1,0 +1,61 @@
+"""A leader that is stopping hands over, and stays for as long as its successor may need it."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from dualmode.member.peering import Peering
+from dualmode.member.state.cluster.conf_changes import add_change
+from dualmode.peer.member import Member
+from dualmode.raft import Entry, Message, MessageType
+from dualmode.rpc.local_calls import AwaitableReply
+from tests.member.harness import QUICK_DISK, running_member
+
+SUCCESSOR = 77
+TRANSPORT = SimpleNamespace(active_since={SUCCESSOR: 0.0}.get, caller_fields=lambda member_id: {})
+
+
+@pytest.mark.parametrize("does_commit", [True, False])
+async def test_a_handover_lasts_until_the_successor_has_committed_or_for_an_election_timeout(
+    tmp_path: Path, mock_clock: trio.testing.MockClock, does_commit: bool
+) -> None:
+    """Of two voters, the successor can neither win nor commit without the former leader."""
+    has_ended = trio.Event()
+
+    async def hand_over() -> None:
+        await peering.hand_over()
+        has_ended.set()
+
+    async def ends_within(seconds: float) -> bool:
+        await trio.testing.wait_all_tasks_blocked()
+        mock_clock.jump(seconds)
+        await trio.testing.wait_all_tasks_blocked()
+        return has_ended.is_set()
+
+    def receive(kind: MessageType, **fields) -> None:
+        peering.receive(Message(kind, to=node.id, sender=SUCCESSOR, term=first.term, **fields))
+
+    async with (
+        running_member(tmp_path, environment=QUICK_DISK, election_seconds=1.0) as member,
+        trio.open_nursery() as nursery,
+    ):
+        change = add_change(1, Member(SUCCESSOR, ("http://127.0.0.1:1",)))
+        member.replica.pending.propose_change(change, added := AwaitableReply())
+        await added.result()
+        node, peering = member.replica.node, Peering(member, TRANSPORT, (), admits=lambda message: True)
+        nursery.start_soon(hand_over)
+        assert not await ends_within(0.25)
+
+        first = Entry(term=node.term + 1, index=node.last_index + 1)
+        receive(MessageType.APPEND, index=node.last_index, log_term=node.term, entries=[first])
+        assert not await ends_within(0.25)
+        assert node.leader == SUCCESSOR
+
+        if does_commit:
+            receive(MessageType.HEARTBEAT, commit=first.index)
+        assert await ends_within(0.25) == does_commit
+        assert await ends_within(0.25)
