@@ -7,17 +7,17 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.campaigns.sim.planted.bugs import BUGS, SEEDS, WITHOUT_DIRECT_TEST
+from tests.campaigns.sim.planted.bugs import BUGS, SEEDS
 from tests.campaigns.sim.planted.planting import SourceCopy
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.campaigns.sim.planted", description=__doc__)
-    parser.add_argument("names", nargs="*", help="the bugs to plant (default: one for each invariant)")
+    parser.add_argument("names", nargs="*", help="the bugs to plant (default: all)")
     parser.add_argument("--seeds", type=int, default=SEEDS, help=f"the most seeds for one bug (default {SEEDS})")
     parser.add_argument("--first", type=int, default=0, help="first seed (default 0)")
     arguments = parser.parse_args()
-    by_name = {bug.name: bug for bug in (*BUGS, *WITHOUT_DIRECT_TEST)}
+    by_name = {bug.name: bug for bug in BUGS}
     if unknown := set(arguments.names) - by_name.keys():
         parser.error(f"no such bug: {', '.join(sorted(unknown))}; choose from {', '.join(by_name)}")
     bugs = [by_name[name] for name in arguments.names] or BUGS

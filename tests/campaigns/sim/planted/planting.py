@@ -26,8 +26,6 @@ class Bug:
     path: str
     fixed: str
     broken: str
-    #: The mode of the simulation that runs this code.
-    mode: str = "fast"
 
     def planted_in(self, package: Path) -> str:
         """Return the text of the file with the bug. Raises ValueError unless the fixed text occurs exactly once."""
@@ -65,20 +63,20 @@ class SourceCopy:
     def finds(self, bug: Bug, seeds: range) -> bool:
         """Return whether one of `seeds` fails with the bug and passes without it, and print the result."""
         with self.planted(bug):
-            finding = self.simulate(bug.mode, seeds)
+            finding = self.simulate(seeds)
         if finding is None:
             print(f"{bug.name}: NOT FOUND in {len(seeds)} seeds")
             return False
-        if self.simulate(bug.mode, range(finding.seed, finding.seed + 1)) is not None:
+        if self.simulate(range(finding.seed, finding.seed + 1)) is not None:
             print(f"{bug.name}: seed {finding.seed} FAILS WITHOUT THE BUG too")
             return False
         print(f"{bug.name}: found by seed {finding.seed}: {finding.violation.strip().splitlines()[-1][:100]}")
         return True
 
-    def simulate(self, mode: str, seeds: range) -> Finding | None:
-        """Run seeds on this copy until one fails. Raises RuntimeError if the simulation itself fails."""
+    def simulate(self, seeds: range) -> Finding | None:
+        """Run fast-mode seeds on this copy until one fails. Raises RuntimeError if the simulation itself fails."""
         environment = os.environ | {"PYTHONPATH": f"{self._package.parent}{os.pathsep}{ROOT}"}
-        options = f"--mode {mode} --first {seeds.start} --seeds {len(seeds)} --jobs 1 --until-failure"
+        options = f"--mode fast --first {seeds.start} --seeds {len(seeds)} --jobs 1 --until-failure"
         command = [sys.executable, "-P", "-m", "tests.campaigns.sim", *options.split()]
         result = subprocess.run(command, capture_output=True, text=True, env=environment, check=False)
         if failure := _FAILURE.search(result.stdout):

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.campaigns.sim.planted.bugs import BUGS, SEEDS, WITHOUT_DIRECT_TEST
+from tests.campaigns.sim.planted.bugs import BUGS, SEEDS
 from tests.campaigns.sim.planted.planting import ROOT, Bug, SourceCopy
 
 pytestmark = pytest.mark.plain
@@ -14,7 +14,7 @@ pytestmark = pytest.mark.plain
 
 def test_every_bug_can_be_planted() -> None:
     """If this fails, a change has touched the text that a bug replaces. Update its entry in `bugs.py`."""
-    for bug in (*BUGS, *WITHOUT_DIRECT_TEST):
+    for bug in BUGS:
         compile(bug.planted_in(ROOT / "dualmode"), bug.name, "exec")
 
 
