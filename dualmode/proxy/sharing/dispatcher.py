@@ -1,13 +1,13 @@
 """The handling of a member's watch responses: confirmations, group joins, events and cancellations.
 
-Each client receives the events it has not seen, exactly once and in one write. The watch of a client that is not
-reading is paused.
+Each client receives the events it has not seen, exactly once. The watch of a client that is not reading is paused.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from operator import attrgetter
 from typing import Final
 
 from dualmode.api import etcdserverpb
@@ -15,80 +15,10 @@ from dualmode.errors import Code, RpcError
 from dualmode.proxy.sharing.parsed_response import CANCELED, NO_WATCH, ParsedResponse, id_field
 from dualmode.proxy.sharing.subscriptions import Subscriptions
 from dualmode.proxy.sharing.watch_state import ClientWatch, DownstreamWatches, UpstreamWatch, WatchBatch
-from dualmode.rpc.grpc.framing import frame
-from dualmode.runtime.memory_budget import SHARED_BYTES
 
 #: The maximum size of a `watch_id` field plus the gRPC frame header.
 _ID_FIELD_BYTES: Final = 16
-
-
-class UpstreamDelivery:
-    """Delivers the responses of one upstream stream. `pause` is called for a watch whose client is not reading."""
-
-    def __init__(self, pause: Callable[[ClientWatch], None]) -> None:
-        self._pause = pause
-        #: The clients with output queued for the current response.
-        self._addressed: list[DownstreamWatches] = []
-
-    def deliver_to_all(self, batch: WatchBatch, response: ParsedResponse) -> bool:
-        """Queue `response` for all of one client's watches at once. This is the fast path.
-
-        Returns False, without doing anything, if any of the watches needs individual handling.
-        """
-        stream, watches = batch.stream, batch.watches
-        oldest, newest = response.oldest, response.newest
-        shared = response.shared
-        size_bytes = (len(shared.head) + _ID_FIELD_BYTES + len(shared.tail)) * len(watches)
-        if stream.outgoing or response.fragments or any(watch.floor >= oldest for watch in watches):
-            return False
-        stream.capacity = stream.client.capacity_bytes
-        if size_bytes > stream.capacity or len(shared.tail) > SHARED_BYTES:
-            return False
-        stream.outgoing.append(shared.frames_for(batch.ids))
-        stream.outgoing_count = len(watches)
-        stream.capacity -= size_bytes
-        self._addressed.append(stream)
-        for watch in watches:
-            watch.floor = newest
-        return True
-
-    def hand(self, watch: ClientWatch, response: ParsedResponse) -> None:
-        """Queue `response` for one watch, or pause the watch if its client is not reading."""
-        stream = watch.stream
-        if not stream.outgoing or stream.capacity < 0:
-            stream.send_outgoing()  # queued output counts as unsent only once it is written
-            stream.capacity = stream.client.capacity_bytes
-        parts = (*response.fragments, response)
-        if (
-            watch.floor < response.oldest
-            and len(parts[0].shared.tail) > SHARED_BYTES
-            and (stream.capacity >= 0 or response.shared_on is stream)
-        ):
-            stream.send_outgoing()
-            for part in parts:
-                response.shared_on = (
-                    stream if stream.client.send_shared(part.shared, id_field(watch.watch_id)) else None
-                )
-            watch.floor = response.newest
-            return
-        if stream.capacity < 0:
-            watch.floor = max(watch.floor, response.oldest - 1)  # it has missed nothing before this response
-            self._pause(watch)
-            return
-        for message in response.addressed_above(watch.watch_id, watch.floor):
-            if not stream.outgoing:
-                self._addressed.append(stream)
-            stream.outgoing.append(frame(message))
-            stream.outgoing_count += 1
-            stream.capacity -= len(message)
-        watch.floor = max(watch.floor, response.newest)
-
-    def send_all(self) -> None:
-        """Write the queued output of all clients."""
-        if self._addressed:
-            addressed, self._addressed = self._addressed, []
-            for stream in addressed:
-                stream.send_outgoing()
+_floor_of: Final = attrgetter("floor")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -109,7 +39,6 @@ class ResponseDispatcher:
     def __init__(self, subscriptions: Subscriptions, hooks: ResponseHooks) -> None:
         self._subscriptions = subscriptions
         self._hooks = hooks
-        self._delivery = UpstreamDelivery(subscriptions.pause)
         #: The highest revision that any member has reported on this stream.
         self.seen_revision = 0
         #: The highest revision of the upstream calls that carried these clients before. Every position that a watch has
@@ -162,7 +91,6 @@ class ResponseDispatcher:
                 self._subscriptions.upstream.fragmented = upstream
             else:
                 self._on_events(upstream, response)
-        self._delivery.send_all()
 
     def _on_created(self, message: etcdserverpb.WatchResponse, response: ParsedResponse) -> None:
         upstream = self._subscriptions.upstream.take_created(message.watch_id, message.canceled)
@@ -238,7 +166,7 @@ class ResponseDispatcher:
         group.take(watch)
         watch.upstream = group
         for response in group.recent:
-            self._delivery.hand(watch, response)
+            self._hand(watch, response)
             if watch in watch.stream.paused:  # it must resume before this response
                 break
 
@@ -257,12 +185,44 @@ class ResponseDispatcher:
         is_group = self._subscriptions.upstream.groups.get(kind) is upstream
         if is_group and self._subscriptions.upstream.is_awaited(kind):
             self._subscriptions.upstream.keep_recent(upstream, response)
-        for batch in upstream.batches():
-            if not self._delivery.deliver_to_all(batch, response):
-                for watch in batch.watches:
-                    self._delivery.hand(watch, response)
+        self._deliver(upstream.batches(), response)
         upstream.position = response.newest
         self._subscriptions.upstream.meet(upstream)
+
+    def _deliver(self, batches: list[WatchBatch], response: ParsedResponse) -> None:
+        """Send `response` to each batch, in one write unless any of its watches needs individual handling."""
+        shared, oldest = response.shared, response.oldest
+        is_small = not response.fragments and not response.is_large
+        size_bytes = len(shared.head) + _ID_FIELD_BYTES + len(shared.tail)
+        for batch in batches:
+            client, watches = batch.stream.client, batch.watches
+            if (
+                is_small
+                and max(map(_floor_of, watches)) < oldest
+                and size_bytes * len(watches) <= client.capacity_bytes
+            ):
+                for watch in watches:
+                    watch.floor = response.newest
+                client.send_frames(shared.frames_for(batch.ids), len(watches))
+            else:
+                for watch in watches:
+                    self._hand(watch, response)
+
+    def _hand(self, watch: ClientWatch, response: ParsedResponse) -> None:
+        """Send `response` to one watch, or pause the watch if its client is not reading."""
+        client, floor = watch.stream.client, watch.floor
+        is_reading = client.capacity_bytes >= 0
+        if response.is_large and floor < response.oldest and (is_reading or response.shared_on is client):
+            watch.floor = response.newest
+            for part in (*response.fragments, response):
+                response.shared_on = client if client.send_shared(part.shared, id_field(watch.watch_id)) else None
+        elif is_reading:
+            watch.floor = max(floor, response.newest)
+            for message in response.addressed_above(watch.watch_id, floor):
+                client.send_now(message)
+        else:
+            watch.floor = max(floor, response.oldest - 1)  # it has missed nothing before this response
+            self._subscriptions.pause(watch)
 
     def on_canceled(self, upstream: UpstreamWatch, response: ParsedResponse) -> None:
         """End the subscribers of a cancelled watch, and recreate those that a compaction has taken nothing from."""

@@ -10,6 +10,7 @@ from typing import Final
 
 from dualmode.api import etcdserverpb
 from dualmode.rpc.grpc.framing import SharedMessage
+from dualmode.runtime.memory_budget import SHARED_BYTES
 from dualmode.runtime.varints import varint
 
 #: The tags of a WatchResponse.
@@ -26,7 +27,7 @@ NO_WATCH: Final = -1
 class ParsedResponse:
     """A parsed WatchResponse. `oldest` and `newest` are the revisions of its events, or 0 if it has none."""
 
-    __slots__ = ("_head", "compacted", "fragments", "newest", "oldest", "revision", "shared", "shared_on")
+    __slots__ = ("_head", "compacted", "fragments", "is_large", "newest", "oldest", "revision", "shared", "shared_on")
 
     def __init__(self, message: etcdserverpb.WatchResponse) -> None:
         """Take over `message`, which loses its header."""
@@ -45,6 +46,8 @@ class ParsedResponse:
         #: The serialized response, split around the position of `watch_id`.
         self.shared = SharedMessage(self._head, message.SerializeToString())
         message.watch_id = watch_id
+        #: Whether clients queue it by reference. The first fragment decides for a whole response.
+        self.is_large = len(self.shared.tail) > SHARED_BYTES
         #: The last client stream that can queue the response again without a copy.
         self.shared_on: object = None
         #: The earlier fragments of the response, if this is its last one.
@@ -53,7 +56,7 @@ class ParsedResponse:
     def complete(self, fragments: Sequence[ParsedResponse]) -> None:
         """Make this last fragment stand for the whole response, which began with `fragments`."""
         self.fragments = fragments
-        self.oldest = fragments[0].oldest
+        self.oldest, self.is_large = fragments[0].oldest, fragments[0].is_large
 
     def addressed(self, watch_id: int) -> bytes:
         """Return the serialized response with the given `watch_id`."""

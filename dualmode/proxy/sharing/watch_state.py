@@ -81,14 +81,11 @@ class DownstreamWatches:
     """One client's stream and its watches."""
 
     __slots__ = (
-        "capacity",
         "client",
         "ends_with_member",
         "is_gone",
         "is_progress_deferred",
         "next_id",
-        "outgoing",
-        "outgoing_count",
         "paused",
         "progress_requests",
         "watches",
@@ -99,10 +96,6 @@ class DownstreamWatches:
         #: Whether the stream ends when the member is lost, because its client must know about any delay of events.
         self.ends_with_member = False
         self.is_gone = False
-        #: The framed messages queued for one write, their number, and how many more bytes may be queued.
-        self.outgoing: list[bytes] = []
-        self.outgoing_count = 0
-        self.capacity = 0
         self.watches: dict[int, ClientWatch] = {}
         self.paused: dict[ClientWatch, None] = {}
         self.next_id = 0
@@ -114,13 +107,6 @@ class DownstreamWatches:
     def awaits_watches(self) -> bool:
         """Whether the member has yet to confirm any of its watches."""
         return any(watch.upstream is not None and not watch.upstream.is_created for watch in self.watches.values())
-
-    def send_outgoing(self) -> None:
-        """Write the queued messages."""
-        if self.outgoing:
-            outgoing, self.outgoing = self.outgoing, []
-            count, self.outgoing_count = self.outgoing_count, 0
-            self.client.send_frames(outgoing[0] if len(outgoing) == 1 else b"".join(outgoing), count)
 
     def free_id(self) -> int:
         """Allocate the next unused watch ID."""
