@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Awaitable, Callable
 from functools import cached_property, partial
-from typing import Final, NamedTuple
+from typing import Final, TypeAlias
 
 import trio
 
@@ -22,9 +22,9 @@ from dualmode.errors import Code, RpcError
 from dualmode.proxy.observability.containment import contained
 from dualmode.proxy.sharing.spooled_response import STEP_BYTES, Position, SpooledResponse
 from dualmode.rpc.calls import ServerStream
-from dualmode.rpc.grpc.framing import SharedMessage
+from dualmode.rpc.grpc.framing import SharedMessage, frame
 from dualmode.rpc.large_response import READER_TIMEOUT_SECONDS
-from dualmode.runtime.memory_budget import Account, MemoryBudget, Share
+from dualmode.runtime.memory_budget import Account, MemoryBudget
 from dualmode.runtime.waking import Signal
 
 #: A part takes this fraction of the pool's free memory, within these bounds.
@@ -34,17 +34,13 @@ _MOST_PART_BYTES: Final = 256 * 1024
 #: A client with this many spooled responses to read counts as not reading, so it keeps no more of them on disk.
 _QUEUED_RESPONSES: Final = 16
 #: The memory that a `_Held` takes, even if other clients hold the same bytes.
-_ENTRY_BYTES: Final = 352
+_ENTRY_BYTES: Final = 176
 #: How often to check whether a client has read some of a part. Its connection reports only the end of the part.
 _READ_CHECK_SECONDS: Final = 1.0
 
-
-class _Held(NamedTuple):
-    """Output in a backlog, the share that pays for it, and the function that sends it."""
-
-    data: bytes
-    share: Share
-    send: Callable[[], object]
+#: Output in a backlog: shared bytes, the head that precedes them or else their number of frames, and whether they are
+#: in spare memory. The garbage collector ignores a plain tuple of such values, so long backlogs do not slow it.
+_Held: TypeAlias = tuple[bytes, bytes | int, bool]
 
 
 class ClientOutput:
@@ -91,22 +87,18 @@ class ClientOutput:
         return bool(self._backlog) or self._stream.unsent_bytes > limits.WATCH_STREAM_UNSENT_BYTES
 
     def send_now(self, message: bytes) -> None:
-        if self._must_hold():
-            self._hold(message, partial(self._stream.send_now, message))
-        else:
-            self._stream.send_now(message)
+        self.send_frames(frame(message), 1)
 
     def send_frames(self, data: bytes, count: int) -> None:
         if self._must_hold():
-            self._hold(data, partial(self._stream.send_frames, data, count))
+            self._hold(data, count)
         else:
             self._stream.send_frames(data, count)
 
     def send_shared(self, message: SharedMessage, middle: bytes) -> bool:
         if not self._must_hold():
             return self._stream.send_shared(message, middle)
-        # The original would keep the JSON forms of other clients, which nothing pays for.
-        self._hold(message.tail, partial(self._stream.send_shared, SharedMessage(message.head, message.tail), middle))
+        self._hold(message.tail, message.head + middle)  # `message` would keep JSON forms that nothing pays for.
         return True
 
     def send_spooled(self, response: SpooledResponse, floors: dict[int, int]) -> None:
@@ -124,12 +116,13 @@ class ClientOutput:
         while self._backlog:
             self._pop()
 
-    def _hold(self, data: bytes, send: Callable[[], object]) -> None:
-        share = self._account.standing if len(data) <= self._budget.spare_bytes else self._account.responses
+    def _hold(self, data: bytes, framing: bytes | int) -> None:
+        is_spare = len(data) <= self._budget.spare_bytes
+        share = self._account.standing if is_spare else self._account.responses
         self._held_bytes += len(data) + _ENTRY_BYTES
         share.pin(data)
         share.change(_ENTRY_BYTES)
-        self._push(_Held(data, share, send))
+        self._push((data, framing, is_spare))
 
     def _push(self, entry: _Held | list[Position]) -> None:
         self._backlog.append(entry)
@@ -141,10 +134,12 @@ class ClientOutput:
 
     def _pop(self) -> None:
         entry = self._backlog.popleft()
-        if isinstance(entry, _Held):
-            self._held_bytes -= len(entry.data) + _ENTRY_BYTES
-            entry.share.unpin(entry.data)
-            entry.share.change(-_ENTRY_BYTES)
+        if isinstance(entry, tuple):
+            data, _, is_spare = entry
+            share = self._account.standing if is_spare else self._account.responses
+            self._held_bytes -= len(data) + _ENTRY_BYTES
+            share.unpin(data)
+            share.change(-_ENTRY_BYTES)
         else:
             self._spooled_responses -= 1
             for position in entry:
@@ -176,17 +171,24 @@ class ClientOutput:
             await trio.lowlevel.checkpoint_if_cancelled()
             room_bytes = self._part_bytes()
             for _ in range(len(self._backlog)):  # Paused watches resume after these, even if others keep adding more.
-                if not isinstance(entry := self._backlog[0], _Held):
+                if isinstance(entry := self._backlog[0], list):
                     await self._send_positions(entry)
-                elif (room_bytes := room_bytes - len(entry.data) - _ENTRY_BYTES) > 0:
-                    entry.send()
+                elif (room_bytes := room_bytes - len(entry[0]) - _ENTRY_BYTES) > 0:
+                    self._send_held(entry)
                 else:
-                    await self._write(len(entry.data), entry.send)
+                    await self._write(len(entry[0]), partial(self._send_held, entry))
                     room_bytes = self._part_bytes()
                 await trio.lowlevel.checkpoint_if_cancelled()  # `close` may have run since the task was woken.
                 self._pop()
             self._on_drained()
         self._scope = None
+
+    def _send_held(self, entry: _Held) -> None:
+        data, framing, _ = entry
+        if isinstance(framing, int):
+            self._stream.send_frames(data, framing)
+        else:
+            self._stream.send_shared(SharedMessage(framing, data), b"")
 
     async def _send_positions(self, positions: list[Position]) -> None:
         for position in positions:

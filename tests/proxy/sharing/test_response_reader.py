@@ -289,7 +289,7 @@ async def test_a_client_with_too_many_unread_responses_is_paused_and_resumes_aft
         assert (await confirm(proxy.member, revision=50)).start_revision == 21
 
 
-@pytest.mark.parametrize(("count", "value_bytes"), [(500, 0), (24, 10_000)])
+@pytest.mark.parametrize(("count", "value_bytes"), [(1000, 0), (24, 10_000)])
 @without_spare_memory
 async def test_slow_clients_are_paused_when_the_output_behind_a_large_response_fills_the_memory(count, value_bytes):
     """Small events take far more memory than their bytes. Neither case reaches the limit for one stream."""
@@ -300,7 +300,7 @@ async def test_slow_clients_are_paused_when_the_output_behind_a_large_response_f
         await feed(proxy.member, framed(response(events([6] * 30)), *later))
         assert held_bytes(proxy) < proxy.budget.responses.reserve_bytes
         await read_again(proxy, sink)
-        resumed_after = (await confirm(proxy.member, revision=1000)).start_revision
+        resumed_after = (await confirm(proxy.member, revision=2000)).start_revision
         assert 6 < resumed_after < 6 + count
         assert [one.events[0].kv.mod_revision for one in received(output)] == list(range(6, resumed_after + 1))
 
