@@ -10,12 +10,12 @@ from typing import NamedTuple
 import pytest
 
 from dualmode.errors import CorruptionError, StorageError
-from dualmode.runtime.platform import open_descriptor_count
 from dualmode.storage.wal import LogEntry, WriteAheadLog, read_snapshots
 from dualmode.storage.wal.replay import Replay
 from dualmode.storage.wal.scan import Damage
 from dualmode.storage.wal.sync_mark import SYNC_MARK_NAME
 from dualmode.storage.wal.torn_writes import is_torn
+from tests.storage.open_files import open_file_count
 
 SEGMENT_BYTES = 4096
 METADATA = b"\x08\xf1\x9b\xa0\x9c\xa5\xe4\xbb\xdb\x77\x10\x02"
@@ -298,8 +298,7 @@ def test_a_damaged_sync_mark_is_ignored(tmp_path: Path) -> None:
 def test_released_segments_that_are_kept_hold_no_descriptor(tmp_path: Path) -> None:
     """`release` marks the WAL files up to entry 30 as unneeded, and returns those that it deletes."""
     write_synced(tmp_path / "wal", 30, 512)
-    before = open_descriptor_count()
     log, _ = WriteAheadLog.open(tmp_path / "wal", segment_bytes=512)
     assert log.release(30, keep=1000) == []
-    assert open_descriptor_count() - before <= 3
+    assert 0 < open_file_count(tmp_path) <= 3
     log.close()

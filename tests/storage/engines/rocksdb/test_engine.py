@@ -17,9 +17,9 @@ pytest.importorskip("rocksdict")
 
 from dualmode.errors import CorruptionError, StorageError
 from dualmode.limits import MIN_STORE_OPEN_FILES
-from dualmode.runtime.platform import open_descriptor_count
 from dualmode.storage.backend import Backend
 from tests.storage.engines.writing import put_rows
+from tests.storage.open_files import open_file_count
 
 # --- Corruption ---
 
@@ -147,14 +147,13 @@ def test_the_files_that_stay_open_depend_on_the_descriptor_limit(
 ) -> None:
     """RocksDB keeps about `open_files` of its more than 200 files open, given RLIMIT_NOFILE of `descriptor_limit`."""
     monkeypatch.setattr(resource, "getrlimit", lambda _: (descriptor_limit, descriptor_limit))
-    before = open_descriptor_count()
     backend = Backend.open(tmp_path / "store")
     for number in range(100):
         put_rows(backend, {b"R%03d" % number: bytes(20_000)})
         backend.flush()
     assert len(backend.rows(b"R", b"S")) == 100
     assert len(os.listdir(backend.directory)) > 200
-    assert open_files - 15 <= open_descriptor_count() - before <= open_files + 10
+    assert open_files - 15 <= open_file_count(tmp_path) <= open_files + 10
     backend.close()
 
 
