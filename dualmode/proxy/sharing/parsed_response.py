@@ -27,7 +27,7 @@ NO_WATCH: Final = -1
 class ParsedResponse:
     """A parsed WatchResponse. `oldest` and `newest` are the revisions of its events, or 0 if it has none."""
 
-    __slots__ = ("_head", "compacted", "fragments", "is_large", "newest", "oldest", "revision", "shared", "shared_on")
+    __slots__ = ("compacted", "fragments", "head", "is_large", "newest", "oldest", "revision", "shared", "shared_on")
 
     def __init__(self, message: etcdserverpb.WatchResponse) -> None:
         """Take over `message`, which loses its header."""
@@ -38,15 +38,16 @@ class ParsedResponse:
         self.oldest = min(revisions, default=0)
         self.newest = max(revisions, default=0)
         header = message.header.SerializeToString()
-        self._head: bytes = _HEADER + varint(len(header)) + header
+        #: The serialized header field.
+        self.head: bytes = _HEADER + varint(len(header)) + header
         # The parsed message is not kept, because it takes several times the memory that is charged for it.
         watch_id = message.watch_id
         message.ClearField("header")
         message.ClearField("watch_id")
         #: The serialized response, split around the position of `watch_id`.
-        self.shared = SharedMessage(self._head, message.SerializeToString())
+        self.shared = SharedMessage(self.head, message.SerializeToString())
         message.watch_id = watch_id
-        #: Whether clients queue it by reference. The first fragment decides for a whole response.
+        #: Whether clients queue it by reference. One large fragment decides for a whole response.
         self.is_large = len(self.shared.tail) > SHARED_BYTES
         #: The last client stream that can queue the response again without a copy.
         self.shared_on: object = None
@@ -56,11 +57,11 @@ class ParsedResponse:
     def complete(self, fragments: Sequence[ParsedResponse]) -> None:
         """Make this last fragment stand for the whole response, which began with `fragments`."""
         self.fragments = fragments
-        self.oldest, self.is_large = fragments[0].oldest, fragments[0].is_large
+        self.oldest, self.is_large = fragments[0].oldest, any(part.is_large for part in (*fragments, self))
 
     def addressed(self, watch_id: int) -> bytes:
         """Return the serialized response with the given `watch_id`."""
-        return self._head + id_field(watch_id) + self.shared.tail
+        return self.head + id_field(watch_id) + self.shared.tail
 
     def addressed_above(self, watch_id: int, floor: int) -> list[bytes]:
         """Return the response's messages, one per fragment, with only the events above `floor`."""
@@ -72,11 +73,6 @@ class ParsedResponse:
         kept = etcdserverpb.WatchResponse.FromString(self.addressed(watch_id))
         del kept.events[: sum(event.kv.mod_revision <= floor for event in kept.events)]
         return bytes(kept.SerializeToString())
-
-    @property
-    def head(self) -> bytes:
-        """The serialized header field."""
-        return self._head
 
 
 def id_field(watch_id: int) -> bytes:

@@ -2,6 +2,7 @@
 
 A response is *gathered* in memory, with its earlier fragments, if the budget has room for it now. Otherwise it is
 *spooled* a few events at a time (`spool.py`). Either way the member sends it once, however many clients receive it.
+A response is also spooled if many watches need only its later events, because a spool needs no copy for each of them.
 
 A member produces a large response as its own memory allows, and the streams that wait here may hold all of that. So
 spooling must always be able to continue. All gathered responses use one share, which leaves the pool's reserve free.
@@ -91,6 +92,7 @@ class ResponseReader(MeteredInput):
         if await self._may_gather(size_bytes):
             await self.fill(size_bytes)
             return self.take(size_bytes)
+        self.release()
         with self.withholding():
             start = await self._read_head(size_bytes)
             head, left_bytes = etcdserverpb.WatchResponse.FromString(start), size_bytes - len(start)
@@ -121,7 +123,16 @@ class ResponseReader(MeteredInput):
         if total_bytes > self._part_of_limit(GATHERED_DIVISOR) or not share.has_room(size_bytes):
             return False
         await self.claim(share, size_bytes)
-        return True
+        await self.fill(size_bytes)
+        return (self._responses.copies_of(self._peek(size_bytes)) - 1) * total_bytes <= share.pool.limit_bytes // 2
+
+    def _peek(self, size_bytes: int) -> etcdserverpb.WatchResponse:
+        """Return the buffered message up to the end of its first event."""
+        start, tag, end = bytes(self.buffer[: min(size_bytes, READ_AHEAD_BYTES)]), 0, 0
+        while tag != _EVENT_TAG and end < len(start):
+            tag, end = start[end], _end_of_field(start, end)
+        with memoryview(self.buffer) as view:
+            return etcdserverpb.WatchResponse.FromString(bytes(view[: min(end, size_bytes)]))
 
     def _part_of_limit(self, divisor: int) -> int:
         return self._gathered.budget.limit_bytes // divisor or UNLIMITED

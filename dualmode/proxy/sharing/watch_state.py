@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Protocol
 
 from dualmode.api import etcdserverpb
@@ -35,46 +36,29 @@ class WatchClient(Protocol):
         """How much may be sent before asking again. It is negative if the client's watches must be paused."""
 
 
+@dataclass(slots=True, eq=False)
 class ClientWatch:
-    """One watch of one client."""
+    """One watch of one client, which created it with `request`."""
 
-    __slots__ = (
-        "floor",
-        "is_cancel_requested",
-        "is_confirmed",
-        "is_ended",
-        "is_silent",
-        "kind",
-        "reported",
-        "request",
-        "resumable_after",
-        "stream",
-        "upstream",
-        "watch_id",
-    )
-
-    def __init__(
-        self, stream: DownstreamWatches, watch_id: int, kind: Kind, request: etcdserverpb.WatchCreateRequest
-    ) -> None:
-        self.stream = stream
-        self.watch_id = watch_id
-        self.kind = kind
-        #: The client's WatchCreateRequest.
-        self.request = request
-        #: Only events above this revision are delivered.
-        self.floor = 0
-        #: The newest revision of a progress response that the client has received. It does not raise the floor, because
-        #: etcd before 3.5.8 may send events after a progress response that covers them.
-        self.reported = 0
-        #: The revision after which the client would itself have resumed, when the watch was last recreated.
-        self.resumable_after = 0
-        self.upstream: UpstreamWatch | None = None
-        #: Whether the client has received the confirmation, and whether the member has cancelled the watch.
-        self.is_confirmed = self.is_ended = False
-        #: Whether the client cancelled the watch before the member confirmed it.
-        self.is_cancel_requested = False
-        #: Whether the watch is being recreated, in which case its client must not get a second confirmation.
-        self.is_silent = False
+    stream: DownstreamWatches
+    watch_id: int
+    kind: Kind
+    request: etcdserverpb.WatchCreateRequest
+    #: Only events above this revision are delivered.
+    floor: int = 0
+    #: The newest revision of a progress response that the client has received. It does not raise the floor, because
+    #: etcd before 3.5.8 may send events after a progress response that covers them.
+    reported: int = 0
+    #: The revision after which the client would itself have resumed, when the watch was last recreated.
+    resumable_after: int = 0
+    upstream: UpstreamWatch | None = None
+    #: Whether the client has received the confirmation, and whether the member has cancelled the watch.
+    is_confirmed: bool = False
+    is_ended: bool = False
+    #: Whether the client cancelled the watch before the member confirmed it.
+    is_cancel_requested: bool = False
+    #: Whether the watch is being recreated, in which case its client must not get a second confirmation.
+    is_silent: bool = False
 
 
 class DownstreamWatches:

@@ -12,6 +12,7 @@ from trio.testing import wait_all_tasks_blocked
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import Code
+from dualmode.limits import WATCH_STREAM_UNSENT_BYTES
 from dualmode.proxy.limits import SHARED_REQUEST_BYTES
 from dualmode.proxy.namespace.key_space import KeySpace
 from dualmode.proxy.namespace.service import NamespacedWatches
@@ -195,6 +196,27 @@ async def test_a_large_response_is_read_once_and_each_client_gets_the_events_aft
             parts = [one for one in revisions if one > floor], [9]
             assert received(output) == [response(events(part), watch_id=0) for part in parts if part]
         assert [call.body for call in proxy.upstreams.received] == [requests]
+
+
+@with_any_file
+@pytest.mark.parametrize("_spare_factor", [pytest.param(8, marks=pytest.mark.plain)], indirect=True)
+@pytest.mark.parametrize("floors", [[5] * 12, [6] * 12, [6, 7, 8] * 4], ids=["all", "one part", "different parts"])
+@pytest.mark.parametrize("first_count", [11, 5, 1], ids=["whole", "fragments", "small first fragment"])
+async def test_a_response_that_fits_into_memory_is_not_copied_for_each_client(first_count, floors, file_bytes):
+    """Clients that resume together each need the events above their own revision."""
+    parts = [part for part in (range(6, 6 + first_count), range(6 + first_count, 17)) if part]
+    async with limited_proxy(file_bytes=file_bytes) as proxy:
+        clients = [await watch(proxy, revision=floor) for floor in floors]
+        proxy.link.blocked.update(range(1, 2 * len(clients), 2))
+        # Each client gets a backlog, in which the budget shows any copy.
+        proxy.link.unsent = WATCH_STREAM_UNSENT_BYTES + 1
+        await feed(proxy.member, framed(*(response(events(part), fragment=part is not parts[-1]) for part in parts)))
+        assert held_bytes(proxy) < 2 * 55_000
+        proxy.link.unsent = 0
+        for floor, (sink, output) in zip(floors, clients, strict=True):
+            await read_again(proxy, sink)
+            revisions = [event.kv.mod_revision for message in received(output) for event in message.events]
+            assert revisions == list(range(floor + 1, 17))
 
 
 async def test_a_slow_client_delays_no_other_and_gets_its_responses_in_order():
