@@ -62,12 +62,13 @@ class ResponseDispatcher:
         return fragments
 
     def copies_of(self, start: etcdserverpb.WatchResponse) -> int:
-        """Return how many watches would need a shortened copy of the response whose next message has this start."""
+        """Return how many watches may need their own copy of the response whose next message has this start."""
         upstream = self._subscriptions.upstream.by_id.get(start.watch_id)
         if upstream is None or not start.events:
             return 0
         oldest = upstream.fragments[0].oldest if upstream.fragments else start.events[0].kv.mod_revision
-        return sum(watch.floor >= oldest for watch in upstream.members)
+        # Missed events come in bulk, and a WebSocket copies even a response that it needs as a whole.
+        return sum(oldest <= max(watch.floor, upstream.made_at) for watch in upstream.members)
 
     def parse(self, data: bytes) -> etcdserverpb.WatchResponse:
         """Return a serialized WatchResponse as clients see it. Raises `DecodeError`, and any error of `on_message`."""

@@ -2,7 +2,7 @@
 
 A response is *gathered* in memory, with its earlier fragments, if the budget has room for it now. Otherwise it is
 *spooled* a few events at a time (`spool.py`). Either way the member sends it once, however many clients receive it.
-A response is also spooled if many watches need only its later events, because a spool needs no copy for each of them.
+A response is also spooled if many watches would each need a copy of it, as they do when they resume together.
 
 A member produces a large response as its own memory allows, and the streams that wait here may hold all of that. So
 spooling must always be able to continue. All gathered responses use one share, which leaves the pool's reserve free.

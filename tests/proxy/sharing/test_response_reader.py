@@ -219,6 +219,24 @@ async def test_a_response_that_fits_into_memory_is_not_copied_for_each_client(fi
             assert revisions == list(range(floor + 1, 17))
 
 
+async def test_json_clients_that_resume_together_get_what_they_missed_as_they_read():
+    """A WebSocket, or a JSON stream with its own watch ID, would otherwise queue a copy of the whole response."""
+    async with limited_proxy(file_bytes=AMPLE_BYTES) as proxy:
+        sinks = []
+        for _ in range(4):
+            sinks.append(proxy.open_json(b"/v3/watch", b'{"create_request": {"key": "aw=="}}'))
+            await wait_all_tasks_blocked()
+            await confirm(proxy.member)
+        await proxy.lose_member()
+        await confirm(proxy.member, revision=50)
+        proxy.link.blocked, outputs = {1, 3, 5, 7}, proxy.link.responses.values()
+        await feed(proxy.member, framed(response(events(range(6, 17)))))
+        assert sum(len(output.body) for output in outputs) < 55_000
+        for sink in sinks:
+            await read_again(proxy, sink)
+        assert [len(json.loads(output.body.splitlines()[-1])["result"]["events"]) for output in outputs] == [11] * 4
+
+
 async def test_a_slow_client_delays_no_other_and_gets_its_responses_in_order():
     batches = [events([6] * 30), events([7]), events([8] * 30), events([9] * 5)]
     expected = [response(batch, watch_id=0) for batch in batches]
