@@ -96,7 +96,9 @@ class ClientOutput:
             self._stream.send_frames(data, count)
 
     def send_shared(self, message: SharedMessage, middle: bytes) -> bool:
-        if not self._must_hold():
+        pool = self._budget.responses  # A JSON form may be a copy, which the connection would refuse at the ceiling.
+        is_short = pool.used_bytes > pool.ceiling_bytes * 2 // 3
+        if not self._must_hold() and not (is_short and self._stream.metadata.is_gateway):
             return self._stream.send_shared(message, middle)
         self._hold(message.tail, message.head + middle)  # `message` would keep JSON forms that nothing pays for.
         return True

@@ -57,8 +57,7 @@ class ResponseDispatcher:
 
     def take_fragments(self, upstream: UpstreamWatch) -> list[ParsedResponse]:
         """Remove and return the fragments that are held for a watch."""
-        fragments = upstream.fragments
-        upstream.fragments, upstream.fragment_bytes = [], 0
+        fragments, upstream.fragments, upstream.fragment_bytes = upstream.fragments, [], 0
         return fragments
 
     def copies_of(self, start: etcdserverpb.WatchResponse) -> int:

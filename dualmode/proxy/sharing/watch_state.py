@@ -139,7 +139,7 @@ class UpstreamWatch:
     )
 
     def __init__(self, number: int, kind: Kind, request: etcdserverpb.WatchCreateRequest, start_revision: int) -> None:
-        self.id, self.start_revision = number, start_revision
+        self.id, self.kind, self.start_revision = number, kind, start_revision
         #: A WatchCreateRequest of this kind.
         self.request = request
         #: Whether it replaces a watch at a lost member.
@@ -160,7 +160,6 @@ class UpstreamWatch:
         self.head_for: DownstreamWatches | None = None
         #: The client and watch ID whose cancellation ends this watch. That client receives the member's response.
         self.canceled_for: tuple[DownstreamWatches, int] | None = None
-        self.kind = kind
         self.members: dict[ClientWatch, None] = {}
         self._batches: list[WatchBatch] | None = None
         self.is_created = False

@@ -237,6 +237,32 @@ async def test_json_clients_that_resume_together_get_what_they_missed_as_they_re
         assert [len(json.loads(output.body.splitlines()[-1])["result"]["events"]) for output in outputs] == [11] * 4
 
 
+async def test_the_copies_of_an_event_for_many_websockets_wait_for_memory_instead_of_being_refused():
+    async with limited_proxy() as proxy:
+        sinks, copies, served = {}, {}, []
+        for stream_id in range(1, 41, 2):
+            sinks[stream_id] = proxy.open_json(b"/v3/watch", b'{"create_request": {"key": "aw=="}}')
+            await wait_all_tasks_blocked()
+            await confirm(proxy.member)
+
+        def queue_copy(stream_id, data):
+            copies[stream_id] = Account(proxy.budget, f"client:{stream_id}").responses.take(len(data))
+            proxy.link.blocked.add(stream_id)
+
+        proxy.link.send_data = queue_copy
+        await feed(proxy.member, framed(response(events([6], 40_000))))
+        while copies:
+            assert not proxy.budget.responses.is_overflowing
+            stream_id, copy = copies.popitem()
+            served.append(stream_id)
+            copy.release()
+            proxy.link.blocked.remove(stream_id)
+            sinks[stream_id].on_drained()
+            await wait_all_tasks_blocked()
+        assert sorted(served) == list(sinks)
+        del proxy.link.send_data  # The streams end with an error line.
+
+
 async def test_a_slow_client_delays_no_other_and_gets_its_responses_in_order():
     batches = [events([6] * 30), events([7]), events([8] * 30), events([9] * 5)]
     expected = [response(batch, watch_id=0) for batch in batches]
