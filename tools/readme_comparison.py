@@ -63,12 +63,12 @@ def with_comparison(readme: str, benchmarks: str) -> str:
             ratios = [cells[name][head.index(column)] for head, cells in builds]
             rows.append([label, *(speed_in_words(float(ratio)) for ratio in ratios)])
 
-    if trials := re.search(r"\d+ trials", failover):
-        rows.append([f"**Time until writes resume, median of {trials[0]}**", "", ""])
-        _, cells = _table(failover, "Program")
-        for label, name in _FAILURES.items():
-            etcd, *times = (f"{cells[f'{program}, {name}'][1]} s" for program in (programs[1], "Compiled", "Plain"))
-            rows.append([f"{label} (etcd: {etcd})", *times])
+    [trials] = re.findall(r"\d+ trials", failover)
+    rows.append([f"**Time until writes resume, median of {trials}**", "", ""])
+    _, cells = _table(failover, "Program")
+    for label, name in _FAILURES.items():
+        etcd, *times = (f"{cells[f'{program}, {name}'][1]} s" for program in (programs[1], "Compiled", "Plain"))
+        rows.append([f"{label} (etcd: {etcd})", *times])
 
     rows.append(["**CPU time, with authentication and 2 ms syncs**", "", ""])
     head, cells = _table(reference, "CPU")
