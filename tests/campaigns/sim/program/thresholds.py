@@ -36,7 +36,7 @@ THRESHOLDS: Final[dict[str, dict[str, tuple[int, ...]]]] = {
     "proxy.sharing.keep_alive_service": {"QUEUED_REQUESTS": _REQUESTS},
     "proxy.sharing.resumable_call": {"QUEUED_REQUESTS": _REQUESTS, "UNSENT_BYTES": _BYTES},
     "proxy.sharing.upstream_stream": {"QUEUED_REQUESTS": _REQUESTS},
-    "proxy.sharing.dispatcher": {"SHARED_BYTES": _BYTES},
+    "proxy.sharing.parsed_response": {"SHARED_BYTES": _BYTES},
     "proxy.sharing.watch_service": {"PROXY_SHARED_WATCHES": (6, 12, 24), "PROXY_PROGRESS_SECONDS": (1, 2)},
     "rpc.gateway.unary": {"LARGE_MESSAGE_BYTES": _BYTES},
     "rpc.grpc.unary": {"LARGE_MESSAGE_BYTES": _BYTES},
