@@ -97,7 +97,7 @@ def try_out(package: Path, python: str, directory: Path) -> None:
         return
     build_kind = "compiled" if "manylinux" in package.name else "plain"
     run("sh", "-c", '"$0" --version | grep "$1"', str(Path(empty).with_name("dualmode")), build_kind)
-    run(empty, "-c", RUNNER, str(directory), *map(str, programs))
+    run(empty, "-c", RUNNER, str(directory), *map(str, programs), directory=directory)
     run(*pip, "pytest")
     run(empty, "-m", "pytest", "-q", "-p", "no:cacheprovider", *map(str, tests))
 
