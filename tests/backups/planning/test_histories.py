@@ -113,14 +113,30 @@ def test_a_restored_cluster_continues_the_backups_without_the_alarms(tmp_path):
     assert run_backup("check", tmp_path) == 0
 
 
-@pytest.mark.full
-@pytest.mark.skipif(not shutil.which("timeout"), reason="needs timeout")
-@pytest.mark.parametrize("has_authentication", [False, True])
-def test_the_manuals_drill_serves_the_newest_backup_and_changes_no_file(has_authentication, tmp_path):
+def run_drill(directory):
+    """Run the manual's restore drill in a shell that, like an operator's, continues after an error."""
+    if not shutil.which("timeout"):
+        pytest.skip("needs timeout")
     section = (
         (ROOT / "docs" / "backup.md").read_text(encoding="utf-8").partition("## A restore drill")[2].split("\n## ")[0]
     )
     commands = moved("\n".join(re.findall(r"^    (.*)", section, re.MULTILINE)), own_address())
+    environment = operators_environment(directory) | {"TMPDIR": str(directory), "no_proxy": "*"}
+    command = ["timeout", "120", "bash", "-c", commands]
+    return subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True)
+
+
+@pytest.mark.full
+def test_the_manuals_drill_fails_without_a_backup(tmp_path):
+    (tmp_path / "backups").mkdir()
+    result = run_drill(tmp_path)
+    assert result.returncode == 1, result.stderr
+    assert not list(tmp_path.glob("tmp.*"))
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("has_authentication", [False, True])
+def test_the_manuals_drill_serves_the_newest_backup_and_changes_no_file(has_authentication, tmp_path):
     with dualmode.Member() as member, member.client() as etcd:
         etcd.put("a", "1")
         if has_authentication:
@@ -130,11 +146,10 @@ def test_the_manuals_drill_serves_the_newest_backup_and_changes_no_file(has_auth
             etcd.users.enable()
         assert take(member, tmp_path / "backups", *(["--user", "root:secret"] if has_authentication else [])) == 0
     before = {path: path.read_bytes() for path in (tmp_path / "backups").iterdir()}
-    environment = operators_environment(tmp_path) | {"TMPDIR": str(tmp_path), "no_proxy": "*"}
-    command = ["timeout", "120", "bash", "-e", "-c", f"trap 'kill $! 2>/dev/null || true' EXIT\n{commands}"]
-    result = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True)
+    result = run_drill(tmp_path)
     assert result.returncode == 0, result.stderr
     assert "a" in result.stdout.splitlines()
+    assert not list(tmp_path.glob("tmp.*"))
     assert {path: path.read_bytes() for path in (tmp_path / "backups").iterdir()} == before
 
 
