@@ -188,11 +188,11 @@ async def test_a_new_snapshot_deletes_an_outdated_one_that_was_received_but_neve
     async with running_member(tmp_path) as member:
         monkeypatch.setattr(member.replica.peer_messages, "receive", lambda message: None)  # keep it from Raft
         message = await make_snapshot(member, tmp_path / "db")
-        index = member.store.applied_index + 1
+        index = member.store.applied_index + 10  # beyond the entries that a starting member proposes by itself
         await member.snapshot_receiver.receive(with_index(message, index), tmp_path / "db")
         assert extra_files(tmp_path / "member") == {store_directories.incoming(tmp_path, index).name}
-        for number in range(3):
-            await submit(member, pb.PutRequest(key=b"k%d" % number))
+        while member.store.applied_index <= index:
+            await submit(member, pb.PutRequest(key=b"k"))
         message = await make_snapshot(member, tmp_path / "db")
         await member.snapshot_receiver.receive(with_index(message, 1000), tmp_path / "db")
         assert extra_files(tmp_path / "member") == {store_directories.incoming(tmp_path, 1000).name}
