@@ -120,7 +120,7 @@ def run_drill(directory):
     section = (
         (ROOT / "docs" / "backup.md").read_text(encoding="utf-8").partition("## A restore drill")[2].split("\n## ")[0]
     )
-    commands = moved("\n".join(re.findall(r"^    (.*)", section, re.MULTILINE)), own_address())
+    commands = moved("\n".join(re.findall(r"^    .*", section, re.MULTILINE)), own_address())
     environment = operators_environment(directory) | {"TMPDIR": str(directory), "no_proxy": "*"}
     command = ["timeout", "120", "bash", "-c", commands]
     return subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True)
