@@ -58,4 +58,4 @@ nav:
       - Interfaces: [configuration.md, ctl.md, api.md, json.md, python-api.md, status-page.md, metrics.md]
       - Behaviour: [security.md, limits.md, failover.md, self-repair.md, storage.md, backup-format.md, benchmarks.md]
       - Versions: [migrating.md, differences.md, upgrading.md, older-upgrades.md, repository/CHANGELOG.md]
-      - Development: [architecture.md, safety.md, testing.md, repository/CONTRIBUTING.md]
+      - Development: [internals/architecture.md, internals/safety.md, internals/testing.md, repository/CONTRIBUTING.md]

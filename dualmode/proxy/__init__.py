@@ -1,5 +1,5 @@
 """The proxy: endpoint selection, health checks and request forwarding.
 
 `start.py` builds the proxy, and `pipeline.py` lists the stages that a request passes. `forwarding/` or `sharing/` then
-sends it over a connection from `endpoints/`. docs/architecture.md follows a call.
+sends it over a connection from `endpoints/`. docs/internals/architecture.md follows a call.
 """

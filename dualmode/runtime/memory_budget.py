@@ -12,7 +12,7 @@ call belongs to the call's stream (`Account.hold`), so that it is refunded howev
 
 A pool admits everything until it reaches its limit. From then on it admits only what `size_classes.py` lists, and the
 other claims wait round-robin by host and connection. Memory that cannot wait is charged regardless, and its owner
-refuses work at the pool's ceiling. docs/safety.md explains why this cannot deadlock.
+refuses work at the pool's ceiling. docs/internals/safety.md explains why this cannot deadlock.
 
 Output that has been granted a claim is never refused. These are the pools' sizes in MiB:
 

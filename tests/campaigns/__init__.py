@@ -1,1 +1,4 @@
-"""Long, seeded runs of whole clusters. Each is a command, and its tests run a short sample (see docs/testing.md)."""
+"""Long, seeded runs of whole clusters.
+
+Each is a command, and its tests run a short sample (see docs/internals/testing.md).
+"""

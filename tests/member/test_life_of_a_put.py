@@ -1,4 +1,4 @@
-"""Every function that the tour in docs/architecture.md names exists, as do the notes to which it leads."""
+"""Every function that the tour in docs/internals/architecture.md names exists, as do the notes to which it leads."""
 
 import ast
 import re
@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-PAGE = (ROOT / "docs" / "architecture.md").read_text()
+PAGE = (ROOT / "docs" / "internals" / "architecture.md").read_text()
 STEP = re.compile(r"^\d+\. `([\w/]+\.py)`\s+`([\w.]+)`", re.MULTILINE)
 
 

@@ -7,5 +7,5 @@ and the export of `member/offline`, and `exchange.py` then replaces the old ones
     to_etcd.py     what `dualmode back-to-etcd` does; `peers.py` then asks the other members to accept etcd
     records.py     what each direction leaves for later starts and commands
 
-Read `exchange.py` first. docs/safety.md has the argument for both directions.
+Read `exchange.py` first. docs/internals/safety.md has the argument for both directions.
 """

@@ -221,7 +221,7 @@ class LeaseHolder:
         elected_at = max(self._world.ledger.led_since.values(), default=-math.inf)
         follows_election = sent_at < elected_at + 2 * self._world.plan.election_seconds
         if lease.shares_id and (lease.is_revoked or follows_election):
-            return  # A replaced leader may have renewed the other lease with this ID (docs/safety.md).
+            return  # A replaced leader may have renewed the other lease with this ID (docs/internals/safety.md).
         self._note_promise(lease, sent_at, ttl_seconds)
         leader = self._newest_leader()
         if leader is None or not leader.member.lessor.is_primary:
