@@ -63,7 +63,7 @@ class CompiledHotPath(BuildHookInterface):
         """Add the manual and any compiled modules to the wheel. An editable one uses the checkout's files."""
         if version == "editable":
             return
-        manual = runpy.run_path(f"{self.root}/dualmode/manual_files.py")
+        manual = runpy.run_path(f"{self.root}/dualmode/commands/manual_files.py")
         for name in manual["manual_files"](Path(self.root)):
             if not name.startswith("dualmode/"):  # The wheel has those already.
                 build_data["force_include"][f"{self.root}/{name}"] = f"dualmode/{manual['INSTALLED_DIRECTORY']}/{name}"

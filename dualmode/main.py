@@ -85,7 +85,7 @@ def _run_as(program: str, run_mode: Runner | None) -> int:
 
 
 def _complete(program: str, instruction: str) -> int:
-    from dualmode.completion import command_tree
+    from dualmode.commands.completion import command_tree
     from dualmode.ctl.command_line.completion import format_candidates
     from dualmode.ctl.program import commands_of
 
@@ -152,18 +152,18 @@ def _intended_command(word: str) -> str:
 def _help(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
     if arguments and arguments[0] in TOOLS.keys() - {"config", "help", "version"}:
         return TOOLS[arguments[0]]([*arguments[1:], "--help"], environ)
-    from dualmode import manual
+    from dualmode.commands.help import contents_text, page_text, problems_text, show
     from dualmode.config.help import help_text
 
     topic = next(iter(arguments), "")
     if not topic or topic.startswith("-") or topic in (*_MODES, *_ETCD_PROXIES, *TOOLS):
-        manual.show(help_text(topic) + "\n")
+        show(help_text(topic) + "\n")
     elif topic == "problems":
-        manual.show(manual.problems_text() + "\n")
+        show(problems_text() + "\n")
     elif topic == "manual":
-        manual.show(manual.contents_text() + "\n")
-    elif page := manual.page_text(topic):
-        manual.show(page)
+        show(contents_text() + "\n")
+    elif page := page_text(topic):
+        show(page)
     else:
         print("dualmode: no such help topic; see `dualmode help problems` and `dualmode help manual`", file=sys.stderr)
         return EXIT_CONFIGURATION
@@ -197,7 +197,7 @@ def _back_to_etcd(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
     from dualmode.runtime import platform
 
     platform.require_posix("convert a data directory")
-    from dualmode import back_to_etcd
+    from dualmode.commands import back_to_etcd
 
     return back_to_etcd.main(arguments, environ)
 
@@ -209,7 +209,7 @@ def _certs(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
 
 
 def _cluster(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
-    from dualmode import local_cluster
+    from dualmode.commands import local_cluster
 
     return local_cluster.main(arguments, environ)
 
@@ -222,8 +222,8 @@ def _link_etcd(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
 
 
 def _status_page(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
+    from dualmode.commands.status_page import STATUS_PAGE
     from dualmode.ctl.program import main as ctl_main
-    from dualmode.status_page import STATUS_PAGE
 
     return ctl_main(arguments, _load_data_dirs, "dualmode status-page", EXIT_CONFIGURATION, STATUS_PAGE)
 

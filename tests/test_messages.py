@@ -14,7 +14,9 @@ from pathlib import Path
 
 import pytest
 
-from dualmode import local_cluster
+from dualmode.commands import local_cluster
+from dualmode.commands.help import page_text
+from dualmode.commands.status_page import STATUS_PAGE
 from dualmode.config.option import Mode
 from dualmode.config.options import BY_NAME
 from dualmode.ctl.command_line.commands import Command
@@ -23,8 +25,6 @@ from dualmode.ctl.etcdctl import CTL
 from dualmode.ctl.etcdutl import UTL
 from dualmode.ctl.tls.certs import CERTS
 from dualmode.main import TOOLS
-from dualmode.manual import page_text
-from dualmode.status_page import STATUS_PAGE
 
 PACKAGE = Path(__file__).parents[1] / "dualmode"
 
@@ -33,10 +33,12 @@ PACKAGE = Path(__file__).parents[1] / "dualmode"
 #: ctl/commands needs no entry, because it defines its commands.
 READERS = {
     "": ("member", "proxy"),
-    "back_to_etcd": ("member",),
     "backups/": ("backup",),
     "backups/recording/": ("backup take",),
     "client/srv": ("proxy", "ctl version"),
+    "commands/back_to_etcd": ("member",),
+    "commands/local_cluster": ("cluster",),
+    "commands/status_page": ("status-page",),
     "config/": ("config",),
     "container/": ("member",),
     "ctl/": ("ctl version",),  # It has only the global flags.
@@ -50,13 +52,11 @@ READERS = {
     "datadir": ("member",),
     "diagnosis/": ("member",),
     "edge/tls/peer_address": ("member",),
-    "local_cluster": ("cluster",),
     "member/": ("member",),
     "peer/": ("member",),
     "proxy/": ("proxy",),
     "runtime/problems": ("member",),
     "status/catalogue": ("config",),
-    "status_page": ("status-page",),
     "storage/": ("member",),
     "storage/bbolt/": ("snapshot restore",),
 }

@@ -14,6 +14,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from dualmode.commands.status_page import STATUS_PAGE
 from dualmode.container.users import become
 from dualmode.container.volumes import volumes_of
 from dualmode.ctl.command_line.commands import Invocation
@@ -23,7 +24,6 @@ from dualmode.ctl.program import commands_of
 from dualmode.errors import DualmodeError
 from dualmode.runtime.directories import LOST_AND_FOUND
 from dualmode.runtime.ownership import nearest_visible
-from dualmode.status_page import STATUS_PAGE
 
 
 def named_paths(command: str, arguments: Sequence[str], environ: Mapping[str, str]) -> dict[Path, PathRole]:

@@ -51,7 +51,7 @@ def test_the_wheel_has_the_manual(installed: Path, tmp_path: Path) -> None:
 def test_the_wheel_prints_every_file_that_the_manual_links_to(installed: Path, tmp_path: Path) -> None:
     pages = (ROOT / "docs").rglob("*.md")
     links = {link: page.parent / link for page in pages for link in re.findall(r"\]\((\.\./[^)#]+)", page.read_text())}
-    script = "import json, sys, dualmode.manual as m; print(json.dumps([m.page_text(one) for one in sys.argv[1:]]))"
+    script = "import json, sys, dualmode.commands.help as m; print(json.dumps([*map(m.page_text, sys.argv[1:])]))"
     texts = json.loads(_run(["-c", script, *links], installed, tmp_path))
     assert "../conf/alerts.yml" in links
     for file, text in zip(links.values(), texts, strict=True):

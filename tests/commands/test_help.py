@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 import dualmode
+from dualmode.commands.manual_files import manual_files
 from dualmode.main import main
-from dualmode.manual_files import manual_files
 
-DOCS = Path(__file__).parents[1] / "docs"
+DOCS = Path(__file__).parents[2] / "docs"
 PACKAGE = Path(dualmode.__file__).parent
 #: These write pages of the manual, or source files.
 GENERATORS = ("document.py", "arguments.py")

@@ -7,12 +7,13 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from dualmode.manual_files import INSTALLED_DIRECTORY, manual_files
+from dualmode.commands.manual_files import INSTALLED_DIRECTORY, manual_files
 from dualmode.runtime.problems import PROBLEMS
 
+_PACKAGE: Final = Path(__file__).parents[1]
 #: hatch_build.py puts the files into a wheel. A checkout has only the originals.
-_INSTALLED: Final = Path(__file__).with_name(INSTALLED_DIRECTORY)
-_ROOT: Final = _INSTALLED if _INSTALLED.is_dir() else Path(__file__).parents[1]
+_INSTALLED: Final = _PACKAGE / INSTALLED_DIRECTORY
+_ROOT: Final = _INSTALLED if _INSTALLED.is_dir() else _PACKAGE.parent
 
 
 def _pages(pattern: str) -> dict[str, Path]:
@@ -34,7 +35,7 @@ def page_text(topic: str) -> str | None:
 
 def _file_text(path: str) -> str | None:
     """Return a file that the manual refers to, or the list of those in a directory, or else None."""
-    if path.startswith("dualmode/") and (in_package := Path(__file__).parents[1] / path).is_file():
+    if path.startswith("dualmode/") and (in_package := _PACKAGE.parent / path).is_file():
         return in_package.read_text(encoding="utf-8", errors="replace")
     names = manual_files(_ROOT)
     for name in (path, f"conf/{path}"):

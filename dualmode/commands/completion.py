@@ -15,14 +15,14 @@ _TREES: Final = {
     "certs": "dualmode.ctl.tls.certs:CERTS",
     "ctl": "dualmode.ctl.etcdctl:CTL",
     "link-etcd": "dualmode.ctl.etcd_links:LINK_ETCD",
-    "status-page": "dualmode.status_page:STATUS_PAGE",
+    "status-page": "dualmode.commands.status_page:STATUS_PAGE",
 }
 
 
 def command_tree(names: Iterable[str], typed: Sequence[str]) -> Command:
     """Return a tree with the subcommands `names`. Only those among the `typed` words are imported for their details."""
     if "help" in typed[1:2]:
-        from dualmode.manual import topics
+        from dualmode.commands.help import topics
 
         names = (*names, *topics())
     commands = {name: _detailed(name) if name in typed else Command(name, help="") for name in names}
