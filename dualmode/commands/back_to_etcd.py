@@ -11,11 +11,12 @@ from typing import Final
 
 import trio
 
-from dualmode import datadir, start
+from dualmode import datadir
 from dualmode.config.load import Loaded, load
 from dualmode.config.option import DUALMODE, Mode
 from dualmode.config.settings import MemberSettings
 from dualmode.ctl.terminal.progress import ProgressPrinter, print_status
+from dualmode.datadir_choice import apply_packaged_data_dir
 from dualmode.errors import InUseError, StartError, StorageError
 from dualmode.member.conversion.exchange import Exchange
 from dualmode.member.conversion.peers import make_client, notify_peers
@@ -46,7 +47,7 @@ def main(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
     if loaded.has_flag("help") or loaded.has_flag("version"):
         print(_HELP)
         return 0
-    start.apply_packaged_data_dir(loaded)
+    apply_packaged_data_dir(loaded)
     settings = loaded.settings(Mode.MEMBER)
     assert isinstance(settings, MemberSettings)
     if settings.cluster.force_new_cluster:
