@@ -27,7 +27,7 @@ from dualmode.config.option import Mode
 from dualmode.config.resolve import data_dir
 from dualmode.config.settings import LOG_STREAMS, MemberSettings, ProxySettings
 from dualmode.datadir_choice import apply_packaged_data_dir, check_data_dir_is_not_bypassed
-from dualmode.errors import ConfigError, IncompleteDataError, StartError
+from dualmode.errors import IncompleteDataError, StartError
 from dualmode.runtime import platform
 from dualmode.runtime.frozen import frozen
 from dualmode.runtime.garbage_collection import collector_paused, freeze_memory
@@ -65,7 +65,9 @@ def serve(
     try:
         choice = choose(loaded)
     except StartError as error:
-        _report_unusable_data_dir(loaded, error)
+        from dualmode.member.diagnosis.exits import report_unusable_data_dir
+
+        report_unusable_data_dir(loaded, error)
         raise
     with collector_paused():
         import_structlog_alone()
@@ -86,21 +88,6 @@ def serve(
         with log_backlog.for_standard_streams():
             print(f"dualmode: exited with an error; see {', '.join(logging.outputs)}", file=sys.stderr)
     return code
-
-
-def _report_unusable_data_dir(loaded: Loaded, error: StartError) -> None:
-    """Notify the peers of `error`, if the options are valid and those of a member with peers."""
-    values = loaded.values
-    if loaded.command == Mode.PROXY or values["proxy"] != "off":
-        return
-    with suppress(ConfigError, StartError):
-        settings = loaded.settings(Mode.MEMBER)
-        if isinstance(settings, MemberSettings) and (values["initial-cluster"] or values["cluster-hosts"]):
-            import trio
-
-            from dualmode.member.diagnosis.exits import report_error
-
-            trio.run(report_error, settings, error)
 
 
 def choose(loaded: Loaded) -> ChosenMode:

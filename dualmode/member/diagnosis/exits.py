@@ -15,8 +15,10 @@ from typing import Final
 
 import trio
 
+from dualmode.config.load import Loaded
+from dualmode.config.option import Mode
 from dualmode.config.settings import MemberSettings
-from dualmode.errors import DualmodeError, LostDataError, PeerError, reason_of
+from dualmode.errors import ConfigError, DualmodeError, LostDataError, PeerError, StartError, reason_of
 from dualmode.peer.client import PeerClient
 from dualmode.peer.dial import Dialer, local_address, peer_client_tls
 from dualmode.peer.exit_notice import EXIT_PATH, ExitNotice
@@ -56,6 +58,20 @@ async def report_error(settings: MemberSettings, error: Exception) -> None:
     text = reason_of(error) if isinstance(error, DualmodeError | OSError) else f"unexpected {type(error).__name__}"
     kind = FailureKind.LOST_DATA if isinstance(error, LostDataError) else FailureKind.EXITED
     await _notify(settings, Failure(text, kind))
+
+
+def report_unusable_data_dir(loaded: Loaded, error: StartError) -> None:
+    """Notify the peers of `error`, if the options are valid and those of a member with peers.
+
+    This runs an event loop of its own, because the member's has not started.
+    """
+    values = loaded.values
+    if loaded.command == Mode.PROXY or values["proxy"] != "off":
+        return
+    with suppress(ConfigError, StartError):
+        settings = loaded.settings(Mode.MEMBER)
+        if isinstance(settings, MemberSettings) and (values["initial-cluster"] or values["cluster-hosts"]):
+            trio.run(report_error, settings, error)
 
 
 def is_for_this_cluster(notice: ExitNotice, settings: MemberSettings, member_urls: Iterable[str]) -> bool:
