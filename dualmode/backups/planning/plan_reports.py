@@ -1,4 +1,9 @@
-"""Describe a plan, and what a restore of one of its states loses, for an operator. There is no I/O here."""
+"""Describe what can be restored from a backup location, and what a restore loses. There is no I/O here.
+
+The terms are those of the manual's page on the backup format. A *chain* is a backup and the changes that one job
+recorded after it. A *history* is a series of backups that continue each other, until a recovery *supersedes* it. A
+*state* is the cluster's data at one revision, which a restore builds from a backup and, if needed, from changes.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +16,7 @@ from dualmode.backups.planning.routes import PastState
 
 
 def describe_intervals(plan: Plan) -> list[str]:
-    """Return a line for each interval, and for each chain whose revisions are not all in one."""
+    """Return the lines of `backup list` on restorable revisions, damaged chains and unusable files."""
     numbers = {history: number for number, history in enumerate(plan.routes, 1)}
     lines = []
     for history, first, last, since, until in plan.intervals():
@@ -19,14 +24,17 @@ def describe_intervals(plan: Plan) -> list[str]:
         times = f"{format_time(since)} to {format_time(until)}"
         lines.append(f"Restorable: every revision from {first} to {last}, {times}{note}")
     lines += [
-        f"Damaged: the changes after {chain.stem} cannot be restored beyond revision {reach}"
-        for chain, reach in plan.broken_chains().items()
+        f"Damaged: the changes after {chain.stem} cannot be restored beyond revision {last_intact}"
+        for chain, last_intact in plan.broken_chains().items()
     ]
     return lines + [f"Unusable: {problem}" for problem in plan.unusable.values()]
 
 
 def warnings_for(plan: Plan, state: PastState, is_newest: bool) -> list[str]:
-    """Return the ways in which `state` may differ from what its operator expects."""
+    """Return a warning for each way in which a restore of `state` has older users, roles or keys than expected.
+
+    `is_newest` says that the operator chose no point with --to, and so expects everything that was backed up.
+    """
     backup, record = state.entry
     history = plan.histories.by_name.get(record.history)
     if history is None:
@@ -37,33 +45,39 @@ def warnings_for(plan: Plan, state: PastState, is_newest: bool) -> list[str]:
         f"{one}. Other files have the same keys, but users and roles are those of {backup.name}" for one in problems
     ]
     if is_newest:
-        renamed = [one for one in plan.overtaken_renamed(history) if one.taken_at > history.tip.backup.taken_at]
-        latest = renamed[-1] if renamed else history.tip.backup
+        # A later backup that is compressed or still being copied is skipped once a chain has its writes.
+        skipped = [one for one in plan.overtaken_renamed(history) if one.taken_at > history.tip.backup.taken_at]
+        latest = skipped[-1] if skipped else history.tip.backup
         if backup != latest and not problems:
             warnings.append(f"users and roles are those of {backup.name}, not of the later {latest.name}")
-        stranded = stranded_warnings(plan.histories)
-        warnings += [f"if the cluster was wiped or set back, the newest state lacks data. {one}" for one in stranded]
-        warnings += [f"a recovery left behind the changes up to {_end_of(one)}" for one in plan.left_behind(state)]
+        uncontinued = stranded_warnings(plan.histories)
+        warnings += [f"if the cluster was wiped or set back, the newest state lacks data. {one}" for one in uncontinued]
+        warnings += [
+            f"a recovery left behind the changes up to {_describe_end(one)}" for one in plan.left_behind(state)
+        ]
     return warnings
 
 
-def undated_writes(plan: Plan, state: PastState, time: float) -> list[str]:
-    """Return a warning if `state`, the last one recorded by the Unix time `time`, may lack earlier writes."""
+def warnings_for_time(plan: Plan, state: PastState, time: float) -> list[str]:
+    """Return a warning if a restore to the Unix time `time` may lose writes from before that time.
+
+    `state` is the last one known to be no later. Only a chain records when each revision was written.
+    """
     history = plan.histories.by_name[state.entry.record.history]
     if state.time == time or any(chain.since <= time <= chain.until for chain in plan.chains_of(history)):
         return []
     source = shell_word(plan.histories.listing.location)
     search = f"find the last good revision with `dualmode ctl changes --backup {source}`, and give it to --to"
-    later = [record.revision for backup, record in history.usable_entries if backup.taken_at > time]
-    if not later:
+    later_revisions = [record.revision for backup, record in history.usable_entries if backup.taken_at > time]
+    if not later_revisions:
         return [
             f"{format_time(time)} is after the last backup of that cluster, so the writes in between are lost too. If "
             f"the cluster still runs, take a backup now, {search}"
         ]
-    if later[0] > state.revision:
+    if later_revisions[0] > state.revision:
         return [
-            f"the revisions {state.revision + 1} to {later[0]} have no recorded time, so all are lost, even those from "
-            f"before {format_time(time)}. To keep those, {search}"
+            f"the revisions {state.revision + 1} to {later_revisions[0]} have no recorded time, so all are lost, even "
+            f"those from before {format_time(time)}. To keep those, {search}"
         ]
     return []
 
@@ -75,24 +89,25 @@ def describe_loss(plan: Plan, state: PastState) -> list[str]:
         lines.append(f"Warning: {DOUBTS[record.health]}.")
     if state.revision < record.revision:
         lines.append(f"Users and roles are those of the later revision {record.revision}.")
-    own = plan.histories.by_name.get(record.history)
+    history = plan.histories.by_name.get(record.history)
     # Users change without a revision, so the count of lost revisions below does not cover them.
-    reached = [entry for entry in own.usable_entries if entry.record.revision <= state.revision] if own else []
-    if state.entry in reached[:-1]:
-        lines.append(f"Users and roles are those of that backup, not of the later {reached[-1].backup.name}.")
+    backups = history.usable_entries if history else []
+    up_to_state = [one for one in backups if one.record.revision <= state.revision]
+    if state.entry in up_to_state[:-1]:
+        lines.append(f"Users and roles are those of that backup, not of the later {up_to_state[-1].backup.name}.")
     elif state.runs:
         lines.append("Users and roles are those of that backup.")
-    last = plan.last_revision(own) if own else 0
+    last = plan.last_revision(history) if history else 0
     if record.is_prepared:
         lines.append("That backup was prepared earlier, so this repeats that choice. Its date is not that of its keys.")
         lines.append("A restore loses every write after the point that was chosen then, even if it was backed up.")
-        taken = [history for history in plan.routes if not history.tip.record.is_prepared]
-        if latest := max(taken, key=lambda history: history.tip.backup.taken_at, default=None):
-            lines.append(f"The cluster's own backups end at {_end_of(latest)}.")
+        from_cluster = [one for one in plan.routes if not one.tip.record.is_prepared]
+        if latest := max(from_cluster, key=lambda one: one.tip.backup.taken_at, default=None):
+            lines.append(f"The cluster's own backups end at {_describe_end(latest)}.")
     elif last > state.revision:
         lost = "1 revision" if last == state.revision + 1 else f"{last - state.revision:,} revisions"
         lines.append(f"A restore loses the {lost} up to {last}, and every write that was not backed up.")
-    elif own is None or own in plan.histories.current:
+    elif history is None or history in plan.histories.current:
         lines.append("A restore loses every write that was not backed up.")
     else:
         lines.append("A restore loses the writes of all later histories, and every write that was not backed up.")
@@ -100,7 +115,7 @@ def describe_loss(plan: Plan, state: PastState) -> list[str]:
 
 
 def describe_earlier_users(plan: Plan, state: PastState) -> list[str]:
-    """Return a line if `state` is the last one in a backup, and the changes of an earlier backup reach it too."""
+    """Return the command that restores the same revision with the users and roles of an earlier backup, if any."""
     history = plan.histories.by_name.get(state.entry.record.history)
     if history is None or state.revision != state.entry.record.revision:
         return []
@@ -114,7 +129,7 @@ def describe_earlier_users(plan: Plan, state: PastState) -> list[str]:
 
 
 def describe_replaced(histories: Histories, state: PastState) -> list[str]:
-    """Return a line for each current history in a location that a restore of `state` leaves."""
+    """Return a line for each history that preparing `state` supersedes."""
     return [
         f"It also replaces the history that ends with {history.tip.backup}, at revision {history.last_revision}."
         for history in histories.current
@@ -122,7 +137,8 @@ def describe_replaced(histories: Histories, state: PastState) -> list[str]:
     ]
 
 
-def _end_of(history: History) -> str:
+def _describe_end(history: History) -> str:
+    """Return the last revision of `history`, with the command that chooses it."""
     revision, name = history.last_revision, history.tip.backup.name
     point = f"{revision} --candidate {name}" if history.later_segments else name
     location = shell_word(history.tip.backup.location)

@@ -15,7 +15,7 @@ from dualmode.backups.locations.interface import Location, Progress, no_progress
 from dualmode.backups.locations.scratch import private_scratch
 from dualmode.backups.planning.histories import Histories
 from dualmode.backups.planning.plan import Plan
-from dualmode.backups.planning.plan_reports import undated_writes, warnings_for
+from dualmode.backups.planning.plan_reports import warnings_for, warnings_for_time
 from dualmode.backups.planning.points import AtTime, Point
 from dualmode.backups.planning.routes import Join, PastState
 from dualmode.backups.planning.selection import optional_encrypted
@@ -176,7 +176,7 @@ class Past:
 
     def warnings(self, state: PastState, point: Point | None) -> list[str]:
         """Return what an operator must know about `state`, which was found for `point`."""
-        undated = undated_writes(self.plan, state, point.time) if isinstance(point, AtTime) else []
+        undated = warnings_for_time(self.plan, state, point.time) if isinstance(point, AtTime) else []
         return [*warnings_for(self.plan, state, is_newest=point is None), *undated]
 
     def snapshot(self, backup: Backup) -> BboltFile:
