@@ -2,9 +2,9 @@
 
     python -m tools.released_tests [--commit COMMIT] [PYTEST ARGUMENTS]
 
-The tests come from the git history and run in `build/released/COMMIT`, next to a copy of the current package. At a
-release, add its commit to `RELEASES`. A test that several releases or the current suite have unchanged runs once,
-and the examples of a release run only if one of them is in no later manual.
+The tests come from the git history and run in `build/released/COMMIT`, next to a copy of the current package. A test
+that several releases or the current suite have unchanged runs once, and the examples of a release run only if one of
+them is in no later manual.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import Final
 
 from tests.embed.examples import EXAMPLE, PAGES
+from tests.releases import since
 
 ROOT: Final = Path(__file__).parents[1]
 _BUILD: Final = ROOT / "build" / "released"
@@ -143,10 +144,7 @@ RELEASES: Final = {
             "client/public/test_compatibility.py::test_the_manual_names_every_public_name": "compares the old manual",
         },
     ),
-    "d5191ac3": _SINCE_0_4_0,
-    "7db2a359": _SINCE_0_4_0,
-    "756dc506": _SINCE_0_4_0,
-    "e4bd940e": _SINCE_0_4_0,
+    **dict.fromkeys(since("d5191ac3"), _SINCE_0_4_0),
 }
 
 #: The former name of a private module that the releases' tests import -> its present name.

@@ -18,12 +18,12 @@ import dualmode
 from tests.backups.commands import run_backup
 from tests.campaigns.comparison.programs import LAST_RELEASE
 from tests.harness.servers import DUALMODE
+from tests.releases import on_both_engines, since
 from tests.system.formats.facts import ROOT, MemberConnection
 from tests.system.formats.make_backups import restorable_facts, write_location
 
 ARCHIVES = Path(__file__).parent / "backups"
-RELEASES = ["3a877e5", "ac9d0b2", "b7e8cec", "08eb9d1", "6fdc78d4", "d5191ac3", "7db2a359", "756dc506"]
-RELEASES += ["e4bd940e", "e4bd940e-sqlite"]
+RELEASES = list(dict.fromkeys([*since("3a877e5"), *on_both_engines()]))
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
 

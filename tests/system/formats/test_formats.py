@@ -23,6 +23,7 @@ from dualmode.storage.backend import Backend
 from dualmode.storage.layout import FORMAT, STATE_ROW
 from tests.harness.processes import ServerProcess, free_port, is_http_ok
 from tests.harness.servers import DUALMODE
+from tests.releases import on_both_engines
 from tests.system.formats.facts import ROOT, MemberConnection, all_facts
 
 ARCHIVES = Path(__file__).parent
@@ -34,8 +35,7 @@ SINGLE_MEMBER = [
     *("7db2a359/closed", "7db2a359/killed"),
     *("756dc506/closed", "756dc506/killed"),
     *("format4/closed", "format4/killed"),
-    *("e4bd940e/closed", "e4bd940e/killed"),
-    *("e4bd940e-sqlite/closed", "e4bd940e-sqlite/killed"),
+    *(f"{release}/{state}" for release in on_both_engines() for state in ("closed", "killed")),
 ]
 #: The directories of one member of three.
 OF_THREE = ["format1/of-three", "format2/of-three", "format3/of-three"]

@@ -22,6 +22,7 @@ from tests.harness.cluster import Cluster
 from tests.harness.grpc_client import connect
 from tests.harness.servers import ETCDUTL, make_certificates, start_dualmode, start_etcd
 from tests.harness.waiting import eventually
+from tests.releases import since
 from tests.system.interop.snapshots import NAME, restore_flags, run, visible_state, write_history
 
 __all__ = ["member", "s3"]
@@ -68,9 +69,7 @@ def test_a_release_without_chains_restores_the_snapshots_and_a_prepared_backup(t
         assert run_backup("prepare", backups) == 0
 
 
-@pytest.mark.parametrize(
-    "release", ["3a877e5", "ac9d0b2", "b7e8cec", "08eb9d1", "6fdc78d4", "d5191ac3", "7db2a359", "756dc506", "e4bd940e"]
-)
+@pytest.mark.parametrize("release", since("3a877e5"))
 def test_a_location_of_an_earlier_release_is_rewound_and_continued(release, member, tmp_path, capsys):
     """98760eb took no backups."""
     backups, key = tmp_path / "backups", f"{release}/key"

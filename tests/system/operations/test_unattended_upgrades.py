@@ -9,10 +9,11 @@ from tests.campaigns.comparison.programs import CHECKOUT, LAST_RELEASE, oracle
 from tests.harness.processes import environment
 from tests.harness.servers import make_certificates
 from tests.harness.site import open_site, until
+from tests.releases import since
 from tests.tiers import full_except
 from tools.released_tests import missing_commits
 
-RELEASES = ["08eb9d1", "6fdc78d4", "d5191ac3", "7db2a359", "756dc506", "e4bd940e"]
+RELEASES = since("08eb9d1")
 pytestmark = [
     pytest.mark.interop,
     pytest.mark.slow,
@@ -76,7 +77,7 @@ def test_a_cluster_and_its_backups_are_upgraded_and_downgraded(site, previous, i
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("release", RELEASES[RELEASES.index("e4bd940e") :])
+@pytest.mark.parametrize("release", since("e4bd940e"))
 def test_a_cluster_on_sqlite_is_upgraded_and_downgraded(site, previous):
     for member in site.members:  # Later starts keep the engine of the data directory.
         member.program += ("--storage-engine=sqlite",)
