@@ -190,7 +190,7 @@ LOWEST_TESTS := $(addprefix tests/,test_end_to_end.py api backups client/public/
   member/state/test_legacy_requests.py member/state/test_lenient_decoding.py proxy/namespace rpc/audit \
   peer/test_client.py config/test_yaml_file.py client/test_srv_queries.py)
 test-lowest: $(READY_LOWEST) ## run tests with the lowest version of each dependency that pyproject.toml allows
-	PYTHONPATH=$(CURDIR)/build/lowest $(BIN)/python $(PYTEST) $(or $(ARGS),$(LOWEST_TESTS))
+	PYTHONPATH=$(CURDIR)/build/lowest $(BIN)/python $(PYTEST) $(or $(ARGS),--sample-full $(LOWEST_TESTS))
 
 # The site generator has an environment of its own, so that its dependencies cannot change dualmode's.
 build/docs-venv/.ready: requirements/docs.txt | $(READY_DEV)

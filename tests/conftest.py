@@ -19,6 +19,7 @@ from hypothesis import HealthCheck, Phase, settings
 from tests.compiled import IS_COMPILED
 from tests.harness import forked
 from tests.harness.processes import ServerProcess
+from tests.tiers import further_full_variants
 
 #: Every test in these directories starts real servers.
 SLOW_DIRECTORIES = (
@@ -61,6 +62,11 @@ ServerProcess.start_child = staticmethod(forked.start_child)
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--shuffle", metavar="SEED", help="run the test files in a random order, to expose shared state")
+    parser.addoption(
+        "--sample-full",
+        action="store_true",
+        help="of the variants of a test that are marked full, run only the first; for a repetition on another build",
+    )
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
@@ -117,6 +123,10 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             item.add_marker(pytest.mark.skip(reason="needs rocksdict"))
         if IS_COMPILED and item.get_closest_marker("plain"):
             item.add_marker(pytest.mark.skip(reason="needs the uncompiled modules"))
+    if config.option.sample_full:
+        left_out = set(further_full_variants(items))
+        config.hook.pytest_deselected(items=list(left_out))
+        items[:] = [item for item in items if item not in left_out]
 
 
 @pytest.fixture
