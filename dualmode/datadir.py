@@ -38,7 +38,7 @@ from dualmode.runtime.directories import (
 )
 from dualmode.runtime.frozen import frozen
 from dualmode.storage.engines import choice
-from dualmode.storage.failures import classify
+from dualmode.storage.failures import REPLACE_OR_RESTORE, classify
 
 #: The format in the marker of each engine. Formats 2 and 3 of RocksDB's store are recorded only inside that store.
 _FORMATS: Final = {choice.ROCKSDB: 1, choice.SQLITE: 4}
@@ -168,12 +168,17 @@ def _check_member(listing: DirectoryListing) -> None:
             "member's options, or start the member without --cluster-hosts and --convert-etcd-data=false"
         )
     if listing.marker is None:
-        if listing.has_bbolt or (listing.has_log and not listing.has_etcd_guard):
+        if listing.has_bbolt:
             log = "" if listing.wal_dir is None else f" --wal-dir {listing.wal_dir}"
             raise StartError(
-                f"{listing.path} was written by etcd, which uses a different storage format. Convert it with "
-                f"`dualmode snapshot import{log} {listing.path} NEW-DATA-DIR`, "
-                "or remove the member from its cluster and add it again with an empty data dir"
+                f"{listing.path} was written by etcd, which uses a different storage format. To convert it in place, "
+                "start the member without --cluster-hosts, --proxy and --convert-etcd-data=false. To convert a copy, "
+                f"run `dualmode snapshot import{log} {listing.path} NEW-DATA-DIR`"
+            )
+        if listing.has_log and not listing.has_etcd_guard:
+            raise StartError(
+                f"{listing.path} was written by etcd or has lost files: the member has a write-ahead log, but no "
+                f"database. Check that its disk is mounted. If the data is lost: {REPLACE_OR_RESTORE}"
             )
         if listing.member_names:
             raise IncompleteDataError(

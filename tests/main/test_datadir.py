@@ -163,10 +163,12 @@ def test_a_first_start_that_crashed_while_writing_the_marker_is_repeated(
     assert sorted(os.listdir(claim(tmp_path, Mode.MEMBER))) == ["dualmode.json", "snap"]
 
 
-def test_the_import_hint_includes_the_wal_dir(tmp_path: Path) -> None:
+def test_the_refusal_of_etcds_data_names_both_conversions(tmp_path: Path) -> None:
     (tmp_path / "member" / "snap").mkdir(parents=True)
     (tmp_path / "member" / "snap" / "db").touch()
-    with pytest.raises(StartError, match=f"snapshot import --wal-dir /log {tmp_path} NEW-DATA-DIR"):
+    with pytest.raises(
+        StartError, match=f"in place, start the .*snapshot import --wal-dir /log {tmp_path} NEW-DATA-DIR"
+    ):
         identify(read_listing(tmp_path, Path("/log")))
 
 

@@ -112,7 +112,7 @@ def test_the_mode_follows_the_command_and_the_existing_data_dir(
         ("--cluster-hosts=a,b,c", ["d/member/snap/db"], "d was written by etcd"),
         ("--proxy=on", ["d/member/snap/db"], "d was written by etcd"),
         ("proxy", ["d/member/snap/db"], "d was written by etcd"),
-        ("member", ["d/member/wal/0-0.wal"], "d was written by etcd"),
+        ("member", ["d/member/wal/0-0.wal"], "has a write-ahead log, but no database"),
     ],
 )
 def test_unusable_data_dirs_are_refused(line: str, existing: list[str], message: str, dualmode: Dispatcher) -> None:
