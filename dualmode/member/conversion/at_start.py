@@ -34,9 +34,13 @@ _log = log.get("member")
 
 async def convert(settings: MemberSettings, client: PeerClient, locks: ExitStack) -> None:
     """Run `convert_from_etcd` in a thread, and log its progress and result. Cancelling it leaves etcd's data in use."""
-    from dualmode.member.conversion.from_etcd import convert_from_etcd  # deferred: most starts never need it
+    from dualmode.member.conversion.failed_start import discard_unused_database  # deferred: most starts never need it
+    from dualmode.member.conversion.from_etcd import convert_from_etcd
 
     check_token_settings(settings.core.auth)
+    if discard_unused_database(settings.member_dir, settings.wal_dir, locks):
+        _log.info("etcd's first start has failed and left no data, so this member starts as a new one")
+        return
     arguments = (settings.member_dir, settings.wal_dir, settings.storage_engine, _Progress(), locks)
     find_releases = partial(trio.from_thread.run, partial(_etcd_releases, client))
     converted = await trio.to_thread.run_sync(convert_from_etcd, *arguments, find_releases)

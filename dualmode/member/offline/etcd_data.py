@@ -31,6 +31,7 @@ from dualmode.peer.identity_headers import release_of
 from dualmode.raft import EntryType
 from dualmode.storage.bbolt.files import MappedFile, open_mapped
 from dualmode.storage.bbolt.load import EtcdMeta
+from dualmode.storage.failures import corruption
 from dualmode.storage.wal import LogEntry, read_snapshots
 from dualmode.storage.wal.files import segments_from
 from dualmode.storage.wal.recovery import read_segments
@@ -82,7 +83,10 @@ def open_etcd_data(data_dir: Path, wal_dir: Path, progress: ProgressCallback) ->
         progress("reading the write-ahead log", None)
         snapshots = sorted(read_snapshots(wal_dir))
         if not snapshots:
-            raise StorageError(f"there is no write-ahead log in {wal_dir}: specify --wal-dir if it is stored elsewhere")
+            advice = "specify --wal-dir if it is stored elsewhere"
+            if is_unused(database):
+                advice = "etcd's first start has failed, so there is nothing to convert"
+            raise StorageError(f"there is no write-ahead log in {wal_dir}: {advice}")
         received = snap_dir / f"{snapshots[-1][0]:016x}.snap.db"
         if snapshots[-1][0] > EtcdMeta.read(database.bbolt).consistent_index and received.exists():
             database = stack.enter_context(open_mapped(received))
@@ -95,9 +99,17 @@ def open_etcd_data(data_dir: Path, wal_dir: Path, progress: ProgressCallback) ->
         log = read_segments(
             segments_from(wal_dir, base.index), lambda: Replay(base.index, base.term, keeps_data=_is_needed)
         )
+        _check_log_reaches(snap_dir, applied[-1], base, log.entries)
         v2_keys = find_v2_keys(v2_store, log.entries, log.hard_state[2] if log.hard_state else 0)
         segments = [path for _, _, path in segments_from(wal_dir, meta.consistent_index)]
         yield EtcdData(database, meta, used_bytes, base, v2_store, log.entries, v2_keys, segments)
+
+
+def is_unused(database: MappedFile) -> bool:
+    """Return whether `database` is as etcd creates it before its log: without members, keys or an applied entry."""
+    bbolt = database.bbolt
+    has_items = any(next(bbolt.items(bucket), None) for bucket in bbolt.buckets() if bucket != b"meta")
+    return not has_items and not EtcdMeta.read(bbolt).consistent_index
 
 
 def _is_needed(entry: LogEntry) -> bool:
@@ -105,15 +117,28 @@ def _is_needed(entry: LogEntry) -> bool:
 
 
 def _find_base(snap_dir: Path, snapshots: list[tuple[int, int]], database: MappedFile) -> tuple[LogSnapshot, bytes]:
-    """Return the latest of the log's `snapshots` from which etcd could start, and its v2 store."""
-    if release_of(dict(database.bbolt.items(b"cluster")).get(b"clusterVersion")) <= _LAST_V2_RELEASE:
-        with_v2_store = [one for one in snapshots if not one[0] or snap_file(snap_dir, *one).exists()]
-        snapshots = with_v2_store or snapshots
-    index, term = snapshots[-1]
-    if not snap_file(snap_dir, index, term).exists():
-        return LogSnapshot(index, term), b""
-    snapshot = _read_snap(snap_dir, index, term)
-    return LogSnapshot(index, term, conf_state_of(snapshot.metadata.conf_state)), snapshot.data
+    """Return the latest of the log's `snapshots` from which etcd could start, and its v2 store.
+
+    Like etcd, this passes over a `.snap` file that is missing or damaged, as a crash or a full disk can leave it.
+    """
+    needs_v2_store = release_of(dict(database.bbolt.items(b"cluster")).get(b"clusterVersion")) <= _LAST_V2_RELEASE
+    for index, term in reversed(snapshots):
+        if (snapshot := _read_snap(snap_dir, index, term)) is not None:
+            return LogSnapshot(index, term, conf_state_of(snapshot.metadata.conf_state)), snapshot.data
+        if not index or not needs_v2_store:
+            return LogSnapshot(index, term), b""
+    raise _lost_snap_file(snap_dir, snapshots[-1])
+
+
+def _check_log_reaches(snap_dir: Path, newest: tuple[int, int], base: LogSnapshot, entries: list[LogEntry]) -> None:
+    """Raise StorageError unless `entries` lead from `base` to the `newest` snapshot, which the leader may have sent."""
+    if base.index < newest[0] and not any((entry.index, entry.term) == newest for entry in entries):
+        raise _lost_snap_file(snap_dir, newest)
+
+
+def _lost_snap_file(snap_dir: Path, snapshot: tuple[int, int]) -> StorageError:
+    name = snap_file(snap_dir, *snapshot).name
+    return corruption(snap_dir, f"{name} is missing or damaged, and the log lacks its entries, so etcd cannot start")
 
 
 def snap_file(snap_dir: Path, index: int, term: int) -> Path:
@@ -121,19 +146,15 @@ def snap_file(snap_dir: Path, index: int, term: int) -> Path:
     return snap_dir / f"{term:016x}-{index:016x}.snap"
 
 
-def _read_snap(snap_dir: Path, index: int, term: int) -> raftpb.Snapshot:
-    """Read one of etcd's `.snap` files. Raises StorageError if the file is damaged."""
+def _read_snap(snap_dir: Path, index: int, term: int) -> raftpb.Snapshot | None:
+    """Return one of etcd's `.snap` files, or None if it is missing or damaged. Raises StorageError."""
     path = snap_file(snap_dir, index, term)
     try:
         outer = snappb.snapshot.FromString(path.read_bytes())
-        if crc32c(outer.data) != outer.crc:
-            raise StorageError(f"{path}: checksum mismatch")
         snapshot = raftpb.Snapshot.FromString(outer.data)
+    except (FileNotFoundError, DecodeError):
+        return None
     except OSError as error:
         raise StorageError(f"cannot read {path}: {error.strerror}") from error
-    except DecodeError:
-        raise StorageError(f"{path}: not an etcd snapshot file") from None
-    metadata = snapshot.metadata
-    if (metadata.index, metadata.term) != (index, term):
-        raise StorageError(f"{path}: the file name does not match its index {metadata.index} and term {metadata.term}")
-    return snapshot
+    is_intact = crc32c(outer.data) == outer.crc and (snapshot.metadata.index, snapshot.metadata.term) == (index, term)
+    return snapshot if is_intact else None

@@ -90,6 +90,32 @@ def test_etcd_does_not_apply_a_transaction_that_dualmode_has_refused(site):
     assert site.put(ETCD_3_5, "b") == ["a", "b"]
 
 
+def test_an_empty_newest_snap_file_is_skipped(site):
+    for key in "bc":
+        site.put(ETCD_3_5, key, "--snapshot-count=1")
+    max(site.member_dir.glob("snap/*.snap")).write_bytes(b"")
+    assert site.put(DUALMODE, "d") == ["a", "b", "c", "d"]
+
+
+@pytest.mark.parametrize("is_file_empty", [False, True])
+def test_a_member_starts_as_a_new_one_after_a_failed_first_start_of_etcd(is_file_empty, tmp_path):
+    site = Site(tmp_path / "disk")
+    assert "cannot fetch cluster info" in site.refusal(ETCD_PROGRAM, "--initial-cluster-state=existing")
+    if is_file_empty:
+        (site.member_dir / "snap" / "db").write_bytes(b"")
+    assert site.put(DUALMODE, "a") == ["a"]
+
+
+def test_a_database_without_keys_is_not_taken_for_a_failed_start_when_its_log_is_missing(tmp_path):
+    site = Site(tmp_path / "disk", has_wal_dir=True)
+    with site.running(ETCD_PROGRAM):
+        pass
+    shutil.rmtree(site.wal_dir)
+    before = read_tree(site.root)
+    assert "there is no write-ahead log" in site.refusal(DUALMODE)
+    assert read_tree(site.root) == before
+
+
 def test_a_refused_start_changes_nothing(site):
     before = read_tree(site.root)
     with socket.create_server(("127.0.0.1", 0)) as taken:

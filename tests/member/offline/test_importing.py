@@ -9,13 +9,13 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from google_crc32c import value as crc32c
 
 from dualmode import datadir
 from dualmode.api import etcdserverpb, snappb
 from dualmode.config.option import Mode
 from dualmode.errors import StartError, StorageError
 from dualmode.member.directory.open_member import Bootstrap, open_member
+from dualmode.member.offline.etcd_data import open_etcd_data
 from dualmode.member.offline.importing import import_data_dir
 from dualmode.member.snapshots.conf_state import decode_conf_state, encode_conf_state
 from dualmode.member.state import missing_checks
@@ -207,23 +207,31 @@ def test_a_missing_snap_file_does_not_fail_the_import_while_the_log_is_complete(
     import_data_dir(etcd.path, target)
 
 
-@pytest.mark.parametrize(
-    ("content", "message"),
-    [
-        (b"\xff\xff", "not an etcd snapshot file"),
-        (snappb.snapshot(crc=1, data=b"x").SerializeToString(), "checksum mismatch"),
-        (
-            snappb.snapshot(crc=crc32c(b""), data=b"").SerializeToString(),
-            "the file name does not match its index 0 and term 0",
-        ),
-    ],
-)
-def test_a_damaged_snapshot_file_is_reported(etcd: EtcdDir, target: Path, content: bytes, message: str) -> None:
-    etcd.write(10, 10, 10, 8)
-    etcd.write_snap(8).write_bytes(content)
-    with pytest.raises(StorageError, match=rf"\.snap: {message}"):
+@pytest.mark.parametrize("content", [b"", b"\xff\xff", snappb.snapshot(crc=1, data=b"x").SerializeToString()])
+@pytest.mark.parametrize("has_older_file", [False, True])
+def test_a_damaged_snapshot_file_is_skipped_as_etcd_skips_it(etcd, target, content, has_older_file):
+    etcd.write(10, 10, 10, 5 if has_older_file else 0)
+    _add_damaged_snapshot(etcd, 8, content)
+    with open_etcd_data(etcd.path, etcd.wal_dir, lambda *_: None) as data:
+        assert (data.base.index, bool(data.v2_store)) == (5 * has_older_file, has_older_file)
+    assert [member.name for member in _imported_members(etcd, target)] == ["old"]
+
+
+def test_a_damaged_snapshot_file_from_the_leader_is_refused_because_the_log_lacks_its_entries(etcd, target):
+    etcd.write(20, 10, 10, 5)
+    _add_damaged_snapshot(etcd, 20, b"")
+    with pytest.raises(StorageError, match=r"0014\.snap is missing or damaged.*etcd cannot start"):
         import_data_dir(etcd.path, target)
     assert not target.exists()
+
+
+def _add_damaged_snapshot(etcd, index, content):
+    wal, _ = WriteAheadLog.open(etcd.wal_dir, 0, 0)
+    with closing(wal):
+        wal.save_snapshot(index, 2)
+        wal.append([], HardState(2, MEMBER.id, max(index, 10)))
+        wal.sync()
+    etcd.write_snap(index).write_bytes(content)
 
 
 @pytest.mark.slow
