@@ -445,7 +445,9 @@ GROUPS: Final = (
     Group(
         "Proxy",
         (
-            Option("endpoints", ENDPOINTS, "", "Client URLs of the members to forward to.", PROXY,
+            Option("endpoints", ENDPOINTS, "",
+                   "Client URLs of the members to forward to. A bare host:port means https if --cacert, --cert or "
+                   "--insecure-skip-tls-verify is set.", PROXY,
                    proxy_default="http://127.0.0.1:2379"),
             Option("mode", choice("http", "tcp"), "http",
                    "Proxy mode: http parses and forwards each request; tcp relays bytes without inspecting them, "
@@ -461,14 +463,16 @@ GROUPS: Final = (
                    "leader-first sends writes to the leader.", PROXY, DUALMODE),
             Option("follow-new-cluster", BOOL, "true",
                    "Switch to a restored or replaced cluster when the previous one is unreachable and most configured "
-                   "endpoints report the new one. If false, the proxy switches only when it is restarted.", PROXY,
-                   DUALMODE),
+                   "endpoints report the new one. If false, the proxy switches only when it is restarted. Without "
+                   "--endpoints or SRV records, it keeps its cluster until it starts with an empty data directory.",
+                   PROXY, DUALMODE),
             Option("share-watches", BOOL, "true",
                    "Serve identical watches of several clients from one upstream watch.", PROXY, DUALMODE),
             Option("max-temp-file-bytes", COUNT, str(1 << 30),
                    "Total size in bytes of the temporary files in which large watch responses wait for their clients. "
                    "The files are in TMPDIR, or else in /tmp or /var/tmp. With 0, no event is written to a file, and "
-                   "the slowest client of a large response can delay other watches of its user.", PROXY, DUALMODE),
+                   "the slowest client of a large response can delay other watches of its user. A directory on tmpfs "
+                   "is not used. The --workers divide this size among them.", PROXY, DUALMODE),
             Option("cache-bytes", COUNT, "0",
                    "Size in bytes of the cache for serializable range responses. 0 disables the cache.", PROXY,
                    DUALMODE),
@@ -536,7 +540,8 @@ GROUPS: Final = (
                    "while the endpoint responds to health checks.", PROXY),
             Option("proxy-read-timeout", MILLISECONDS, "0",
                    "Milliseconds to wait for a member to start responding to a request. With 0, only the client's "
-                   "deadline applies.", PROXY),
+                   "deadline applies. An HTTP request then gets status 504, a gRPC read DEADLINE_EXCEEDED, and a gRPC "
+                   "write UNAVAILABLE, which etcd's client does not retry.", PROXY),
             Option("experimental-serializable-ordering", BOOL, "false",
                    "Keep the revisions of serializable reads monotonic across endpoints.", PROXY,
                    ignored="the proxy does not order serializable reads; by default it stays on one endpoint"),

@@ -3,6 +3,9 @@
 /proxy/health     whether the proxy can serve requests, in the format of etcd's /health
 /proxy/endpoints  which endpoints are in use, and why the others are not
 /proxy/metrics    the proxy's metrics; /metrics is forwarded to a member, as by etcd's gRPC proxy
+
+With --workers, the first two describe the worker that responds, and the metrics cover all workers. If the member serves
+no HTTP on its client port, the proxy serves /health itself.
 """
 
 from __future__ import annotations

@@ -6,6 +6,9 @@ a learner if a healthy one exists. It immediately leaves one that leads to anoth
 
 If there is no healthy one, a short silence is tolerated. A long one closes the connection and fails its calls, so
 that no request hangs. A connection that is still delivering data is slow rather than silent, so its calls may finish.
+
+A failed endpoint is left after about 3 s of silence. If a connection is dropped silently, new calls go elsewhere within
+5 s, and those in flight fail within 15 s.
 """
 
 from __future__ import annotations

@@ -1,6 +1,9 @@
 """An HTTP/1.1 connection to an endpoint, which is probed like a gRPC connection.
 
 Behind a load balancer, the endpoint's gRPC connection says nothing about where this one leads.
+
+The probe uses the client's token. A request is sent without it if the member refuses that token, or if a balancer
+closes the connection after each response. GET requests other than WebSockets, such as /health, are never checked.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 A client that syncs its endpoints would otherwise leave the proxy, and with it the namespace, the read-only mode or its
 mapped identity. The URLs cannot simply be omitted, because etcd's client would then have no endpoint left.
+
+The proxy's URL comes from the request's `Host` or `:authority`, completed from the listen address if necessary. Error
+messages and diagnostics, such as /proxy/endpoints and the metrics, still name the members' addresses.
 """
 
 from __future__ import annotations

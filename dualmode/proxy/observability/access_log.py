@@ -1,4 +1,8 @@
-"""The access log (`--access-log`). It never contains bodies, tokens, header values or query strings."""
+"""The access log (`--access-log`). It never contains bodies, tokens, header values or query strings.
+
+A gRPC call has the field `code`, and an HTTP request `status`. `fault` explains a call that got no response. `endpoint`
+is empty if the proxy responded itself, as it does for shared watches.
+"""
 
 from __future__ import annotations
 

@@ -18,7 +18,7 @@ from tests.harness.servers import DUALMODE, Server, make_certificates
 from tests.harness.waiting import eventually
 
 HAPROXY = shutil.which("haproxy") or shutil.which("haproxy", path="/usr/sbin")
-#: The time within which docs/proxy.md says that calls recover, plus an allowance for a busy machine.
+#: The time within which health_checks.py says that calls recover, plus an allowance for a busy machine.
 RECOVERY_SECONDS = 5 + 5
 IDLE_SECONDS = 3
 

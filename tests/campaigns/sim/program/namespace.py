@@ -1,4 +1,4 @@
-"""The test's own mapping between a namespace and the members' keys, from the rules in docs/proxy.md.
+"""The test's own mapping between a namespace and the members' keys, from the rules of proxy/namespace.
 
 It finds keys by their field names, so it shares no table of methods with the proxy.
 """
