@@ -5,6 +5,12 @@
     <data-dir>/member/store/          the store, in RocksDB or SQLite
     <data-dir>/member/snap/           snapshots being received from the leader
     <data-dir>/member/snap/db/        a directory where etcd expects its database file, so that etcd fails
+    <data-dir>/member/identity.json   identifies this data directory and those of the other members
+    <data-dir>/member/epoch.json      the epoch of a cluster that was forced or restored
+    <data-dir>/member/progress.json   an unattended member's record of how far the other members' logs have got
+    <data-dir>/member/replacing.json  the identity that an unfinished --replace-lost-member is replacing
+    <data-dir>/member/from-etcd.json  the cluster version that a conversion from etcd found
+    <data-dir>/member/to-etcd.json    the peers that `back-to-etcd` notifies
     <data-dir>/member/outdated-*/     the originals of conversions from and to etcd; see `member/conversion`
     <data-dir>/member.old/            the data that an unattended member last replaced
     <data-dir>/repairs.json           when it did so because of damage
@@ -14,6 +20,8 @@
 etcd and dualmode share the WAL format but not the store. Either program could read the other's WAL, create an empty
 store and report good health, so both directions are blocked: dualmode converts or refuses a directory without its
 marker, and etcd cannot open `snap/db`.
+
+A data directory needs neither a particular mode, nor a file system with hard links or a fixed size.
 """
 
 from __future__ import annotations

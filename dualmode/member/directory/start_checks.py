@@ -2,6 +2,10 @@
 
 The store is inspected read-only and compared with the log before either is opened for writing, because RocksDB deletes
 the files that a damaged MANIFEST no longer lists. A refused start therefore leaves the data as it was.
+
+Only a last write that a crash has torn before its sync is repaired. Any other damage to the log refuses the start, as
+do missing store files that the log cannot replace, and a log that ends before the store or before the position in
+`wal/synced`. A single member can accept such a short log with --force-new-cluster.
 """
 
 from __future__ import annotations

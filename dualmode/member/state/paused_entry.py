@@ -5,6 +5,9 @@ readers see the previous revision until `Applier.finish` publishes it. No later 
 
 Ranges and the previous values of deletions are not read here. The member that responds reads them afterwards from a
 view of the previous revision, as it sends them, and the other members never do.
+
+Serializable reads and keep-alives continue between the steps. Other writes and linearizable reads wait, and may time
+out. A member that stops in between applies the entry again at its next start.
 """
 
 from __future__ import annotations
