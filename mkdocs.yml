@@ -30,7 +30,7 @@ nav:
       - Use: [keys.md, watches.md, leases.md, clients.md, python.md]
       - Deploy: [deploying.md, systemd.md, containers.md, kubernetes.md]
       - Secure: [tls.md, authentication.md]
-      - Operate: [operations.md, clusters.md, monitoring.md, backup.md, recover/everything-lost.md]
+      - Operate: [operations.md, clusters.md, backup.md, recover/everything-lost.md]
   - Look-up:
       - Problems:
           - faq.md
@@ -55,7 +55,7 @@ nav:
               - recover/settings.md
               - recover/backup-check.md
       - Set-ups: [proxy.md, patroni.md, control-plane.md, libraries.md, two-sites.md]
-      - Interfaces: [configuration.md, ctl.md, api.md, json.md, python-api.md, status-page.md, metrics.md]
+      - Interfaces: [configuration.md, ctl.md, api.md, json.md, python-api.md, metrics.md]
       - Behaviour: [security.md, limits.md, failover.md, self-repair.md, storage.md, backup-format.md, benchmarks.md]
       - Versions: [migrating.md, differences.md, upgrading.md, older-upgrades.md, repository/CHANGELOG.md]
       - Development: [internals/architecture.md, internals/safety.md, internals/testing.md, repository/CONTRIBUTING.md]

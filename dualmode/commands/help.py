@@ -15,6 +15,12 @@ _PACKAGE: Final = Path(__file__).parents[1]
 _INSTALLED: Final = _PACKAGE / INSTALLED_DIRECTORY
 _ROOT: Final = _INSTALLED if _INSTALLED.is_dir() else _PACKAGE.parent
 
+#: The pages of earlier releases that are now a section of another page, as (page, heading).
+_MERGED_PAGES: Final = {
+    "monitoring": ("operations", "Monitoring"),
+    "status-page": ("operations", "Status page"),
+}
+
 
 def _pages(pattern: str) -> dict[str, Path]:
     return {file.stem: file for file in sorted((_ROOT / "docs").glob(pattern))}
@@ -22,15 +28,23 @@ def _pages(pattern: str) -> dict[str, Path]:
 
 def topics() -> list[str]:
     """Return the names of all pages, problems and lists."""
-    return ["manual", "problems", *_pages("**/*.md"), *PROBLEMS]
+    return ["manual", "problems", *_pages("**/*.md"), *_MERGED_PAGES, *PROBLEMS]
 
 
 def page_text(topic: str) -> str | None:
     """Return the text for a problem, a page's name or a link such as `docs/recover/slow.md#risk`, or else None."""
     path = topic.partition("#")[0].rpartition("../")[2].rstrip("/")
     name = path.rpartition("/")[2].lower().removesuffix(".md")
+    if name in _MERGED_PAGES:
+        return _section_text(*_MERGED_PAGES[name])
     file = _pages("**/*.md").get(PROBLEMS[name].page if name in PROBLEMS else name)
     return file.read_text(encoding="utf-8") if file else _file_text(path)
+
+
+def _section_text(page: str, heading: str) -> str:
+    """Return the section of a page under a second-level heading."""
+    _, found, rest = _pages("**/*.md")[page].read_text(encoding="utf-8").partition(f"\n## {heading}\n")
+    return found.lstrip() + rest.partition("\n## ")[0]
 
 
 def _file_text(path: str) -> str | None:
@@ -56,7 +70,7 @@ def show(text: str) -> None:
 
 
 def contents_text() -> str:
-    """Return the file name and the title of each page, other than the recovery pages."""
+    """Return the file name and the title of each page, other than the recovery pages and the contributors' pages."""
     files = _pages("*.md").values()
     width = max((len(file.name) for file in files), default=0)
     lines = ["`dualmode help PAGE` prints one of these pages. It also takes the target of a link in one.", ""]

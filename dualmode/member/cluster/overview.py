@@ -2,6 +2,8 @@
 
 Members are queried concurrently on their peer listeners with a short timeout, and one that does not respond is reported
 by name. The member state is cached, so members are queried at most twice per second however many clients ask.
+
+The page shows no lag without a quorum, because the missing members may have later writes.
 """
 
 from __future__ import annotations
