@@ -560,7 +560,9 @@ class AsyncClient:
     async def sync_endpoints(self, *, timeout: float | None = None) -> list[str]:
         """Update `endpoints` from the client URLs of the voting members, and return them.
 
-        The configured endpoints are always kept, and URLs with a different scheme are ignored.
+        The configured endpoints are always kept, and URLs with a different scheme are ignored. The list is followed
+        only if the responding member was reached at an address that it advertises. Behind a proxy or load balancer, the
+        client logs a warning and keeps its endpoints.
         """
         await self.cluster.sync_endpoints(timeout)
         return self.endpoints
