@@ -56,6 +56,11 @@ nav:
               - recover/backup-check.md
       - Set-ups: [proxy.md, patroni.md, control-plane.md, libraries.md, two-sites.md]
       - Interfaces: [configuration.md, ctl.md, api.md, json.md, python-api.md, metrics.md]
-      - Behaviour: [security.md, limits.md, failover.md, self-repair.md, storage.md, backup-format.md, benchmarks.md]
+      - Behaviour: [security.md, limits.md, failover.md, self-repair.md, storage.md, benchmarks.md]
       - Versions: [migrating.md, differences.md, upgrading.md, older-upgrades.md, repository/CHANGELOG.md]
-      - Development: [internals/architecture.md, internals/safety.md, internals/testing.md, repository/CONTRIBUTING.md]
+  - Contributing:
+      - repository/CONTRIBUTING.md
+      - internals/architecture.md
+      - internals/safety.md
+      - internals/backup-format.md
+      - internals/testing.md

@@ -33,5 +33,5 @@ one is damaged, `Past` plans again without it. `Replay` reduces the segments to 
 `prepared_backup.prepare` stores the result as a backup that supersedes every history. The members restore that one.
 
 Read `format/names.py` first, then `histories.py`, `routes.py` and `plan.py` in `planning/`, then `restoring/past.py`,
-and last `full_backup.py` and `follower.py` in `recording/`. docs/backup-format.md has the rules for operators.
+and last `full_backup.py` and `follower.py` in `recording/`. docs/internals/backup-format.md has the rules.
 """

@@ -61,7 +61,7 @@ def test_the_sites_navigation_lists_every_page() -> None:
 def test_the_table_of_contents_has_the_groups_of_the_sites_navigation() -> None:
     """The table omits the nested group of recovery pages, which Troubleshooting lists."""
     page = ROOT / "docs" / "index.md"
-    _home, guide, look_up = yaml.load((ROOT / "mkdocs.yml").read_text(), yaml.BaseLoader)["nav"]
+    _home, guide, look_up, _contributing = yaml.load((ROOT / "mkdocs.yml").read_text(), yaml.BaseLoader)["nav"]
     navigation = []
     for group in guide["Guide"] + look_up["Look-up"]:
         [(name, entries)] = group.items()

@@ -2,7 +2,7 @@
 
 A backup is `STEM.db`, or `STEM.db.age` if it is encrypted, with a stem such as `20261220T013000Z-r1234`. All other
 files are empty markers. Their facts are in their names, because a backup job may list and write but need not read.
-docs/backup-format.md says who writes each, what it proves and when it is deleted.
+docs/internals/backup-format.md says who writes each, what it proves and when it is deleted.
 """
 
 from __future__ import annotations

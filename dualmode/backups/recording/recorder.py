@@ -1,4 +1,7 @@
-"""The thread that follows one chain, and hands its segments to the spool."""
+"""The thread that follows one chain, and hands its segments to the spool.
+
+Without writes, a chain still gets one segment per minute.
+"""
 
 from __future__ import annotations
 
