@@ -64,3 +64,4 @@ nav:
       - internals/safety.md
       - internals/backup-format.md
       - internals/testing.md
+      - internals/benchmarking.md
