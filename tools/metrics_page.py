@@ -45,7 +45,8 @@ Members and proxies serve each of these where its feature is in use.
 _BACKUPS = """
 ## The backup job's metrics
 
-A [backup job](backup.md#monitoring) serves these gauges, and the two on certificates from the table above.
+A [backup job](backup.md#monitoring) serves these gauges, the `process_*` metrics, and the two on certificates from the
+table above.
 
 | Metric | Meaning |
 | --- | --- |

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+import math
 import secrets
 import time
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final
 
-from dualmode.backups.errors import DiskFullError, LocationError
+from dualmode.backups.catalogue import read_histories
+from dualmode.backups.errors import DiskFullError, LocationError, NoBackupsError
 from dualmode.backups.format.folded_snapshots import Row
 from dualmode.backups.format.names import Record, SourceHealth
 from dualmode.backups.format.segments import Contents, Segment, encode
 from dualmode.backups.locations.interface import Progress, shell_word
+from dualmode.backups.planning.plan import Plan
 from dualmode.backups.planning.relations import Origin
 from dualmode.backups.recording.follower import Follower, last_rows
 from dualmode.backups.recording.full_backup import BackupPlan, BackupResult, take
@@ -60,8 +63,17 @@ class ContinuousBackup:
         self._is_doubtful = False
         #: The `time.monotonic` value at which the last snapshot was started.
         self._started_at = 0.0
-        #: The `time.monotonic` value up to which every write is stored, or at which the job started.
-        self._stored_until = time.monotonic()
+        self._created_at = time.monotonic()
+        #: The `time.monotonic` value up to which every write is known to be stored.
+        self._stored_until = -math.inf
+
+    def read_lag(self) -> None:
+        """Learn from the location how far earlier jobs have stored the changes, so that a restart hides no lag."""
+        with suppress(LocationError, NoBackupsError):  # The lag stays unknown, and the first backup reports the error.
+            histories = read_histories(self._location)
+            for interval in Plan(histories, {}).intervals():
+                if interval.history in histories.current:
+                    self._note_stored(interval.until)
 
     def take(self, progress: Progress) -> BackupResult:
         """Take a backup. If it is sound, begin its chain before anything is pruned."""
@@ -166,12 +178,14 @@ class ContinuousBackup:
             cause = f"cannot follow the cluster's changes: {error}"
         else:
             cause = "the changes arrive too slowly; check the job's CPU and its connection to the cluster"
-        return Lag(time.monotonic() - self._stored_until, self._upload_seconds, cause)
+        is_known = math.isfinite(self._stored_until)
+        since = self._stored_until if is_known else self._created_at
+        return Lag(time.monotonic() - since, self._upload_seconds, cause, is_known)
 
     def _note_stored(self, until: float) -> None:
-        """Record that every write up to the Unix time `until` is stored."""
+        """Record that every write up to the Unix time `until` is stored. A time of 0 says nothing."""
         age_seconds = time.time() - until
-        if age_seconds >= 0:  # Otherwise the clock has gone back, and the age is unknown.
+        if until and age_seconds >= 0:  # Otherwise the clock has gone back, and the age is unknown.
             self._stored_until = max(self._stored_until, time.monotonic() - age_seconds)
 
     def _on_stored(self, segment: Segment) -> None:

@@ -23,11 +23,11 @@ GAUGES: Final = {
     "last_size_bytes": "Size of the last successful backup.",
     "last_duration_seconds": "Time spent taking and verifying the last successful backup.",
     _FAILED: "Whether the last run failed or needs an operator.",
-    "changes_timestamp_seconds": "Unix time up to which the continuous backup has stored every write.",
+    "changes_timestamp_seconds": "Unix time up to which the continuous backup has stored every write, or NaN.",
 }
 
 
-def _gauge(name: str, value: float) -> str:
+def _gauge(name: str, value: float | str) -> str:
     return f"# HELP {PREFIX}{name} {GAUGES[name]}\n# TYPE {PREFIX}{name} gauge\n{PREFIX}{name} {value}\n"
 
 
@@ -59,9 +59,9 @@ def write_metrics(directory: Path, taken: BackupResult | None, at: float) -> Non
     _replace(path, run_text(previous, taken, at))
 
 
-def changes_text(until: float) -> str:
-    """Return the metric which says that every write up to the Unix time `until` is stored."""
-    return _gauge("changes_timestamp_seconds", until)
+def changes_text(until: float | None) -> str:
+    """Return the metric which says that every write up to the Unix time `until` is stored. None means unknown."""
+    return _gauge("changes_timestamp_seconds", "NaN" if until is None else until)
 
 
 def write_changes_metric(directory: Path, until: float) -> None:

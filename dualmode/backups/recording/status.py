@@ -13,6 +13,7 @@ from dualmode.backups.recording.metrics import changes_text, run_text
 _LOGGED_LAG_SECONDS: Final = 5.0
 _LASTING_LAG_SECONDS: Final = 60.0
 _WARNING_SECONDS: Final = 60.0
+_PROGRESS_SECONDS: Final = 60.0
 
 #: Prints one line, and raises nothing.
 Log = Callable[[str], None]
@@ -34,6 +35,24 @@ class Warnings:
         return True
 
 
+class RunProgress:
+    """A progress callback for the log of a job. It prints one sentence per minute, and none for a shorter run."""
+
+    def __init__(self, log: Log, clock: Callable[[], float] = time.monotonic) -> None:
+        self._log = log
+        self._clock = clock
+        self._began_at = self._logged_at = clock()
+
+    def begin(self) -> None:
+        """Note the start of a run."""
+        self._began_at = self._logged_at = self._clock()
+
+    def __call__(self, stage: str, count: int) -> None:
+        if (now := self._clock()) - self._logged_at >= _PROGRESS_SECONDS:
+            self._logged_at = now
+            self._log(f"the backup is still running after {now - self._began_at:.0f} s ({stage}: {count})")
+
+
 class Lag(NamedTuple):
     """How far a continuous backup is behind. `str()` describes it."""
 
@@ -42,12 +61,15 @@ class Lag(NamedTuple):
     #: The interval between uploads, which accounts for that much of the lag.
     interval_seconds: float
     cause: str
+    #: False while no changes are known to be stored. `seconds` is then only the time since the job started.
+    is_known: bool = True
 
     def exceeds_interval_by(self, margin_seconds: float) -> bool:
         return self.seconds > self.interval_seconds + margin_seconds
 
     def __str__(self) -> str:
-        return f"the continuous backup is {self.seconds:.0f} s behind: {self.cause}"
+        least = "" if self.is_known else "at least "
+        return f"the continuous backup is {least}{self.seconds:.0f} s behind: {self.cause}"
 
 
 class JobStatus:
@@ -91,7 +113,10 @@ class JobStatus:
 
     def metrics(self) -> str:
         """Return the metrics in Prometheus' text format."""
-        changes = changes_text(round(time.time() - self._lag().seconds, 3)) if self._lag else ""
+        changes = ""
+        if self._lag:
+            lag = self._lag()
+            changes = changes_text(round(time.time() - lag.seconds, 3) if lag.is_known else None)
         return self._run_metrics + changes + self._more_metrics()
 
     def log_lag(self) -> None:

@@ -9,27 +9,33 @@ from typing import Final
 
 import trio
 
+from dualmode.backups.locations.interface import Progress
 from dualmode.client.core.snapshots import Saved, save_snapshot
 from dualmode.client.status import CallError
 from dualmode.ctl.errors import innermost
 from dualmode.ctl.invocation.concurrent_session import ConcurrentSession
 from dualmode.ctl.invocation.global_flags import GlobalOptions
-from dualmode.ctl.terminal.progress import PROGRESS_SECONDS, print_status
+from dualmode.ctl.terminal.progress import PROGRESS_SECONDS, ProgressPrinter
 from dualmode.errors import StorageError
 
 #: Generous, because a large store delays the first chunk and a slow disk delays later ones.
 _IDLE_TIMEOUT_SECONDS: Final = 120.0
 
 
-def save(options: GlobalOptions, file: Path, endpoint: str, check_space: Callable[[int], None] | None = None) -> Saved:
+def save(
+    options: GlobalOptions,
+    file: Path,
+    endpoint: str,
+    check_space: Callable[[int], None] | None = None,
+    progress: Progress | None = None,
+) -> Saved:
     """Save a snapshot of `endpoint` to `file`, as `save_snapshot` does. Raises StorageError or StartError."""
-
     session = ConcurrentSession(options)
 
     async def receive() -> Saved:
         try:
             async with session.connected(endpoint) as cluster, trio.open_nursery() as nursery:
-                nursery.start_soon(_report_size, trio.Path(f"{file}.part"))
+                nursery.start_soon(_report_size, trio.Path(f"{file}.part"), progress or ProgressPrinter(0))
                 saved = await save_snapshot(cluster, file, _IDLE_TIMEOUT_SECONDS, check_space)
                 nursery.cancel_scope.cancel()
         except BaseExceptionGroup as group:
@@ -45,9 +51,9 @@ def save(options: GlobalOptions, file: Path, endpoint: str, check_space: Callabl
         raise StorageError(f"cannot take a snapshot from {session.url_of(endpoint)}: {error}{remedy}") from None
 
 
-async def _report_size(part: trio.Path) -> None:
+async def _report_size(part: trio.Path, progress: Progress) -> None:
     while True:
         await trio.sleep(PROGRESS_SECONDS)
         with suppress(OSError):
             if size_bytes := (await part.stat()).st_size:
-                print_status(f"bytes received: {size_bytes}")
+                progress("bytes received", size_bytes)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import sys
 import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing, suppress
@@ -17,7 +18,7 @@ from dualmode.backups.recording.continuous import ContinuousBackup
 from dualmode.backups.recording.full_backup import BackupPlan, BackupResult, command_line, take
 from dualmode.backups.recording.metrics import CHANGES_FILE_NAME, write_metrics
 from dualmode.backups.recording.source import Source
-from dualmode.backups.recording.status import JobStatus
+from dualmode.backups.recording.status import JobStatus, RunProgress
 from dualmode.config.durations import SECOND, format_duration
 from dualmode.ctl.backup.snapshot_save import save
 from dualmode.ctl.backup.source import only_argument, reserve_flag
@@ -32,6 +33,7 @@ from dualmode.ctl.terminal.termination import clean_up_on_signal
 from dualmode.ctl.tls.own_certificates import OwnCertificates
 from dualmode.errors import DualmodeError
 from dualmode.runtime import log_backlog
+from dualmode.status.metrics import ProcessPage
 from dualmode.urls import Url, parse_url
 
 #: The delay before a failed backup is retried, unless the next one is due sooner.
@@ -74,8 +76,11 @@ def _take(
         directory.mkdir(parents=True, exist_ok=True, mode=0o700)
     recipients = encryption.read_recipients(encrypt_for) if encrypt_for else ()
     plan = BackupPlan(location, to_command, keep, recipients, keep_changes, reserve_bytes)
-    source = Source(session.endpoints, session.cluster, partial(save, session.options), reserve_bytes)
-    take_one = partial(take, plan, source.save, ProgressPrinter())
+    logged = RunProgress(_log)
+    progress = ProgressPrinter() if not every and sys.stderr.isatty() else logged
+    download = partial(save, session.options, progress=progress)
+    source = Source(session.endpoints, session.cluster, download, reserve_bytes)
+    take_one = partial(take, plan, source.save, progress)
     certificates = OwnCertificates(session)
     certificates.warn(_log)
     if not every:
@@ -86,21 +91,25 @@ def _take(
 
     with ExitStack() as stack:
         stack.enter_context(log_backlog.for_standard_streams())
-        wait, lag = _sleep_until, None
+        wait, job = _sleep_until, None
         if continuous:
             job = stack.enter_context(closing(ContinuousBackup(source, plan, upload_every or _UPLOAD_SECONDS, _log)))
-            take_one, wait, lag = partial(job.take, ProgressPrinter()), job.wait, job.lag
+            take_one, wait = partial(job.take, progress), job.wait
         elif directory is not None:
             with suppress(OSError):  # After continuous backup is turned off, its metric would raise the alert for ever.
                 (directory / CHANGES_FILE_NAME).unlink()
-        status = JobStatus(every, _log, lag, certificates.metrics)
+        process = ProcessPage()
+        status = JobStatus(every, _log, job.lag if job else None, lambda: certificates.metrics() + process.render())
         stack.enter_context(publishing(status, listen_metrics_urls))
+        if job:
+            job.read_lag()
         # After a boot, the members may start later than this job. That is no failure, and the first run reports others.
         with suppress(DualmodeError, OSError):
             source.wait_for_quorum(min(every, _RETRY_SECONDS), _log)
         while True:
             started = time.monotonic()
             certificates.warn(_log)
+            logged.begin()
             is_stored = _take_scheduled(take_one, directory, status)
             wait(started + (every if is_stored else min(every, _RETRY_SECONDS)))
 
