@@ -11,6 +11,23 @@ groups:
           runbook_url: "{{ $externalLabels.manual }}docs/recover/member-down.md"
           summary: "{{ $labels.instance }} is not responding"
 
+      # A process that is restarted after each crash is never away for 5 minutes. Routine work takes up to 3 restarts.
+      # The last two terms find a process that dies too soon after each start for most scrapes to see it.
+      - alert: KeepsRestarting
+        expr: >-
+          group without (worker) (
+            changes(process_start_time_seconds{job=~".*(etcd|dualmode).*"}[30m]) >= 4
+            or changes(process_start_time_seconds{job=~".*(etcd|dualmode).*"}[6h]) >= 10
+              and changes(process_start_time_seconds[1h]) > 0
+            or resets(up{job=~".*(etcd|dualmode).*"}[30m]) >= 4
+            or resets(up{job=~".*(etcd|dualmode).*"}[15m]) >= 2
+              and sum_over_time((up{job=~".*(etcd|dualmode).*"} == bool 0)[10m:15s]) * 15 > 360
+          )
+        labels: {severity: warning}
+        annotations:
+          runbook_url: "{{ $externalLabels.manual }}docs/recover/member-down.md"
+          summary: "{{ $labels.instance }} keeps restarting or disappearing. Read its log, and check its memory limit"
+
       # Service discovery drops a pod that no longer exists, so only its peers miss it.
       # etcd still reports a member that was removed, so a dualmode member must know it too.
       - alert: MemberMissing
@@ -200,8 +217,12 @@ groups:
           runbook_url: "{{ $externalLabels.manual }}docs/recover/backup-check.md"
           summary: "The backup job on {{ $labels.instance }} fails or needs an operator. Its log names the cause"
 
+      # The time is NaN, which differs from itself, while a job knows of no stored changes.
       - alert: BackupLagging
-        expr: abs(time() - dualmode_backup_changes_timestamp_seconds) > 300
+        expr: >-
+          abs(time() - dualmode_backup_changes_timestamp_seconds) > 300
+          or time() - process_start_time_seconds > 300
+            and dualmode_backup_changes_timestamp_seconds != dualmode_backup_changes_timestamp_seconds
         labels: {severity: warning}
         annotations:
           runbook_url: "{{ $externalLabels.manual }}docs/recover/backup-check.md"

@@ -55,7 +55,7 @@ def check_alerts(directory: Path, periods: list[tuple[State, int]], expected: se
             if series in state:
                 start, step = state[series]
                 start += 60 * elapsed * _is_time(series)
-                texts += [f"{start + step * minute:f}" for minute in range(minutes)]
+                texts += [f"{start + step * minute:f}".replace("nan", "NaN") for minute in range(minutes)]
             else:
                 texts += ["stale", *["_"] * (minutes - 1)]
         elapsed += minutes

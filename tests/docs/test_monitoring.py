@@ -5,6 +5,7 @@ are recorded, and promtool then holds them for that long.
 """
 
 import json
+import math
 import shlex
 import shutil
 
@@ -131,6 +132,7 @@ def incidents(states):
         ("PrefixNearlyFull", "prefix_keys", 95),
         ("DiskFull", "disk_full", 1),
         ("SlowDisk", r'fsync.*le="\+Inf"', 10**6, 100),
+        *(("KeepsRestarting", f"process_start.*{job}", 0, 60) for job in (m3, "proxy", "backup")),
         ("LeaderChanges", "dualmode_elections", 0, 1),
         ("ProposalsFail", "proposals_failed", 0, 1),
         ("EverybodyWaits", "longest_turn", 1),
@@ -183,6 +185,41 @@ def test_a_removed_member_that_etcd_still_reports_is_not_missing(tmp_path, repor
         f'etcd_network_active_peers{{job="etcd",instance="{reporter}",Remote="3"}}': (0, 0),
     }
     check_alerts(tmp_path, [(state, 25)], alerts)
+
+
+def restarting(job, up_minutes, down_minutes, times):
+    """Return the periods of a process that runs for a while, and is then restarted again and again."""
+    up, start = (f'{name}{{job="{job}",instance="one"}}' for name in ("up", "process_start_time_seconds"))
+    periods = [({up: (1, 0), start: (0, 0)}, 10)]
+    for number in range(1, times + 1):
+        periods += [({up: (0, 0)}, down_minutes)] * bool(down_minutes)
+        periods += [({up: (1, 0), start: (number, 0)}, up_minutes)]
+    return periods
+
+
+@pytest.mark.parametrize("job", ["etcd", "dualmode-proxy", "dualmode-backup"])
+@pytest.mark.parametrize(
+    ("up_minutes", "down_minutes", "times"),
+    [(1, 0, 9), (1, 1, 5), (1, 4, 2), (30, 0, 11)],
+    ids=["between scrapes", "half of the time", "with a long back-off", "twice an hour"],
+)
+def test_a_crash_loop_raises_an_alert(tmp_path, job, up_minutes, down_minutes, times):
+    check_alerts(tmp_path, restarting(job, up_minutes, down_minutes, times), {"KeepsRestarting"})
+
+
+@pytest.mark.parametrize(
+    ("up_minutes", "down_minutes", "times", "alerts"),
+    [(2, 1, 3, set()), (8, 4, 2, set()), (20, 9, 1, {"MemberDown"})],
+    ids=["three restarts", "two reboots", "one outage"],
+)
+def test_a_few_restarts_are_no_crash_loop(tmp_path, up_minutes, down_minutes, times, alerts):
+    check_alerts(tmp_path, restarting("etcd", up_minutes, down_minutes, times), alerts)
+
+
+@pytest.mark.parametrize(("minutes", "alerts"), [(4, set()), (8, {"BackupLagging"})])
+def test_a_job_has_five_minutes_to_store_its_first_changes(tmp_path, minutes, alerts):
+    state = {"process_start_time_seconds": (0, 0), "dualmode_backup_changes_timestamp_seconds": (math.nan, 0)}
+    check_alerts(tmp_path, [(state, minutes)], alerts)
 
 
 def test_each_alert_fires_for_its_incident_and_none_for_a_routine_procedure(tmp_path):
