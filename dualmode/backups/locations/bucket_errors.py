@@ -68,6 +68,10 @@ _EXPLANATIONS: Final = (
     ),
     ("InvalidUri|InvalidHeaderValue", "a setting has an invalid character; check {credentials}, and {endpoint}"),
     ("InvalidCertificate", "the server's certificate is not trusted; set SSL_CERT_FILE to its CA certificate"),
+    (
+        "No CA certificates were loaded",
+        "this machine has no CA certificates; install the package ca-certificates, or set SSL_CERT_FILE to a CA bundle",
+    ),
     ("ConnectionRefused", "the server refused the connection; check that it is running, and {endpoint}"),
     ("dns error", "the server's name cannot be resolved; check {endpoint}"),
     ("TimedOut|kind: Timeout", "the server did not respond in time; check the network, and {endpoint}"),
@@ -106,7 +110,10 @@ def explain(scheme: str, message: str) -> str:
         if re.search(pattern, message):
             cause, _, remedy = explanation.format(**_SETTINGS[scheme]._asdict()).partition("; ")
             return f"{cause} ({reason}); {remedy}" if reason else f"{cause}; {remedy}"
-    return f"the server responded with {reason}" if reason else _one_line(text)
+    if reason:
+        return f"the server responded with {reason}"
+    # The HTTP client's own text is only "builder error", and its cause is among the details.
+    return _one_line(message if "builder error" in text else text)
 
 
 def _one_line(text: str) -> str:

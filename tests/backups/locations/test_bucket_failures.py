@@ -15,6 +15,7 @@ pytest.importorskip("obstore", reason="pip install 'dualmode[object-storage]'")
 from dualmode.backups.errors import LocationError
 from dualmode.backups.locations import bucket
 from dualmode.backups.locations.addresses import open_location
+from dualmode.errors import StartError
 
 URL = "s3://kms/etcd"
 DATA = bytes(range(250)) * 4
@@ -108,3 +109,10 @@ def test_the_dry_run_finds_that_the_credentials_may_not_upload(serve, site):
     empty = 200, b"<ListBucketResult></ListBucketResult>", {}
     serve(lambda request: empty if "list-type" in request.path else refusal("AccessDenied", "Read only"))
     assert "cannot upload" in site.run("prepare", "--from", site.take(), "--dry-run", source=URL, status=1)
+
+
+def test_a_machine_without_ca_certificates_is_told_to_install_them(serve, monkeypatch, tmp_path):
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "missing"))
+    monkeypatch.setenv("SSL_CERT_DIR", str(tmp_path))
+    with pytest.raises(StartError, match=r"no CA certificates.*install the package ca-certificates"):
+        serve(None)
