@@ -45,10 +45,10 @@ from dualmode.runtime.log_limiter import LogLimiter
 
 #: The minimum interval between warnings of one kind about a peer.
 PEER_WARNING_INTERVAL_SECONDS: Final = 30.0
-#: The remedy for a network that delivers only small packets.
-_CHECK_MTU: Final = (
-    "Lower the machines' MTU to that of the network between them, such as a tunnel. For an MTU of 1500, "
-    "`ping -M do -s 1472 PEER` must succeed."
+#: A stalled stream does not show which packets are lost, so the remedy begins with a measurement.
+_CHECK_LOSS: Final = (
+    "Run `ping -c 100 PEER`. If it loses packets, repair the network. If it loses none, but `ping -M do -s 1472 PEER` "
+    "fails with an MTU of 1500, lower the machines' MTU to that of the network between them, such as a tunnel."
 )
 
 _log = log.get("rafthttp", __name__)
@@ -303,9 +303,9 @@ class RemotePeer:
             # The peer sends link heartbeats on both streams, so a lost packet is holding up this one's.
             evidence = (
                 f"one stream from {', '.join(self.peer_urls)} keeps stalling while the other works, so the network "
-                "delivers small packets but probably drops large ones"
+                "probably loses packets"
             )
-            conditions.recur(Problem.PACKETS_LOST, evidence, _CHECK_MTU, f"{self.member_id:x}", after_seconds=10.0)
+            conditions.recur(Problem.PACKETS_LOST, evidence, _CHECK_LOSS, f"{self.member_id:x}", after_seconds=10.0)
         if not self._reading:
             conditions.release(Problem.PACKETS_LOST, f"{self.member_id:x}")
             self.active_since = None

@@ -173,8 +173,8 @@ class Problem(StrEnum):
         "4 round trips in a row took over twice `--heartbeat-interval`. A note from one interval",
     )
     PACKETS_LOST = (
-        "large-packets-lost", WARNING, "slow", "large packets between two members seem to be lost",
-        "One stream from a peer has kept timing out for 10 s while the other works, as with a wrong MTU",
+        "large-packets-lost", WARNING, "slow", "packets between two members seem to be lost",
+        "One stream from a peer has kept timing out for 10 s while the other works, as with random loss or a wrong MTU",
     )
     OVERLOADED = (
         "overloaded", WARNING, "slow", "a member is overloaded",

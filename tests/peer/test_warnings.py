@@ -133,4 +133,7 @@ async def test_a_stream_that_keeps_stalling_beside_a_working_one_is_reported(tmp
                     peer.stream_closed(Failure(""), is_silent=is_silent)
                 for kind in kinds:
                     peer.stream_opened(kind)
-    assert ["MTU" in one.remedy for one in conditions.current()] == [True] * is_reported
+    assert len(conditions.current()) == is_reported
+    for one in conditions.current():  # Random loss stalls a stream too.
+        assert "large" not in one.evidence + one.problem.summary
+        assert 0 <= one.remedy.find("`ping -c 100 PEER`") < one.remedy.find("MTU")
