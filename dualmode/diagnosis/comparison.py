@@ -33,7 +33,7 @@ _CHECK_NETWORK: Final = (
     "The client ports respond, so it is the traffic to a peer port that is blocked. Check DNS, the firewalls and the "
     "network between the members, and that --listen-peer-urls matches the member list. A log with `rejected "
     "connection` points to the peer certificates or --peer-cert-allowed-cn. If connections are accepted but get no "
-    "response, a wrong MTU may be dropping large packets."
+    "response, packets may be lost: at random, or only large ones because of a wrong MTU."
 )
 #: The remedies that assume that a member which the reporting one cannot reach is stopped.
 _ASSUMES_STOPPED: Final = (RemedyKind.START_MEMBERS, RemedyKind.REPLACE_CLUSTER)
@@ -107,7 +107,9 @@ def combine(diagnoses: Sequence[Diagnosis]) -> tuple[Finding, ...]:
                 named = _named(found.member, diagnoses)
                 member = named.name if named and named.name else found.member
                 # Members that withhold their names may wait for different reasons.
-                combined.setdefault((found.problem, found.severity, member, "" if member else found.summary), found)
+                key = found.problem, found.severity, member, "" if member else found.summary
+                if key not in combined or (_rejects_tls(found) and not _rejects_tls(combined[key])):
+                    combined[key] = found
     findings = list(combined.values())
     pairs = combinations([one for one in diagnoses if one.cluster_id], 2)
     if evidence := " ".join(filter(None, (_separation(*pair) for pair in pairs))):
@@ -120,6 +122,11 @@ def combine(diagnoses: Sequence[Diagnosis]) -> tuple[Finding, ...]:
         if all(found.problem != Problem.TWO_CLUSTERS for found in findings):  # A member's own has the better remedy.
             findings.insert(0, finding(Problem.TWO_CLUSTERS, "", evidence, remedy))
     return causes([*findings, *shared_local_urls(diagnoses)])
+
+
+def _rejects_tls(found: Finding) -> bool:
+    """Return whether a member is down because of TLS. Other peers of it may see only a closed connection."""
+    return found.problem == Problem.MEMBER_DOWN and found.remedy_kind is RemedyKind.FIX_TLS
 
 
 def _named(member: str, diagnoses: Sequence[Diagnosis]) -> Diagnosis | None:

@@ -76,3 +76,11 @@ def test_the_remedy_for_a_silent_endpoint_does_not_suggest_the_metrics_port():
     """The endpoint may itself be that port."""
     [found] = compare({"http://m1:2381": Failure("no response within 5 s")}, inspected={})
     assert "metrics" not in found.remedy
+
+
+def test_a_certificate_error_at_one_peer_outweighs_a_closed_connection_at_the_leader():
+    rejected = ObservedPeer("m3", error="certificate verify failed", error_kind=FailureKind.TLS)
+    leader = member("m1", "leader", *findings(peers=(UP, DOWN)))
+    [found] = combine([leader, member("m2", "follower", *findings(peers=(UP, rejected))), member("m3", "follower")])
+    assert "certificate verify failed" in found.evidence
+    assert "certs show" in found.remedy

@@ -13,6 +13,7 @@ import pytest
 
 from dualmode import Client
 from dualmode.member.cluster.overview import rows
+from dualmode.peer.failures import Failure
 from dualmode.peer.member import Member
 from dualmode.peer.member_state import MemberState
 from tests.harness.cluster import Cluster
@@ -31,7 +32,7 @@ def test_each_row_reports_the_known_state_of_a_member() -> None:
     names = ("dualmode", "etcd", "gone", "new")
     members = [Member(number, (), name, is_learner=name == "new") for number, name in enumerate(names, 10)]
     behind, ahead = MemberState("3.6.0", 5, 3, 2, 0), MemberState("3.6.0", 9, 3, 2, 0)
-    states = {10: behind, 11: None, 12: "no response", 13: ahead}
+    states = {10: behind, 11: None, 12: Failure("no response"), 13: ahead}
     by_name = {row["name"]: row for row in rows(members, states, 10, 10, {11: 6}, 8)}
     assert {name: row.get("behind") for name, row in by_name.items()} == {
         "dualmode": 4,

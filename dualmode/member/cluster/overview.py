@@ -21,6 +21,7 @@ from dualmode.member.replica.replica import Replica
 from dualmode.member.watch.hub import WatchHub
 from dualmode.member.watch.watcher import Watcher
 from dualmode.peer.client import PeerClient
+from dualmode.peer.failures import Failure, failure_of
 from dualmode.peer.member import Member
 from dualmode.peer.member_state import ClientWatches, MemberState
 from dualmode.rpc.calls import ClientCall
@@ -92,7 +93,7 @@ class Overview:
 
     async def watches(self) -> dict[str, Any]:
         """Return each member's client watches; None for a member that does not report them."""
-        responses: dict[int, list[ClientWatches] | str | None] = await self._query_peers(self._client.watches)
+        responses: dict[int, list[ClientWatches] | Failure | None] = await self._query_peers(self._client.watches)
         responses[self._replica.node.id] = self._own.watches()
         listed = []
         for member in self._replica.applier.membership.members():
@@ -107,10 +108,10 @@ class Overview:
         return {member_id: state for member_id, state in responses.items() if isinstance(state, MemberState)}
 
     async def _query_peers(self, request: Request) -> dict[int, Any]:
-        """Send `request` to all peers, and return each one's response or error message by member ID."""
+        """Send `request` to all peers, and return each one's response or failure by member ID."""
         responses: dict[int, Any] = {}
         others = [member for member in self._replica.applier.membership.members() if member.id != self._replica.node.id]
-        responses.update((member.id, f"no response within {_TIMEOUT_SECONDS:g} s") for member in others)
+        responses.update((member.id, Failure(f"no response within {_TIMEOUT_SECONDS:g} s")) for member in others)
         with trio.move_on_after(_TIMEOUT_SECONDS):
             async with trio.open_nursery() as nursery:
                 for member in others:
@@ -119,19 +120,19 @@ class Overview:
 
 
 async def _query(member: Member, request: Request, responses: dict[int, Any]) -> None:
-    problem = "it has no peer URL"
+    problem = Failure("it has no peer URL")
     for url in member.peer_urls:
         try:
             responses[member.id] = await request(url)
             return
         except PeerError as error:
-            problem = str(error)
+            problem = failure_of(error)
     responses[member.id] = problem
 
 
 def rows(
     members: list[Member],
-    responses: dict[int, MemberState | str | None],
+    responses: dict[int, MemberState | Failure | None],
     own_id: int,
     leader: int,
     match_indexes: dict[int, int],
@@ -146,21 +147,23 @@ def rows(
     result = []
     token_groups: dict[str, int] = {}
     for member in members:
-        response = responses.get(member.id, "")
+        response = responses.get(member.id, Failure(""))
         row: dict[str, Any] = {
             "id": f"{member.id:x}",
             "name": member.name,
             "role": "learner" if member.is_learner else "leader" if member.id == leader else "follower",
             "client_urls": list(member.client_urls),
-            "fault": response if isinstance(response, str) else "",
+            "fault": "",
         }
-        if isinstance(response, MemberState):
+        if isinstance(response, Failure):
+            row |= {"fault": response.text, "fault_kind": response.kind.name}
+        elif isinstance(response, MemberState):
             expected = newest if member.id == own_id else committed
             row |= response.to_json() | {"behind": max(0, expected - response.applied_index)}
             # Clients read these rows, and could test guesses of a shared secret against its fingerprint.
             if fingerprint := row.pop("token_fingerprint"):
                 row["token_group"] = token_groups.setdefault(fingerprint, len(token_groups))
-        elif response is None and member.id in match_indexes:
+        elif member.id in match_indexes:
             row["behind"] = max(0, committed - match_indexes[member.id])
         result.append(row)
     return result

@@ -142,6 +142,7 @@ class RunningMember:
             not member.is_learner,
             bool(member.name),
             row.get("fault", ""),
+            FailureKind[row.get("fault_kind", FailureKind.UNKNOWN.name)],
             member_id=f"{member.id:x}",
             peer_urls=member.peer_urls,
             may_be_etcd=self._may_be_etcd(member.id),
@@ -152,7 +153,7 @@ class RunningMember:
         if remote is None:
             return peer
         peer = replace(peer, disconnects=round(self._disconnects[member.id].increase(remote.counters.disconnects, now)))
-        if remote.active_since is None:
+        if remote.active_since is None and peer.error_kind is not FailureKind.TLS:
             failure = remote.last_failure or Failure(f"no connection to {', '.join(member.peer_urls)}")
             # What a running peer shows is newer than an earlier exit. A pod that is down may have no address.
             if (exited := remote.failed_start) and failure.kind in (FailureKind.UNKNOWN, FailureKind.UNRESOLVED):
