@@ -54,3 +54,8 @@ def test_mirror_lookups_with_str_keys_pass_strict_type_checking(tmp_path: Path) 
     command = [sys.executable, "-m", "mypy", "--strict", "--follow-imports=silent", str(program)]
     result = subprocess.run(command, cwd=Path(__file__).parents[3], capture_output=True, text=True, timeout=600)
     assert result.returncode == 0, result.stdout
+
+
+def test_every_public_class_has_a_plain_name():
+    classes = [found for name in dualmode.__all__ if isinstance(found := getattr(dualmode, name), type)]
+    assert [one.__name__ for one in classes if not one.__name__.isidentifier()] == []
