@@ -107,13 +107,18 @@ class Portable(Toolchain):
 
 
 def locked(root: Path, requirements: Iterable[str]) -> list[str]:
-    """Return `requirements`, each restricted to its version in requirements/locked.txt."""
+    """Return `requirements`, each restricted to its version in requirements/locked.txt if that is allowed here."""
     lines = (root / "requirements" / "locked.txt").read_text(encoding="utf-8").splitlines()
     pins = [Requirement(line) for line in lines if line and not line.startswith("#")]
     versions = {canonicalize_name(pin.name): pin.specifier for pin in pins}
     parsed = [Requirement(text) for text in requirements]
+    applying = [one for one in parsed if one.marker is None or one.marker.evaluate()]
     for requirement in parsed:
-        requirement.specifier &= versions[canonicalize_name(requirement.name)]
+        name = canonicalize_name(requirement.name)
+        [pin] = versions[name]
+        # A platform can exclude the locked version, as Intel Macs do for lack of wheels.
+        if all(pin.version in one.specifier for one in applying if canonicalize_name(one.name) == name):
+            requirement.specifier &= versions[name]
     return [str(requirement) for requirement in parsed]
 
 

@@ -13,6 +13,7 @@ import errno
 import os
 import select
 import selectors
+import signal
 import socket
 import struct
 import sys
@@ -37,6 +38,8 @@ _UNSUPPORTED: Final = (errno.EOPNOTSUPP, errno.ENOTSUP, errno.EINVAL, errno.ENOS
 #: Sandboxes also refuse calls as not permitted.
 _REFUSED: Final = (*_UNSUPPORTED, errno.EPERM, errno.EACCES)
 _ASSUMED_DESCRIPTOR_LIMIT: Final = 1024
+#: macOS accepts this soft limit on open files on every machine. It is OPEN_MAX there.
+_FINITE_DESCRIPTOR_LIMIT: Final = 10240
 _PR_SET_PDEATHSIG: Final = 1
 #: Linux's `struct tcp_info`: the connection state, and the milliseconds since data was last received.
 _TCP_INFO: Final = struct.Struct("=B51xI")
@@ -59,11 +62,20 @@ def require_posix(action: str) -> None:
         )
 
 
+def existing_signals(*names: str) -> tuple[signal.Signals, ...]:
+    """Return those of the named signals that this system has. Windows lacks SIGHUP and most others."""
+    return tuple(getattr(signal, name) for name in names if hasattr(signal, name))
+
+
 def raise_descriptor_limit() -> None:
-    """Raise this process's soft limit on open files to its hard limit, as etcd does, if the system allows that."""
-    with suppress(ValueError, OSError):  # macOS reports an infinite hard limit, but refuses it as the soft one.
-        _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+    """Raise this process's soft limit on open files to its hard limit, as etcd does, or else to a finite one."""
+    with suppress(ValueError, OSError):
+        soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+        try:
+            resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+        except (ValueError, OSError):  # macOS reports an infinite hard limit, but refuses it as the soft one.
+            if soft != resource.RLIM_INFINITY and soft < _FINITE_DESCRIPTOR_LIMIT:
+                resource.setrlimit(resource.RLIMIT_NOFILE, (_FINITE_DESCRIPTOR_LIMIT, hard))
 
 
 def descriptor_limit() -> int:

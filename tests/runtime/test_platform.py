@@ -5,6 +5,8 @@ import fcntl
 import os
 import resource
 import socket
+import subprocess
+import sys
 from contextlib import ExitStack, closing
 from pathlib import Path
 from types import SimpleNamespace
@@ -120,3 +122,27 @@ def test_refused_keepalive_options_are_not_passed_to_libraries(monkeypatch):
     assert (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1) in platform.keepalive_options(30)
     monkeypatch.setattr(socket.socket, "setsockopt", failing(errno.ENOPROTOOPT))
     assert platform.keepalive_options(30) == []
+
+
+@pytest.mark.parametrize(("soft", "raised"), [(256, 10240), (65536, 65536)])
+def test_a_refused_infinite_limit_on_open_files_falls_back_to_a_finite_one(monkeypatch, soft, raised):
+    limits = [(soft, resource.RLIM_INFINITY)]
+
+    def set_as_on_macos(_, wanted):
+        if wanted[0] == resource.RLIM_INFINITY:
+            raise ValueError("current limit exceeds maximum limit")
+        limits.append(wanted)
+
+    monkeypatch.setattr(resource, "getrlimit", lambda _: limits[-1])
+    monkeypatch.setattr(resource, "setrlimit", set_as_on_macos)
+    platform.raise_descriptor_limit()
+    assert platform.descriptor_limit() == raised
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("words", ["ctl --help", "ctl lock --help", "backup take --help"])
+def test_help_needs_none_of_the_signals_that_windows_lacks(words):
+    program = "import signal; del signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2; "
+    program += "from dualmode.main import console; console()"
+    result = subprocess.run([sys.executable, "-c", program, *words.split()], capture_output=True, timeout=120)
+    assert (result.returncode, result.stderr) == (0, b"")

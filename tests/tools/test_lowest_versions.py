@@ -28,3 +28,11 @@ def test_only_undeclared_packages_keep_their_locked_versions() -> None:
 
 def test_the_client_package_declares_the_same_version_bounds_as_the_main_package() -> None:
     assert set(declared(ROOT / "packages" / "client" / "pyproject.toml")) <= set(declared())
+
+
+@pytest.mark.parametrize(("name", "version"), [("cryptography", "49.0.0"), ("bcrypt", "5.1.0")])
+@pytest.mark.parametrize(("machine", "is_allowed"), [("x86_64", False), ("arm64", True)])
+def test_only_intel_macs_avoid_the_releases_without_wheels_for_them(name, version, machine, is_allowed) -> None:
+    mac = {"sys_platform": "darwin", "platform_machine": machine}
+    applying = [one for one in declared() if one.name == name and (not one.marker or one.marker.evaluate(mac))]
+    assert all(version in one.specifier for one in applying) == is_allowed

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import signal
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from typing import Final
@@ -15,9 +14,10 @@ from dualmode.client.recipes.locks import AsyncClaim
 from dualmode.client.status import CallError
 from dualmode.ctl.errors import CommandError
 from dualmode.ctl.invocation.concurrent_session import ConcurrentSession
+from dualmode.runtime.platform import existing_signals
 
 #: Terminating signals that can be caught, so that the claim is released first.
-_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2)
+_SIGNALS: Final = existing_signals("SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2")
 #: An effectively unlimited timeout, for calls that must outlast elections and restarts.
 UNLIMITED_TIMEOUT_SECONDS: Final = 10_000_000
 

@@ -9,7 +9,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final, NoReturn
 
-_SIGNALS: Final = (signal.SIGTERM, signal.SIGHUP)
+from dualmode.runtime.platform import existing_signals
+
+_SIGNALS: Final = existing_signals("SIGTERM", "SIGHUP")
 
 
 class _Termination:
