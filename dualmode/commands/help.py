@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import shlex
 import shutil
 import sys
 from pathlib import Path
@@ -60,13 +62,23 @@ def _file_text(path: str) -> str | None:
 
 
 def show(text: str) -> None:
-    """Print `text`, through the user's pager if it would not fit on the terminal."""
-    if sys.stdout.isatty() and text.count("\n") >= shutil.get_terminal_size().lines:
+    """Print `text`, through the user's pager if that exists and the text would not fit on the terminal."""
+    if sys.stdout.isatty() and text.count("\n") >= shutil.get_terminal_size().lines and not _is_pager_missing():
         import pydoc  # slow to import
 
         pydoc.pager(text)
     else:
         print(text, end="")
+
+
+def _is_pager_missing() -> bool:
+    """Return whether the user has named a pager that is not installed. pydoc would then discard the text."""
+    try:
+        words = shlex.split(os.environ.get("MANPAGER") or os.environ.get("PAGER", ""))
+    except ValueError:
+        return True
+    program = next((word for word in words if "=" not in word), "")  # Variables may precede it.
+    return bool(program) and shutil.which(os.path.expanduser(os.path.expandvars(program))) is None
 
 
 def contents_text() -> str:

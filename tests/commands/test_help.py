@@ -6,6 +6,7 @@ import re
 import subprocess
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -55,6 +56,16 @@ def test_a_terminal_gets_a_long_page_through_the_pager(tmp_path):
         command = [sys.executable, "-m", "dualmode", "help", "tutorial"]
         subprocess.run(command, stdin=terminal, stdout=terminal, env=environ, check=True, timeout=60)
     assert (tmp_path / "paged").read_text() == (DOCS / "tutorial.md").read_text()
+
+
+@pytest.mark.parametrize("pager", ["no-such-pager", "LESS=R no-such-pager -R", "'"])
+def test_a_missing_pager_prints_the_page(pager, monkeypatch, capsys):
+    monkeypatch.setenv("MANPAGER", pager)
+    monkeypatch.setattr(sys, "stdin", SimpleNamespace(isatty=lambda: True))
+    monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
+    monkeypatch.setenv("LINES", "24")
+    assert main(["help", "tutorial"], {}) == 0
+    assert capsys.readouterr().out == (DOCS / "tutorial.md").read_text()
 
 
 def strings_matching(pattern):
