@@ -21,6 +21,7 @@ from dualmode.client.core.interruptions import is_of_signal_handler
 from dualmode.embed.launcher import LAUNCHER, Process
 from dualmode.embed.member_log import MemberLog
 from dualmode.errors import StartError
+from dualmode.urls import Url, parse_url
 
 if TYPE_CHECKING:  # Imported on first use, so that these imports overlap with the fork server's.
     from dualmode.client.public.asynchronous import AsyncClient
@@ -261,6 +262,22 @@ class Member:
     def url(self) -> str:
         """The URL at which the member serves clients."""
         return self._plan.url
+
+    @property
+    def host(self) -> str:
+        """The host in `url`, for clients that take it separately. Raises `ValueError` for a Unix socket."""
+        return self._address().host
+
+    @property
+    def port(self) -> int:
+        """The port in `url`. Raises `ValueError` for a Unix socket."""
+        return self._address().port
+
+    def _address(self) -> Url:
+        url = parse_url(self.url)
+        if url.is_unix:
+            raise ValueError(f"member {self.name!r} serves clients at {url}, which has no host or port: use its url")
+        return url
 
     def client(self, **options: Any) -> Client:
         """Return a `Client` of this member. The keyword arguments are passed to `Client`.

@@ -8,7 +8,9 @@ from typing import Any, NoReturn
 import pytest
 
 from dualmode import AsyncClient, Client, EtcdError
+from dualmode.client.core.endpoints import endpoint_url
 from dualmode.testing.reset import empty
+from dualmode.urls import parse_address
 
 
 class ExternalMember:
@@ -17,6 +19,8 @@ class ExternalMember:
     def __init__(self, endpoints: str) -> None:
         """Abort the run if the cluster has keys, because it may be in real use."""
         self.url = endpoints
+        first = parse_address(endpoint_url(endpoints.partition(",")[0].strip(), ()))
+        self.host, self.port = first.host, first.port
         with self.client() as client:
             if found := client.count(""):
                 pytest.exit(

@@ -264,3 +264,12 @@ def test_a_client_keeps_its_member_alive():
         gc.collect()
         etcd.put("a", "b")
         assert etcd.get("a").text == "b"
+
+
+def test_host_and_port_are_those_of_the_url():
+    member = dualmode.Member()
+    assert member.url == f"http://{member.host}:{member.port}"
+    member = dualmode.Member(advertise_client_urls="http://[::1]:2379")
+    assert (member.host, member.port) == ("::1", 2379)
+    with pytest.raises(ValueError, match="no host or port"):
+        _ = dualmode.Member(listen_client_urls="unix://socket").port
