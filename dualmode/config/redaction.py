@@ -1,4 +1,4 @@
-"""Keep secrets out of the errors about a command line, which end up in logs and bug reports.
+"""Keep secrets out of the errors about a command line or a call's arguments, which end up in logs and bug reports.
 
 A misplaced argument belongs to no option that could declare it secret, so these functions judge by its text.
 """
@@ -11,7 +11,15 @@ from typing import Final
 HIDDEN: Final = "(hidden)"
 #: The name of a flag or a variable that holds a secret, after any kind of dash. A user can be NAME:PASSWORD.
 _SECRET_NAME: Final = r"(?i:\W*[\w-]*(?:password|secret[\w-]*|user|(?:jwt|session)[-_]token|account_key))"  # noqa: S105
-_PRIVATE_KEY: Final = r"AGE-SECRET-KEY-1|PRIVATE KEY-----"
+#: An age key; a PEM key; its three alignments in base64, as in a kubeconfig; and a PEM body without its first line.
+_PRIVATE_KEY: Final = (
+    r"AGE-SECRET-KEY-1|PRIVATE KEY-----|UFJJVkFURSBLRVkt|UklWQVRFIEtFWS0t|SVZBVEUgS0VZLS0t|\AM[A-Za-z0-9+/]{63}"
+)
+
+
+def has_private_key(text: str) -> bool:
+    """Return whether `text` contains a private key in one of the usual encodings."""
+    return re.search(_PRIVATE_KEY, text) is not None
 
 
 def is_secret_flag(word: str) -> bool:
@@ -24,7 +32,7 @@ def redacted(argument: str) -> str:
 
     `--user=root:abc` becomes `--user=(hidden)`, and `https://root:abc@m1:2379` becomes `https://(hidden)@m1:2379`.
     """
-    if re.search(_PRIVATE_KEY, argument):
+    if has_private_key(argument):
         return HIDDEN
     if name := re.match(rf"{_SECRET_NAME}(=|:?\s+)", argument):
         return name[0] + HIDDEN
@@ -46,5 +54,5 @@ class KeyInPlaceOfPathError(ValueError):
 
 def check_is_no_key(path: str) -> None:
     """Raise KeyInPlaceOfPathError if `path` is a private key, which the error about a missing file would repeat."""
-    if re.search(_PRIVATE_KEY, path):
+    if has_private_key(path):
         raise KeyInPlaceOfPathError("expected the path of a file, but this is a secret key")

@@ -12,6 +12,8 @@ from typing import Any, Final
 
 from dualmode.config.option import Mode, Option
 from dualmode.config.options import GROUPS
+from dualmode.config.redaction import has_private_key
+from dualmode.errors import StartError
 
 _LINES: Final = "str | Sequence[str]"
 #: The argument type for each kind of option. A number given for a duration is in seconds.
@@ -48,10 +50,17 @@ class MemberOptions(TypedDict, total=False):
 
 
 def flags_of(options: Mapping[str, Any]) -> list[str]:
-    """Return the flags that correspond to `options`. Raises `TypeError` for an unknown option."""
-    for name in options:
+    """Return the flags that correspond to `options`.
+
+    Raises `TypeError` for an unknown option, and `StartError` for a private key, which later errors would quote.
+    """
+    for name, value in options.items():
         if name not in _BY_ARGUMENT:
             raise TypeError(f"a member has no option {name!r}: `dualmode help member` lists them")
+        if isinstance(value, bytes | bytearray):
+            raise TypeError(f"{name} cannot be bytes; if it is a file, pass its path as a str")
+        if name != "discovery_password" and has_private_key(_text(_BY_ARGUMENT[name], value)):
+            raise StartError(f"{name} contains a private key; write the key to a file, and pass that file's path")
     return [f"--{_BY_ARGUMENT[name].name}={_text(_BY_ARGUMENT[name], value)}" for name, value in options.items()]
 
 

@@ -18,6 +18,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeVar, Unpack
 
 from dualmode.client.core.interruptions import is_of_signal_handler
+from dualmode.config.redaction import redacted
 from dualmode.embed.launcher import LAUNCHER, Process
 from dualmode.embed.member_log import MemberLog
 from dualmode.errors import StartError
@@ -104,7 +105,8 @@ class Member:
         self._finalizer = weakref.finalize(self, self._resources.clean_up, self._owner)
 
     def __repr__(self) -> str:
-        return f"<dualmode.Member {self.name!r} at {self.url}, {'running' if self.is_running else 'not running'}>"
+        state = "running" if self.is_running else "not running"
+        return f"<dualmode.Member {self.name!r} at {redacted(self.url)}, {state}>"
 
     def __reduce__(self) -> NoReturn:
         """Refuse to be pickled, which would happen when the member is passed to a spawned process."""

@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
+from dualmode.config.redaction import redacted
 from dualmode.errors import StartError
 
 
@@ -64,7 +65,7 @@ def check_urls(options: Mapping[str, Any], side: Side, urls: Sequence[str]) -> N
     """Raise `StartError` if a TLS option is set but none of the given `urls` uses TLS."""
     idle = _given(options, (side.certificate, side.automatic, *side.others))
     if idle and not any(url.strip().startswith(("https://", "unixs://")) for url in urls):
-        raise StartError(f"{idle} needs TLS, and {side.urls} has no URL with https: {', '.join(urls)}")
+        raise StartError(f"{idle} needs TLS, and {side.urls} has no URL with https: {', '.join(map(redacted, urls))}")
 
 
 def _given(options: Mapping[str, Any], names: Sequence[str]) -> str:

@@ -54,7 +54,13 @@ def endpoint_url(endpoint: str, tls_files: Iterable[str], insecure_transport: bo
 
 
 def servers_of(
-    endpoints: tuple[str, ...], ca_file: str, cert_file: str, key_file: str, server_name: str, insecure: bool
+    endpoints: tuple[str, ...],
+    ca_file: str,
+    cert_file: str,
+    key_file: str,
+    server_name: str,
+    insecure: bool,
+    key_password: str | bytes | None = None,
 ) -> list[ServerEndpoint]:
     """Parse endpoints, each a URL, a `host:port` or a comma-separated list. Raises StartError and TypeError."""
     if wrong := [type(one).__name__ for one in endpoints if not isinstance(one, str)]:
@@ -65,7 +71,8 @@ def servers_of(
     if any(url.is_tls for url in urls):
         from dualmode.edge.tls import ClientTls, ClientTlsOptions  # slow to import, and most `ctl` runs do without
 
-        tls = ClientTls(ClientTlsOptions(ca_file, cert_file, key_file, server_name, insecure, protocols=("h2",)))
+        files = ca_file, cert_file, key_file
+        tls = ClientTls(ClientTlsOptions(*files, server_name, insecure, protocols=("h2",), key_password=key_password))
     guard = ClusterGuard(urls)
     return [ServerEndpoint(url, tls if url.is_tls else None, guard) for url in urls]
 

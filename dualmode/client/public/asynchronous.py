@@ -15,6 +15,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.client.core.cluster import CLIENT_CALL_SECONDS, Cluster
 from dualmode.client.core.endpoints import call_seconds, check_arguments, options_of, servers_of
 from dualmode.client.core.link import DriverLink
+from dualmode.client.core.misplaced_secrets import check_endpoints, check_files, check_no_keys
 from dualmode.client.core.renewals import renewal
 from dualmode.client.core.snapshots import save_snapshot
 from dualmode.client.core.tracing import Trace
@@ -84,6 +85,7 @@ class AsyncClient:
         ca_file: str | PathLike[str] = "",
         cert_file: str | PathLike[str] = "",
         key_file: str | PathLike[str] = "",
+        key_password: str | bytes = "",
         server_name: str = "",
         insecure: bool = False,
         timeout: float | None = CLIENT_CALL_SECONDS,
@@ -93,7 +95,12 @@ class AsyncClient:
         link: DriverLink | None = None,
     ) -> None:
         files = (fspath(ca_file), fspath(cert_file), fspath(key_file))
-        self._servers = servers_of(endpoints, *files, server_name, insecure)
+        check_endpoints(endpoints)
+        check_files(dict(zip(("ca_file", "cert_file", "key_file"), files, strict=True)))
+        check_no_keys({"user": user, "server_name": server_name})
+        if key_password and not cert_file:
+            raise ValueError("key_password was given without cert_file")
+        self._servers = servers_of(endpoints, *files, server_name, insecure, key_password or "")
         check_arguments(endpoints, self._servers, user, password, *files, server_name)
         if auto_sync_interval is not None and not auto_sync_interval > 0:
             raise ValueError(f"auto_sync_interval must be a positive number of seconds, not {auto_sync_interval!r}")

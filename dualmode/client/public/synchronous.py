@@ -388,6 +388,7 @@ class Client(_Wrapper[AsyncClient]):
     - `endpoints`: URLs or `host:port`, by default localhost:2379. The client uses one until it fails.
     - `user`, `password`: the credentials, if authentication is enabled.
     - `ca_file`, `cert_file`, `key_file`: PEM files for TLS. With any of them, `host:port` means https.
+    - `key_password`: the passphrase of the key, if that is encrypted.
     - `server_name`: the name to verify in the server's certificate. `insecure=True` skips verification.
     - `timeout`: the seconds that a call may take, including connecting, logging in and retries. None is no limit. A
       method's own `timeout` overrides it.
@@ -407,6 +408,7 @@ class Client(_Wrapper[AsyncClient]):
         ca_file: str | PathLike[str] = "",
         cert_file: str | PathLike[str] = "",
         key_file: str | PathLike[str] = "",
+        key_password: str | bytes = "",
         server_name: str = "",
         insecure: bool = False,
         timeout: float | None = CLIENT_CALL_SECONDS,
@@ -421,6 +423,7 @@ class Client(_Wrapper[AsyncClient]):
             ca_file=ca_file,
             cert_file=cert_file,
             key_file=key_file,
+            key_password=key_password,
             server_name=server_name,
             insecure=insecure,
             timeout=timeout,

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Callable, Sequence
+from dataclasses import field
 from typing import TYPE_CHECKING
 
 from dualmode.edge.tls.ciphers import OBSOLETE_NAMES, openssl_ciphers, tls_version
@@ -66,6 +68,8 @@ class ClientTlsOptions:
     min_version: str = "TLS1.2"
     max_version: str = ""
     cipher_suites: tuple[str, ...] = ()
+    #: The passphrase of an encrypted key. None means that the user has no way to give one.
+    key_password: str | bytes | None = field(default=None, repr=False)
 
 
 class ServerTls:
@@ -214,7 +218,7 @@ def _load_client(settings: ClientTlsOptions) -> ssl.SSLContext:
     if settings.key_file and not settings.cert_file:
         raise StartError(f"{settings.key_file}: a key was given without its certificate")
     if settings.cert_file:
-        _load_pair(context, settings.cert_file, settings.key_file or settings.cert_file)
+        _load_pair(context, settings.cert_file, settings.key_file or settings.cert_file, settings.key_password)
         if settings.is_nameless:
             _refuse_common_name(settings.cert_file)
     return context
@@ -244,18 +248,27 @@ def _apply_common(context: ssl.SSLContext, settings: TlsOptions | ClientTlsOptio
             ) from error
 
 
-def _load_pair(context: ssl.SSLContext, cert_file: str, key_file: str) -> None:
+def _load_pair(context: ssl.SSLContext, cert_file: str, key_file: str, password: str | bytes | None = None) -> None:
     certificate, key = read_file(cert_file), read_file(key_file)
+    is_encrypted = False
 
-    def refuse() -> str:
-        # OpenSSL would prompt for the passphrase on the terminal, and the server would hang.
-        raise StartError(
-            f"{key_file}: the key is encrypted; decrypt it, because dualmode and etcd read only unencrypted keys"
-        )
+    def passphrase() -> bytes:
+        # Without this function, OpenSSL would prompt on the terminal, and a server would hang.
+        nonlocal is_encrypted
+        is_encrypted = True
+        if password is None:
+            raise StartError(
+                f"{key_file}: the key is encrypted; decrypt it, because dualmode and etcd read only unencrypted keys"
+            )
+        if not password:
+            raise StartError(f"{key_file}: the key is encrypted; pass its passphrase as key_password")
+        return os.fsencode(password)
 
     try:
-        context.load_cert_chain(cert_file, key_file, password=refuse)
+        context.load_cert_chain(cert_file, key_file, password=passphrase)
     except ssl.SSLError as error:
+        if is_encrypted and error.reason != "KEY_VALUES_MISMATCH":
+            raise StartError(f"{key_file}: key_password does not decrypt the key") from error
         from dualmode.edge.tls import file_errors
 
         message = file_errors.of_pair(cert_file, certificate, key_file, key, error.reason or "")

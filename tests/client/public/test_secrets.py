@@ -1,0 +1,107 @@
+"""A key or a password appears in no error, log line or repr, whichever argument receives it."""
+
+import base64
+import inspect
+import logging
+import traceback
+
+import pytest
+from cryptography.hazmat.primitives import serialization
+
+import dualmode
+from dualmode.embed.options import MemberOptions
+
+PASSWORD = "hunter2"
+URL = "https://127.0.0.1:1"
+
+
+def disclosed(create, *arguments, **options):
+    """Return the repr of what `create` returns, or else its error with all causes."""
+    try:
+        return repr(create(*arguments, **options))
+    except Exception as error:
+        return "".join(traceback.format_exception(error)) + repr(error)
+
+
+@pytest.fixture(params=["text", "bytes", "base64", "body"])
+def key(request, certificates):
+    """A private key in one encoding, and a part of it to search for."""
+    pem = certificates.client_key.read_text()
+    lines, encoded = pem.splitlines(), base64.b64encode(pem.encode()).decode()
+    if request.param == "base64":
+        return encoded, encoded[60:100]
+    return {"text": pem, "bytes": pem.encode(), "body": "".join(lines[1:-1])}[request.param], lines[1][20:60]
+
+
+@pytest.mark.parametrize("client", [dualmode.Client, dualmode.AsyncClient])
+def test_no_argument_of_a_client_discloses_a_key(client, key, certificates, caplog):
+    caplog.set_level(logging.DEBUG)
+    (given, part), cert = key, {"cert_file": certificates.client_certificate, "key_file": certificates.client_key}
+    for name in list(inspect.signature(dualmode.Client).parameters)[1:]:
+        assert part not in disclosed(client, URL, **{name: given}), name
+        assert part not in disclosed(client, URL, **cert | {name: given}), name
+    assert part not in disclosed(client, URL, given) + caplog.text
+
+
+@pytest.mark.parametrize("name", ["ETCDCTL_KEY", "ETCDCTL_CERT", "ETCDCTL_CACERT", "ETCDCTL_ENDPOINTS"])
+def test_no_variable_discloses_a_key(name, certificates, monkeypatch):
+    pem = certificates.client_key.read_text()
+    monkeypatch.setenv(name, pem)
+    assert pem.splitlines()[1] not in disclosed(dualmode.Client.from_env)
+
+
+def test_every_option_of_a_member_refuses_a_key_without_quoting_it(key):
+    given, part = key
+    for name in MemberOptions.__annotations__.keys() - {"discovery_password"}:
+        with pytest.raises((dualmode.StartError, TypeError), match=name) as raised:
+            dualmode.Member(**{name: given})
+        assert part not in str(raised.value)
+
+
+@pytest.mark.parametrize(
+    "endpoint",
+    [
+        PASSWORD,
+        f"root:{PASSWORD}",
+        f"https://root:{PASSWORD}@m1:2379",
+        f"https://root:{PASSWORD},x@m1:2379",
+        f"https://m1:2379?password={PASSWORD}",
+    ],
+)
+def test_a_password_among_the_endpoints_is_not_quoted(endpoint):
+    text = disclosed(dualmode.Client, URL, endpoint)
+    assert "endpoint 2" in text
+    assert PASSWORD not in text
+
+
+@pytest.mark.parametrize("name", ["ca_file", "cert_file", "key_file", "user", "password", "key_password", "timeout"])
+def test_a_password_in_another_argument_is_not_quoted(name, certificates):
+    options = {"cert_file": certificates.client_certificate, "key_file": certificates.client_key, name: PASSWORD}
+    assert PASSWORD not in disclosed(dualmode.Client, URL, **options)
+
+
+@pytest.mark.parametrize("more", [{}, {"auto_tls": True}])
+def test_a_password_in_the_url_of_a_member_is_not_quoted(more):
+    assert PASSWORD not in disclosed(dualmode.Member, listen_client_urls=f"http://root:{PASSWORD}@m1:2379", **more)
+
+
+def test_a_mistyped_path_or_url_is_still_quoted(tmp_path):
+    assert "missing.pem" in disclosed(dualmode.Client, URL, ca_file="missing.pem")
+    assert str(tmp_path) in disclosed(dualmode.Client, URL, ca_file=tmp_path / "missing")
+    assert "htp://m1:2379" in disclosed(dualmode.Client, "htp://m1:2379")
+
+
+def test_an_encrypted_key_works_with_its_passphrase(tls_etcd, certificates, tmp_path):
+    plain, encrypted = serialization.load_pem_private_key(certificates.client_key.read_bytes(), None), tmp_path / "key"
+    encryption = serialization.BestAvailableEncryption(PASSWORD.encode())
+    encrypted.write_bytes(
+        plain.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, encryption)
+    )
+    files = {"ca_file": certificates.authority, "cert_file": certificates.client_certificate, "key_file": encrypted}
+    for passphrase in (PASSWORD, PASSWORD.encode()):
+        with dualmode.Client(tls_etcd.url, **files, key_password=passphrase) as etcd:
+            assert etcd.get("no such key") is None
+            assert PASSWORD not in repr(etcd._inner._servers[0].tls.settings)
+    assert "pass its passphrase as key_password" in disclosed(dualmode.Client, URL, **files)
+    assert "does not decrypt" in disclosed(dualmode.Client, URL, **files, key_password="wrong")
+    assert "without cert_file" in disclosed(dualmode.Client, URL, key_password=PASSWORD)
