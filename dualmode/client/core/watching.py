@@ -7,11 +7,13 @@ because the server refuses it, it raises.
 from __future__ import annotations
 
 import math
+import re
 import weakref
 from abc import abstractmethod
+from collections import deque
 from itertools import groupby
 from time import monotonic
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb
@@ -29,6 +31,12 @@ _WATCH: Final = "/etcdserverpb.Watch/Watch"
 _DELETE: Final = 1
 #: The least time for a call that resuming needs, such as a login. A caller that polls would otherwise never finish one.
 _SHORTEST_CALL_SECONDS: Final = 1.0
+#: etcd ignores a progress request while the watch is behind, so it is repeated at this interval.
+_PROGRESS_RETRY_SECONDS: Final = 0.2
+#: A reader that is already waiting notices within this time that another thread or task has asked for progress.
+_PROGRESS_POLL_SECONDS: Final = 1.0
+#: etcd before 3.4.31 and 3.5.13 responds to a progress request even if it has not sent the events up to there.
+_EARLY_PROGRESS: Final = r"3\.([0-3]\.\d+|4\.([12]?\d|30)|5\.(\d|1[0-2]))"
 
 
 class _Feed(SharedReading[Item]):
@@ -48,6 +56,10 @@ class _Feed(SharedReading[Item]):
         """Return the items for a notification that the watch has reached `revision` without further events."""
         return []
 
+    async def request_progress(self) -> int:
+        """Raise ValueError, because this feed would not yield the progress."""
+        raise ValueError("request_progress needs a watch that was created with progress=True")
+
     async def _read(self, deadline: float | None) -> bool:
         undelivered_revision = self._responses.next_revision
         try:
@@ -56,6 +68,8 @@ class _Feed(SharedReading[Item]):
                 return False
             if response.events:
                 self.waiting.extend(self._items([event_of(one) for one in response.events]))
+            elif isinstance(response, _Reached):
+                self.waiting.extend(self._progress_items(response.revision))
             elif self._responses.next_revision > undelivered_revision:
                 self.waiting.extend(self._progress_items(self._responses.next_revision - 1))
             return True
@@ -83,14 +97,31 @@ class RevisionFeed(_Feed[Revision]):
 class ProgressFeed(RevisionFeed):
     """A RevisionFeed that also yields a revision without events when the watch has passed it."""
 
+    def __init__(self, cluster: Cluster, key: bytes, range_end: bytes, from_revision: int, **fields: Any) -> None:
+        super().__init__(cluster, key, range_end, from_revision, **fields)
+        self._responses.poll_seconds = _PROGRESS_POLL_SECONDS
+
     def _progress_items(self, revision: int) -> list[Revision]:
         return [Revision(revision, ())]
+
+    async def request_progress(self) -> int:
+        """Return the cluster's revision, and yield one without events once the watch has reached it."""
+        return await self._responses.await_current_revision()
+
+
+class _Reached(NamedTuple):
+    """Takes the place of a response when a watch has delivered everything up to an awaited revision."""
+
+    revision: int
+    events: tuple[()] = ()
 
 
 class Responses:
     """The WatchResponse messages of one watch that carry events or report progress."""
 
     _stream: CallStream | None = None
+    #: The longest wait for a message, after which the awaited revisions are checked again.
+    poll_seconds = math.inf
 
     def __init__(
         self, cluster: Cluster, key: bytes, range_end: bytes, from_revision: int, seen_revision: int = 0, **fields: Any
@@ -109,6 +140,11 @@ class Responses:
         #: Whether the member reported an older revision than was seen before. It may lag, or have been restored.
         self._is_member_behind = False
         self._rollback: RollbackError | None = None
+        #: The revisions that `await_current_revision` has returned, until the watch has reached them.
+        self._awaited: deque[int] = deque()
+        #: The stream whose member is known to report progress only after the events, and when to ask it again.
+        self._asked_stream: CallStream | None = None
+        self._ask_at = 0.0
         self._retry_at = 0.0
         self._backoff = retry_backoff()
         self._failures = 0
@@ -169,6 +205,13 @@ class Responses:
         if self._stream is not None:
             self._stream.send(pb.WatchRequest(progress_request=pb.WatchProgressRequest()).SerializeToString())
 
+    async def await_current_revision(self) -> int:
+        """Return the cluster's revision, and make `next` report when the watch has reached it. Raises CallError."""
+        await self._refuse_early_progress(self._cluster.timeout)
+        revision = await self._cluster_revision(self._cluster.timeout)
+        self._awaited.append(revision)
+        return revision
+
     def close(self) -> None:
         """Stop the watch. Any thread or task may call this."""
         self._is_closed = True
@@ -190,11 +233,33 @@ class Responses:
                 await self._open(timeout)
             elif self._is_member_behind:
                 await self._check_for_rollback(timeout)
+            elif self._awaited and not self._confirm_by:
+                return await self._approach_awaited(stream, timeout)
             else:
-                return await self._receive(stream, timeout)
+                return await self._receive(stream, min(timeout, self.poll_seconds))
         except CallError as error:
             self._recover(error, stream)
         return None
+
+    async def _approach_awaited(self, stream: CallStream, timeout: float) -> Any:
+        # This needs no response, and a member sends none to a watch that starts after its revision.
+        if self.next_revision > self._awaited[0]:
+            return _Reached(min(self.next_revision - 1, max(self._awaited.popleft(), self._seen_revision)))
+        if stream is not self._asked_stream:  # It may lead to another member.
+            await self._refuse_early_progress(self._call_seconds(timeout))
+            self._asked_stream = stream
+        if monotonic() >= self._ask_at:
+            self._ask_at = monotonic() + _PROGRESS_RETRY_SECONDS
+            await self.request_progress()
+        return await self._receive(stream, min(timeout, _PROGRESS_RETRY_SECONDS))
+
+    async def _refuse_early_progress(self, timeout: float) -> None:
+        if version := await early_progress_version(self._cluster, timeout):
+            raise CallError(
+                Code.UNIMPLEMENTED,
+                f"cannot request progress from etcd {version}, which may report it ahead of its events; "
+                "upgrade to etcd 3.4.31 or 3.5.13, or wait for its periodic notification",
+            )
 
     def _call_seconds(self, timeout: float) -> float:
         return min(max(timeout, _SHORTEST_CALL_SECONDS), self._cluster.timeout)
@@ -267,18 +332,23 @@ class Responses:
         self._confirm_by, self._failures, self._last_error, self._has_renewed_token = 0.0, 0, None, False
         self._backoff.reset()
 
-    async def _check_for_rollback(self, timeout: float) -> None:
-        """Tell a lagging member from a restored cluster with a linearizable read."""
+    async def _cluster_revision(self, timeout: float) -> int:
+        """Return the revision of a linearizable read."""
         response = await self._cluster.call(
             "/etcdserverpb.KV/Range",
             pb.RangeRequest(key=self._key, count_only=True),
             pb.RangeResponse,
             repeatable=True,
-            timeout=self._call_seconds(timeout),
+            timeout=timeout,
             needs_leader=True,
         )
-        if response.header.revision < self._seen_revision:
-            self._rollback = RollbackError(response.header.revision)
+        return int(response.header.revision)
+
+    async def _check_for_rollback(self, timeout: float) -> None:
+        """Tell a lagging member from a restored cluster with a linearizable read."""
+        revision = await self._cluster_revision(self._call_seconds(timeout))
+        if revision < self._seen_revision:
+            self._rollback = RollbackError(revision)
             raise self._rollback
         self._is_member_behind = False
 
@@ -314,6 +384,18 @@ _WATCHES: Final[set[weakref.ref[Responses]]] = set()
 def is_watching(url: str) -> bool:
     """Return whether this process has an open watch, connected or not, with the endpoint `url`."""
     return any((watch := reference()) is not None and watch.follows(url) for reference in _WATCHES.copy())
+
+
+async def early_progress_version(cluster: Cluster, timeout: float | None = None) -> str:
+    """Return the version of the member in use if it may report progress ahead of events, or "". Raises CallError."""
+    path = "/etcdserverpb.Maintenance/Status"
+    try:
+        status = await cluster.call(path, pb.StatusRequest(), pb.StatusResponse, repeatable=True, timeout=timeout)
+    except CallError as error:
+        if error.code != Code.PERMISSION_DENIED:  # Only recent versions and proxies restrict this call.
+            raise
+        return ""
+    return status.version if re.fullmatch(_EARLY_PROGRESS, status.version) else ""
 
 
 def event_of(message: Any) -> Event:

@@ -433,7 +433,7 @@ class AsyncClient:
         A program that has handled a Revision can save its `revision`, and later pass that as `after_revision` instead
         of `from_revision`. The watch then starts with the next revision, and raises CompactedError if the cluster is at
         an earlier one, as after a restore. With `progress`, an idle watch also yields a Revision without events when
-        the member reports a later revision.
+        the member reports a later revision, and after `request_progress()`.
         """
         seen_revision = checked_revision(after_revision)
         if after_revision is not None:

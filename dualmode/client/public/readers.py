@@ -6,6 +6,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable
 from typing import Generic, Protocol, Self, TypeVar
 
+from dualmode.client.core.watching import RevisionFeed
 from dualmode.client.values import Event, KeyValue, KeyValues, Revision
 
 Item = TypeVar("Item")
@@ -114,6 +115,19 @@ class AsyncWatch(AsyncReader[Event]):
 
 class AsyncRevisionWatch(AsyncReader[Revision]):
     """An async iterator of Revision, created by `watch_revisions()`. It starts like an AsyncWatch."""
+
+    def __init__(self, feed: RevisionFeed) -> None:
+        super().__init__(feed)
+        self._revisions = feed
+
+    async def request_progress(self) -> int:
+        """Return the cluster's current revision, and make the watch report when it has caught up with that.
+
+        After the events up to there, the watch yields a Revision without events whose `revision` is at least the
+        result. Raises ValueError without `progress=True`. Raises EtcdError (UNIMPLEMENTED) on etcd before 3.4.31 and
+        3.5.13, which may report progress ahead of its events.
+        """
+        return await self._revisions.request_progress()
 
 
 class AsyncObserver(AsyncReader[KeyValue]):

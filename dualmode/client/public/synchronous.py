@@ -21,7 +21,7 @@ from dualmode.client.core.link import finish
 from dualmode.client.core.tracing import Trace
 from dualmode.client.drivers.blocking import BlockingLink
 from dualmode.client.public.asynchronous import AsyncClient
-from dualmode.client.public.readers import AsyncReader
+from dualmode.client.public.readers import AsyncReader, AsyncRevisionWatch
 from dualmode.client.public.users import AsyncUsers
 from dualmode.client.recipes.acquisition import AsyncHold
 from dualmode.client.recipes.blocks import paired_exit, pairing
@@ -164,6 +164,8 @@ class Watch(_Reader[Event]):
 
 class RevisionWatch(_Reader[Revision]):
     """An iterator of Revision, created by `watch_revisions()`. A `with` block closes it."""
+
+    request_progress = _blocking(AsyncRevisionWatch.request_progress)
 
 
 class Observer(_Reader[KeyValue]):

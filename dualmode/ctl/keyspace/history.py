@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from enum import Enum, auto
@@ -10,10 +9,9 @@ from time import monotonic
 from typing import Final
 
 from dualmode import errors
-from dualmode.api import etcdserverpb as pb
 from dualmode.api import mvccpb
 from dualmode.client.core.cluster import Cluster
-from dualmode.client.core.watching import Responses
+from dualmode.client.core.watching import Responses, early_progress_version
 from dualmode.client.status import CallError
 from dualmode.ctl.commands.keys import range_of
 from dualmode.ctl.errors import CommandError, as_command_error
@@ -28,7 +26,6 @@ _MAX_PAGE_KEYS: Final = 2000
 #: The silence after which a watch is asked whether it has sent everything.
 _QUIET_SECONDS: Final = 0.1
 #: etcd before 3.4.31 and 3.5.13 confirms that even if it has not, so a longer silence must serve as evidence.
-_OLD_ETCD: Final = re.compile(r"3\.([0-3]\.\d+|4\.([12]?\d|30)|5\.(\d|1[0-2]))")
 _OLD_ETCD_QUIET_SECONDS: Final = 2.0
 #: etcd's grpc-proxy ignores the question, which shows as this much silence from a watch that is up to date.
 _IGNORED_SECONDS: Final = 2.0
@@ -151,14 +148,7 @@ class RangeHistory:
         return before.count == after.count and not written.kvs
 
     async def _quiet_seconds(self) -> float:
-        path = "/etcdserverpb.Maintenance/Status"
-        try:
-            version = (await self._cluster.call(path, pb.StatusRequest(), pb.StatusResponse, repeatable=True)).version
-        except CallError as error:
-            if error.code != Code.PERMISSION_DENIED:  # Only recent versions and proxies restrict this call.
-                raise
-            return _QUIET_SECONDS
-        if not _OLD_ETCD.fullmatch(version):
+        if not (version := await early_progress_version(self._cluster)):
             return _QUIET_SECONDS
         print_status(f"warning: etcd {version} does not mark the end of its history, so changes may be missing")
         return _OLD_ETCD_QUIET_SECONDS

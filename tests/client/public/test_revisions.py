@@ -1,6 +1,8 @@
 """`watch_revisions` yields whole revisions, so that a program can save its position."""
 
 import pytest
+import trio
+import trio.testing
 
 import dualmode
 
@@ -63,3 +65,64 @@ def test_the_progress_of_a_quiet_prefix_outlasts_a_compaction():
         etcd.compact(latest)
         with etcd.watch_revisions("quiet", after_revision=saved, progress=True) as revisions:
             assert revisions.next(timeout=30).events[0].text == "2"
+
+
+def read_until(revisions, newest):
+    """Return the names of the changed keys, and the revision at which the watch has caught up with `newest`."""
+    names = []
+    while True:
+        revision, events = revisions.next(timeout=30)
+        names += [event.name for event in events]
+        if revision >= newest and not events:
+            return names, revision
+
+
+@pytest.mark.parametrize("written", [[], ["other"], ["job/a", "other"], ["other", "job/a"], ["job/a", "other"] * 600])
+def test_a_short_job_gets_its_events_and_then_learns_that_it_has_caught_up(shared_member, written):
+    with shared_member.client() as etcd:
+        saved = etcd.put("job/earlier", "").revision
+        latest = max([etcd.put(key, "").revision for key in written], default=saved)
+        with etcd.watch_revisions("job/", prefix=True, after_revision=saved, progress=True) as revisions:
+            assert revisions.request_progress() == latest
+            assert read_until(revisions, latest) == ([key for key in written if key != "other"], latest)
+
+
+@pytest.mark.slow
+async def test_a_request_for_progress_reaches_a_task_that_is_already_waiting(shared_member):
+    async with (
+        shared_member.async_client() as etcd,
+        etcd.watch_revisions("waiting", progress=True) as revisions,
+        trio.open_nursery() as nursery,
+    ):
+        received = []
+
+        async def read():
+            received.append(await revisions.next(timeout=30))
+
+        nursery.start_soon(read)
+        await trio.testing.wait_all_tasks_blocked()
+        newest = await revisions.request_progress()
+    assert received == [(newest, ())]
+
+
+@pytest.mark.slow
+def test_a_request_for_progress_outlasts_a_restart_of_the_member():
+    with (
+        dualmode.Member(highest_cluster_version="3.4") as member,
+        member.client() as etcd,
+        etcd.watch_revisions("quiet", progress=True) as revisions,
+    ):
+        latest = etcd.put("other", "").revision
+        revisions.request_progress()
+        member.stop()
+        member.start()
+        assert read_until(revisions, latest) == ([], latest)
+
+
+def test_progress_is_refused_where_it_would_be_wrong_or_invisible(shared_member, etcd):
+    with dualmode.Client(etcd.url) as old, old.watch_revisions("key", progress=True) as revisions:
+        with pytest.raises(dualmode.EtcdError, match=r"etcd 3\.5\.1, which may report it ahead"):
+            revisions.request_progress()
+        assert old.put("key", "").revision == revisions.next(timeout=30).revision
+    with shared_member.client() as client, pytest.raises(ValueError, match="progress=True"):
+        client.watch_revisions("key").request_progress()
