@@ -1,0 +1,55 @@
+"""The manual's program with a saved position misses no write when a supervisor restarts it until it succeeds."""
+
+import subprocess
+import sys
+
+import pytest
+
+import dualmode
+from tests.embed.examples import EXAMPLE, PAGES, ROOT
+
+pytestmark = [pytest.mark.slow, pytest.mark.full]
+
+
+def supervise(member, directory):
+    """Run the program until it succeeds, while another client writes. Return its output and its number of failures."""
+    examples = [text for page in PAGES for text in EXAMPLE.findall((ROOT / page).read_text())]
+    [program] = [text.replace("localhost:2379", member.url) for text in examples if "after_revision" in text]
+    for failures in range(10):
+        run = subprocess.run(
+            [sys.executable, "-c", program], cwd=directory, capture_output=True, text=True, timeout=120
+        )
+        if run.returncode == 0:
+            return run.stdout, failures
+        with member.client() as etcd:
+            for _ in range(5):  # The revision passes a position from before a restore.
+                etcd.put("other", "")
+    pytest.fail(run.stderr)
+
+
+def test_it_reads_the_keys_again_after_the_revision_has_gone_back(tmp_path):
+    with dualmode.Member() as member, member.client() as etcd:
+        for number in range(4):
+            etcd.put(f"task/{number}", "")
+        assert "task/3" in supervise(member, tmp_path)[0]
+    with dualmode.Member() as restored, restored.client() as etcd:
+        etcd.put("task/after-restore", "")
+        printed, failures = supervise(restored, tmp_path)
+    assert "task/after-restore" in printed
+    assert failures == 1
+
+
+def test_it_outlasts_the_compaction_of_quiet_keys_and_recovers_from_one_that_overtakes_it(tmp_path):
+    with dualmode.Member() as member, member.client() as etcd:
+        supervise(member, tmp_path)
+        quiet = max(etcd.put("other", "").revision for _ in range(3))
+        supervise(member, tmp_path)
+        etcd.compact(quiet)
+        etcd.put("task/watched", "")
+        assert supervise(member, tmp_path) == ("['task/watched']\n", 0)
+
+        etcd.put("task/compacted", "")
+        etcd.compact(etcd.put("other", "").revision)
+        printed, failures = supervise(member, tmp_path)
+    assert "task/compacted" in printed
+    assert failures == 1
