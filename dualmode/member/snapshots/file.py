@@ -25,7 +25,7 @@ from dualmode.member.snapshots.conf_state import encode_conf_state
 from dualmode.raft import ConfState
 from dualmode.runtime import platform
 from dualmode.runtime.metrics import Histogram, exponential_buckets
-from dualmode.storage.bbolt.dump import dump
+from dualmode.storage.bbolt.dump import dump, max_file_bytes
 from dualmode.storage.bbolt.writer import Writer
 from dualmode.storage.disk_space import free_bytes
 from dualmode.storage.mvcc import rows
@@ -107,7 +107,7 @@ class SnapshotFiles:
             free = free_bytes(platform.disk_status(self._directory))
         except OSError as error:
             raise StorageError(f"cannot create a snapshot in {self._directory}: {error.strerror}") from error
-        needed = self._store.total_size + self._reserve_bytes
+        needed = max_file_bytes(self._store.total_size) + self._reserve_bytes
         if free < needed:
             raise NoSpaceError(f"no space left on device: {free} bytes are free, {needed} needed")
 

@@ -16,7 +16,7 @@ from typing import Final
 from dualmode.api.key_range import prefix_end
 from dualmode.errors import StorageError
 from dualmode.storage.bbolt.tree import BucketWriter
-from dualmode.storage.bbolt.writer import SNAPSHOT_WRITE_BYTES, Writer, max_pages
+from dualmode.storage.bbolt.writer import PAGE_BYTES, SNAPSHOT_WRITE_BYTES, Writer, max_pages
 from dualmode.storage.mvcc import rows
 from dualmode.storage.view import View
 
@@ -34,6 +34,11 @@ _INITIAL_AUTH_REVISION: Final = (b"authRevision", (1).to_bytes(8, "big"))
 _FIRST_WITH_STORAGE_VERSION: Final = (3, 6)
 #: The longest key in the bucket `key`, which is that of a tombstone.
 _REVISION_BYTES: Final = 18
+
+
+def max_file_bytes(record_bytes: int) -> int:
+    """Return an upper bound on the disk space that the records take in etcd's format, which does not compress."""
+    return max_pages(record_bytes, _REVISION_BYTES) * PAGE_BYTES
 
 
 def dump(

@@ -81,6 +81,23 @@ async def test_a_snapshot_file_respects_the_disk_space_reserve(tmp_path: Path) -
             await make_snapshot(member, reserve_bytes=1 << 60)
 
 
+async def test_the_space_check_expects_the_size_of_the_file_however_well_the_store_compresses(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with running_member(tmp_path) as member:
+        store = member.store
+        store.begin_batch()
+        for number in range(500):
+            store.put(b"%d" % number, bytes(20_000))
+        store.end_batch(store.applied_index, store.applied_term)
+        size_bytes = len(await make_snapshot(member))
+        monkeypatch.setattr("dualmode.member.snapshots.file.free_bytes", lambda _: size_bytes - 1)
+        with pytest.raises(NoSpaceError):
+            await make_snapshot(member, reserve_bytes=0)
+        monkeypatch.setattr("dualmode.member.snapshots.file.free_bytes", lambda _: size_bytes * 21 // 20)
+        await make_snapshot(member, reserve_bytes=0)
+
+
 async def test_one_snapshot_file_is_created_at_a_time(tmp_path: Path) -> None:
     active: list[int] = []
     peak = 0
