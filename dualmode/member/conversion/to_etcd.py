@@ -35,6 +35,7 @@ from dualmode.peer.return_notice import ReturnNotice
 from dualmode.raft import ConfChange, ConfChangeType, EntryType, Snapshot, SnapshotMetadata
 from dualmode.runtime.directories import make_private_directory
 from dualmode.storage.backend import Backend
+from dualmode.storage.bbolt.dump import max_file_bytes
 from dualmode.storage.mvcc.store import Store
 
 
@@ -60,11 +61,11 @@ def convert_to_etcd(member_dir: Path, wal_dir: Path, progress: ProgressCallback)
 
 
 def _needed_bytes(member_dir: Path, wal_dir: Path) -> int:
-    """Estimate the space for a temporary copy of the member's files and for etcd's database."""
+    """Estimate the space for a temporary copy of the member's files and for etcd's uncompressed database."""
     stores = store_directories.in_use_or_waiting(member_dir)
     files = [*segments_to_copy(wal_dir), *(path for store in stores for path in store.iterdir())]
     with closing(Backend.open(store_directories.current(member_dir), read_only=True)) as backend:
-        return Store(backend).total_size + sum(path.stat().st_size for path in files)
+        return max_file_bytes(Store(backend).total_size) + sum(path.stat().st_size for path in files)
 
 
 def _write_snap_dir(directory: Path, opened: OpenMember, base: LogSnapshot, progress: ProgressCallback) -> None:
