@@ -18,7 +18,7 @@ END: Final = b"\xff"
 #: head row about ten times, while following a reference costs about 10 us per read. Readers accept either form at any
 #: size, so changing this needs no migration.
 LARGE_RECORD_BYTES: Final = 2 * 1024
-#: A value of at least this size goes to a blob file of RocksDB. Those are read at half the speed of table files,
+#: A value of at least this size goes to a blob file of RocksDB. Those are read more slowly than table files,
 #: because the binding computes their checksums in software.
 BLOB_BYTES: Final = 16 * 1024
 

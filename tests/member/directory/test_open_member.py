@@ -128,7 +128,8 @@ async def test_corruption_stops_the_member_and_later_starts_until_the_file_is_re
     member_dir = await run_once(tmp_path)
     (blob,) = (member_dir / "store").glob("*.blob")
     intact = blob.read_bytes()
-    blob.write_bytes(intact[:1000] + b"?" + intact[1001:])
+    middle = len(intact) // 2
+    blob.write_bytes(intact[:middle] + bytes([intact[middle] ^ 1]) + intact[middle + 1 :])
 
     async def read_and_wait() -> None:
         async with running_member(tmp_path) as member:

@@ -3,6 +3,8 @@
 - Records have their own column family (`column_families.py`), which avoids most of RocksDB's rewriting.
 - All levels use LZ4, because RocksDB's syncs delay those of the write-ahead log, and so files should move down without
   a rewrite. There is no rate limiter, because it would also stall flushes.
+- Large values go to blob files, also with LZ4. Table files would serve them for about the same CPU time, but rewrite
+  them at every level. The files can be many times smaller than the data, so their size says nothing about a snapshot's.
 - Compacted records are reclaimed lazily (`options.py`). They are scattered over all files, so doing that after each
   compaction would rewrite the store.
 - Files and compactions are sized to fit into the disk's reserve (`options.py`), so a full store can still shrink.

@@ -202,6 +202,8 @@ def _options_of_data(read_only: bool, cache: Cache | None, pins_new_files: bool)
     options.set_enable_blob_files(True)
     options.set_min_blob_size(BLOB_BYTES)
     options.set_enable_blob_gc(True)
+    # Each blob file names its compression, so releases that write uncompressed ones read these too.
+    options.set_blob_compression_type(DBCompressionType.lz4())
     return options
 
 

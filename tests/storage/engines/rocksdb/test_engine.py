@@ -127,6 +127,16 @@ def test_a_missing_blob_file_is_detected_when_the_store_is_opened(tmp_path: Path
 # --- Resources ---------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.parametrize("value_bytes", [500, 5_000, 50_000])
+def test_values_of_every_size_are_compressed(backend: Backend, value_bytes: int) -> None:
+    count = 1_000_000 // value_bytes
+    put_rows(backend, {b"R%05d" % number: os.urandom(value_bytes // 10) * 10 for number in range(count)})
+    backend.flush()
+    assert (
+        sum(path.stat().st_size for path in backend.directory.iterdir() if path.suffix in (".sst", ".blob")) < 200_000
+    )
+
+
 def test_compacting_reclaims_blob_files_that_hold_one_live_value(backend: Backend) -> None:
     for number in range(8):
         put_rows(backend, {b"R%d-live" % number: os.urandom(20_000), b"R%d-dead" % number: os.urandom(500_000)})

@@ -1,0 +1,58 @@
+"""Every release to which the manual lets users roll back serves the compressed values that this one has stored."""
+
+from pathlib import Path
+
+import pytest
+
+from dualmode import Client
+from tests.campaigns.comparison.programs import oracle
+from tests.harness.cluster import Cluster
+from tools.released_tests import missing_commits
+
+RELEASES = {
+    "0.2.0": "08eb9d1",
+    "0.3.0": "6fdc78d4",
+    "0.4.0": "d5191ac3",
+    "0.5.0": "7db2a359",
+    "0.6.0": "756dc506",
+    "0.7.0": "e4bd940e",
+    "0.8.0": "9d966fe2",
+}
+VALUES = {b"key-%d" % size: (b"%d compresses well " % size * size)[:size] for size in (100, 5_000, 20_000, 1_000_000)}
+
+
+def blob_bytes(directory: Path) -> int:
+    return sum(path.stat().st_size for path in directory.rglob("*.blob"))
+
+
+def read_all(client: Client) -> dict[bytes, bytes]:
+    return {found.key: found.value for found in client.get_prefix("key-")}
+
+
+@pytest.mark.skipif(bool(missing_commits(list(RELEASES.values()))), reason="needs the git history")
+@pytest.mark.full
+@pytest.mark.rocksdb
+@pytest.mark.parametrize("release", RELEASES)
+def test_an_earlier_release_reads_and_rewrites_compressed_values(tmp_path, release):
+    with Cluster(tmp_path, has_relays=False) as cluster:
+        cluster.start_new({"a": "dualmode"})
+        member, expected = cluster.members["a"], dict(VALUES)
+        with Client(member.url, timeout=30) as client:
+            for key, value in VALUES.items():
+                client.put(key, value)
+        cluster.stop("a")
+        assert 0 < blob_bytes(member.directory) < 100_000
+
+        for program in ((*oracle(RELEASES[release], tmp_path).command, "member"), "dualmode"):
+            member.program = program
+            cluster.restart("a")
+            with Client(member.url, timeout=30) as client:
+                assert read_all(client) == expected
+                key = b"key-added-%d" % len(expected)
+                client.put(key, expected.setdefault(key, key * 2_000))
+                client.defragment()
+            cluster.stop("a")
+            cluster.restart("a")
+            with Client(member.url, timeout=30) as client:
+                assert read_all(client) == expected
+            cluster.stop("a")
