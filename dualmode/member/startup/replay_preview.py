@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 from dualmode.member.directory import term_starts
 from dualmode.member.directory.open_member import OpenMember
-from dualmode.member.state.buckets import BucketRows
+from dualmode.member.state.buckets import ScratchRows
 from dualmode.member.state.cluster.conf_changes import change_members
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.raft import ConfChange, Entry, EntryType, decode_change
@@ -34,7 +34,7 @@ def preview_replay(opened: OpenMember, max_learners: int) -> ReplayPreview:
     log, store = opened.raft_storage, opened.store
     _, _, recorded_commit_index = log.initial_state()[0]
     commit_index = max(recorded_commit_index, store.applied_index)
-    membership = Membership(_ScratchRows(store), max_learners)
+    membership = Membership(ScratchRows(store), max_learners)
     starts = list(term_starts.decode(term_starts.read(store)))
     for entry in _entries(opened, after=store.applied_index, through=commit_index):
         if entry.type != EntryType.NORMAL and isinstance(change := decode_change(entry), ConfChange):
@@ -47,22 +47,3 @@ def preview_replay(opened: OpenMember, max_learners: int) -> ReplayPreview:
 
 def _entries(opened: OpenMember, after: int, through: int) -> Sequence[Entry]:
     return opened.raft_storage.entries(after + 1, through + 1) if through > after else ()
-
-
-class _ScratchRows:
-    """The rows of a store for a `Membership`, which keeps its changes in memory as well. Writes are discarded."""
-
-    def __init__(self, store: BucketRows) -> None:
-        self._store = store
-
-    def bucket_get(self, bucket: bytes, key: bytes) -> bytes | None:
-        return self._store.bucket_get(bucket, key)
-
-    def bucket_rows(self, bucket: bytes) -> list[tuple[bytes, bytes]]:
-        return self._store.bucket_rows(bucket)
-
-    def bucket_put(self, bucket: bytes, key: bytes, value: bytes) -> None:
-        """Do nothing."""
-
-    def bucket_delete(self, bucket: bytes, key: bytes) -> None:
-        """Do nothing."""

@@ -15,3 +15,26 @@ class BucketRows(Protocol):
     def bucket_get(self, bucket: bytes, key: bytes) -> bytes | None: ...
 
     def bucket_rows(self, bucket: bytes) -> list[tuple[bytes, bytes]]: ...
+
+
+class ScratchRows:
+    """A copy of other `BucketRows` that keeps its changes in memory, for working out what entries would do."""
+
+    def __init__(self, original: BucketRows) -> None:
+        self._original = original
+        #: The changed rows by bucket and key. None stands for a deleted row.
+        self._changes: dict[bytes, dict[bytes, bytes | None]] = {}
+
+    def bucket_put(self, bucket: bytes, key: bytes, value: bytes) -> None:
+        self._changes.setdefault(bucket, {})[key] = value
+
+    def bucket_delete(self, bucket: bytes, key: bytes) -> None:
+        self._changes.setdefault(bucket, {})[key] = None
+
+    def bucket_get(self, bucket: bytes, key: bytes) -> bytes | None:
+        changes = self._changes.get(bucket, {})
+        return changes[key] if key in changes else self._original.bucket_get(bucket, key)
+
+    def bucket_rows(self, bucket: bytes) -> list[tuple[bytes, bytes]]:
+        rows = {**dict(self._original.bucket_rows(bucket)), **self._changes.get(bucket, {})}
+        return sorted((key, value) for key, value in rows.items() if value is not None)
