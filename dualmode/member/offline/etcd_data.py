@@ -4,8 +4,6 @@
     member/snap/INDEX.snap.db    a database from the leader that a crash has kept from replacing `db`
     member/snap/TERM-INDEX.snap  a log snapshot with the v2 store; etcd 3.8 writes none
     member/wal/                  the write-ahead log
-
-Before 3.6, etcd takes its members and its cluster version from the v2 store and the log, not from the database.
 """
 
 from __future__ import annotations

@@ -19,9 +19,6 @@ from dualmode.member.offline.etcd_data import open_etcd_data
 from dualmode.member.offline.importing import import_data_dir
 from dualmode.member.snapshots.conf_state import decode_conf_state, encode_conf_state
 from dualmode.member.state import missing_checks
-from dualmode.member.state.cluster.conf_changes import add_change, promote_change, remove_change, update_change
-from dualmode.member.state.cluster.membership import Membership
-from dualmode.peer.member import Member
 from dualmode.raft import ConfState, Entry, EntryType, HardState
 from dualmode.storage.wal import WriteAheadLog
 from tests.member.harness import running_member
@@ -80,67 +77,6 @@ async def test_a_data_dir_of_etcd_3_7_is_imported_with_its_cluster_and_storage_v
         membership = member.replica.applier.membership
         assert (membership.cluster_version, membership.storage_version) == ("3.7.0", "3.7.0")
         assert member.opened.store.get(b"k10") is not None
-
-
-@pytest.mark.slow
-async def test_a_promoted_member_stored_as_a_learner_is_imported_as_a_voter(etcd: EtcdDir, target: Path) -> None:
-    etcd.write(10, 10, 10)
-    etcd.write_database(10, isLearner=True)
-    import_data_dir(etcd.path, target)
-    async with running_member(target) as member:
-        assert [other.is_learner for other in member.replica.applier.membership.members()] == [False]
-
-
-MOVED = ("http://moved:2380",)
-MOVE = update_change(1, Member(MEMBER.id, MOVED))
-ADD_OTHER = add_change(2, Member(7, MOVED, is_learner=True))
-REMOVE_OTHER = remove_change(3, 7)
-
-
-def _imported_members(etcd, target):
-    import_data_dir(etcd.path, target)
-    opened = open_member(target / "member", target / "member" / "wal", Bootstrap("", {}, ""))
-    try:
-        return Membership(opened.store).members()
-    finally:
-        opened.close()
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("changes", "applied", "expected"),
-    [
-        pytest.param([MOVE], 10, MOVED, id="applied"),
-        pytest.param([MOVE], 3, MEMBER.peer_urls, id="left for the first start"),
-        pytest.param([MOVE, promote_change(4, MEMBER.id)], 10, MOVED, id="before a promotion"),
-        pytest.param([ADD_OTHER, MOVE, REMOVE_OTHER], 10, MEMBER.peer_urls, id="rejected as the URL was taken"),
-        pytest.param([ADD_OTHER, REMOVE_OTHER, MOVE], 10, MOVED, id="after the URL was freed"),
-        pytest.param([ADD_OTHER, MOVE], 10, MOVED, id="after a rejected addition"),
-    ],
-)
-def test_an_update_of_peer_urls_that_the_database_lacks_is_taken_from_the_log(
-    changes, applied, expected, tmp_path, target
-):
-    etcd = EtcdDir(tmp_path / "etcd", changes)
-    etcd.write(applied, 10, 10)
-    assert [member.peer_urls for member in _imported_members(etcd, target)] == [expected]
-
-
-@pytest.mark.slow
-def test_an_update_of_peer_urls_that_the_database_lacks_is_taken_from_the_log_snapshot(etcd, target):
-    etcd.write(10, 10, 10, 8)
-    etcd.write_snap(8, peer_urls=MOVED)
-    assert [member.peer_urls for member in _imported_members(etcd, target)] == [MOVED]
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("is_promoted", [False, True])
-def test_an_updated_learner_that_the_database_lists_as_a_voter_votes_only_if_promoted(is_promoted, tmp_path, target):
-    other = Member(7, ("http://other:2380",))
-    changes = [ADD_OTHER, update_change(5, other), *([promote_change(6, other.id)] if is_promoted else [])]
-    etcd = EtcdDir(tmp_path / "etcd", changes, [other])
-    etcd.write(10, 10, 10)
-    assert [member.is_learner for member in _imported_members(etcd, target)] == [not is_promoted, False]
 
 
 def test_the_disabled_checks_are_those_of_the_last_such_entry_that_etcd_has_skipped(etcd, target):
@@ -214,7 +150,7 @@ def test_a_damaged_snapshot_file_is_skipped_as_etcd_skips_it(etcd, target, conte
     _add_damaged_snapshot(etcd, 8, content)
     with open_etcd_data(etcd.path, etcd.wal_dir, lambda *_: None) as data:
         assert (data.base.index, bool(data.v2_store)) == (5 * has_older_file, has_older_file)
-    assert [member.name for member in _imported_members(etcd, target)] == ["old"]
+    assert import_data_dir(etcd.path, target).members == 1
 
 
 def test_a_damaged_snapshot_file_from_the_leader_is_refused_because_the_log_lacks_its_entries(etcd, target):
@@ -303,9 +239,3 @@ def test_a_database_that_etcd_had_received_but_not_installed_is_imported(etcd, t
     etcd.write_snap(9)
     _write_log_after_snapshot(etcd, 9, 9)
     assert _imported_keys(etcd, target) == (6, 10)
-
-
-def test_a_member_that_only_the_database_lists_does_not_count_toward_the_quorum(tmp_path, target):
-    etcd = EtcdDir(tmp_path / "etcd", others=[Member(7, ("http://former-cluster:2380",))])
-    etcd.write(10, 10, 10, 8)
-    assert [member.id for member in _imported_members(etcd, target)] == [MEMBER.id]

@@ -137,13 +137,6 @@ class Membership:
             self._removed.add(member_id)
             self.on_change(member_id)
 
-    def erase(self, member_id: int) -> None:
-        """Forget an ID that an imported database lists by mistake, as a member or as removed."""
-        self._members.pop(member_id, None)
-        self._removed.discard(member_id)
-        self._rows.bucket_delete(_MEMBERS, _row(member_id))
-        self._rows.bucket_delete(_REMOVED, _row(member_id))
-
     def note_removed(self, member_id: int) -> None:
         """Record an ID that a snapshot lists as removed."""
         self._rows.bucket_put(_REMOVED, _row(member_id), b"removed")
