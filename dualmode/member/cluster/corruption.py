@@ -9,16 +9,17 @@ to be right. Without a majority, the corrupt member is unknown (as in etcd 3.6's
 
 from __future__ import annotations
 
-import re
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import trio
 
 from dualmode.api import etcdserverpb
 from dualmode.errors import DivergedError, PeerError, RpcError, StartError
+from dualmode.member.cluster.auth_revisions import describe_difference, read_auth_revisions
+from dualmode.member.cluster.peer_queries import from_any, query_peers
 from dualmode.member.maintenance.hashes import MAX_UNDO_SECONDS
 from dualmode.member.replica.replica import Replica
 from dualmode.member.state.alarms import CORRUPT
@@ -37,9 +38,6 @@ UNKNOWN_MEMBER: Final = 0
 
 #: The first delay before a periodic check that missed a member is repeated. It doubles up to the check interval.
 RETRY_SECONDS: Final = 60.0
-#: How often, and how long apart, a follower is polled until it has applied what the leader had applied.
-_CATCH_UP_ATTEMPTS: Final = 10
-_CATCH_UP_POLL_SECONDS: Final = 0.2
 #: A large store takes longer to hash than a peer request may take, so peers get this multiple of the local time.
 _PEER_HASH_TIME_FACTOR: Final = 5
 #: A store up to this size is always hashed at the start, which also finds damaged blocks before the member serves.
@@ -47,8 +45,6 @@ ALWAYS_HASHED_BYTES: Final = 32 * 1024 * 1024
 
 _log = log.get("member")
 _ACTIVATE: Final = 1
-
-Result = TypeVar("Result")
 
 
 def differing_members(own_id: int, own: KvHash, others: Mapping[int, KvHash], members: int) -> list[int]:
@@ -196,7 +192,7 @@ class CorruptionChecks:
 
         async def digest_of(member: Member) -> int | None:
             caller = self._caller_fields(member.id)
-            return await _from_any(
+            return await from_any(
                 member.peer_urls,
                 lambda url: self._client.digest(url, revision, self._cluster_id, caller, MAX_UNDO_SECONDS),
             )
@@ -204,7 +200,7 @@ class CorruptionChecks:
         found: list[int | None] = []
         for some in (peers[:needed], peers[needed:]):
             if found.count(own) < needed:
-                digests, _ = await _query_peers(some, digest_of)
+                digests, _ = await query_peers(some, digest_of)
                 found += digests.values()
         if found.count(own) >= min(needed, len(found)):
             self._note_compared(revision, found.count(own))
@@ -225,11 +221,11 @@ class CorruptionChecks:
         store, own_id = self._replica.store, self._replica.node.id
         again = await self._own_hash(own.revision) if store.compacted == own.compact_revision else own
         if again.compact_revision == own.compact_revision and again.hash != own.hash:
-            await self._raise_alarm(own_id, "two hashes of the same revision differ")
+            await self.raise_alarm(own_id, "two hashes of the same revision differ")
             return True
         corrupt = members_ahead(hashes, store.revision, store.compacted)
         for member_id in corrupt or differing_members(own_id, own, hashes, self._member_count):
-            await self._raise_alarm(
+            await self.raise_alarm(
                 member_id, "its revision is ahead of the leader's" if corrupt else "the hashes differ"
             )
         for member_id, found in hashes.items():
@@ -256,7 +252,7 @@ class CorruptionChecks:
         own = await self._own_hash(compacted + 1)
         hashes, failures = await self._peer_hashes(self._others(), compacted + 1, compacted)
         for member_id in differing_members(self._replica.node.id, own, hashes, self._member_count):
-            await self._raise_alarm(member_id, "the hashes differ after a compaction")
+            await self.raise_alarm(member_id, "the hashes differ after a compaction")
         if not failures and all(response.compact_revision == compacted for response in hashes.values()):
             self._checked_compaction = compacted
         return self._checked_compaction == compacted
@@ -267,22 +263,17 @@ class CorruptionChecks:
         A member drops a write that was authorized at a lower auth revision than its own, so members with different
         revisions diverge. That cannot happen while authentication is disabled, so then the difference is only logged.
         """
-        accounts = self._replica.applier.accounts
-        own, index = accounts.revision, self._replica.store.applied_index
-        revisions, failures = await _query_peers(self._others(), lambda member: self._auth_revision_of(member, index))
-        await self._replica.pending.wait_until_readable()
-        if accounts.revision != own:
-            return  # The peers may have responded before or after the change.
+        found = await read_auth_revisions(self._replica, self._client)
+        if found is None:
+            return
+        revisions, failures = found
         for member_id, error in failures.items():
             _log.warning("cannot read a member's auth revision to compare it", member_id=f"{member_id:x}", error=error)
-        revisions[self._replica.node.id] = own
-        reason = "the auth revisions differ: " + ", ".join(
-            f"{member_id:x} has {revisions[member_id]}" for member_id in sorted(revisions)
-        )
+        reason = describe_difference(revisions)
         conditions.release(Problem.AUTH_DIFFERS)
         for member_id in outvoted_members(revisions, self._member_count):
-            if accounts.is_enabled:
-                await self._raise_alarm(member_id, reason)
+            if self._replica.applier.accounts.is_enabled:
+                await self.raise_alarm(member_id, reason)
             else:
                 _log.error(
                     "a member has a different auth revision: replace it before you enable authentication",
@@ -291,32 +282,6 @@ class CorruptionChecks:
                 )
                 remedy = f"Replace the member {member_id:x} before you enable authentication."
                 conditions.hold(Problem.AUTH_DIFFERS, reason, remedy)
-
-    async def _auth_revision_of(self, member: Member, index: int) -> int:
-        """Return the member's auth revision once it has applied `index`. Raises PeerError."""
-        for _ in range(_CATCH_UP_ATTEMPTS):
-            state = await _from_any(member.peer_urls, self._client.state)
-            if state is not None and state.auth_revision is not None:
-                if state.applied_index >= index:
-                    return state.auth_revision
-            # etcd shows both numbers only as metrics, and does not read them atomically: hence two requests, in order.
-            elif await self._metric_of(member, "etcd_server_proposals_applied_total") >= index:
-                return await self._metric_of(member, "etcd_debugging_auth_revision")
-            await trio.sleep(_CATCH_UP_POLL_SECONDS)
-        raise PeerError(f"it has not applied entry {index} yet")
-
-    async def _metric_of(self, member: Member, name: str) -> int:
-        async def read(url: str) -> int:
-            text = await self._client.metrics(url)
-            # A client URL may lead elsewhere: to a load balancer, or to this host if it is the default, localhost.
-            if f'\netcd_server_id{{server_id="{member.id:x}"}} 1' not in text:
-                raise PeerError(f"{url}/metrics belongs to another server")
-            found = re.search(rf"^{name} (\d+(?:\.\d+)?(?:e\+\d\d)?)$", text, re.MULTILINE)
-            if found is None:
-                raise PeerError(f"{url}/metrics has no {name}")
-            return int(float(found[1]))
-
-        return await _from_any(member.client_urls, read)
 
     @property
     def _member_count(self) -> int:
@@ -342,7 +307,7 @@ class CorruptionChecks:
 
         async def hash_of(member: Member) -> KvHash:
             caller = self._caller_fields(member.id)
-            found = await _from_any(
+            found = await from_any(
                 member.peer_urls,
                 lambda url: self._client.hash_kv(url, requested, self._cluster_id, caller, extra_seconds),
             )
@@ -350,9 +315,10 @@ class CorruptionChecks:
                 raise PeerError(f"it is at revision {found.revision}, not {revision}")
             return found
 
-        return await _query_peers(peers, hash_of)
+        return await query_peers(peers, hash_of)
 
-    async def _raise_alarm(self, member_id: int, reason: str) -> None:
+    async def raise_alarm(self, member_id: int, reason: str) -> None:
+        """Raise the CORRUPT alarm for a member, unless it has one. Raises `RpcError` if the proposal fails."""
         if self._replica.applier.alarms.has(member_id, CORRUPT):
             return
         _log.error(
@@ -365,33 +331,3 @@ class CorruptionChecks:
         reply = AwaitableReply()
         self._replica.pending.propose(request.SerializeToString(), request, reply)
         await reply.result()
-
-
-async def _query_peers(
-    peers: list[Member], request: Callable[[Member], Awaitable[Result]]
-) -> tuple[dict[int, Result], dict[int, str]]:
-    """Run `request` for all `peers` concurrently. Return the results and the errors, by member ID."""
-    results: dict[int, Result] = {}
-    failures: dict[int, str] = {}
-
-    async def query(member: Member) -> None:
-        try:
-            results[member.id] = await request(member)
-        except PeerError as error:
-            failures[member.id] = str(error)
-
-    async with trio.open_nursery() as nursery:
-        for member in peers:
-            nursery.start_soon(query, member)
-    return results, failures
-
-
-async def _from_any(urls: tuple[str, ...], request: Callable[[str], Awaitable[Result]]) -> Result:
-    """Return the result from the first URL that provides one. Raises PeerError with all errors otherwise."""
-    failures = []
-    for url in urls:
-        try:
-            return await request(url)
-        except (PeerError, RpcError) as error:
-            failures.append(str(error))
-    raise PeerError("; ".join(failures) or "it has not published its URLs")
