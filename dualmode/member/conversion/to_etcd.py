@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import shutil
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 
 from google_crc32c import value as crc32c
@@ -73,10 +74,13 @@ def _write_snap_dir(directory: Path, opened: OpenMember, base: LogSnapshot, prog
     # The database needs the store's position, which is unwritten before the first flush, and has no term after an
     # earlier release's import from etcd 3.4.
     opened.store.begin_batch()
+    members = Membership(opened.store)
+    for member in members.members():
+        if not member.is_promotable:  # The database must agree with the v2 store, where etcd lists it as a voter.
+            members.put(replace(member, is_learner=False, is_promotable=True))
     opened.store.end_batch(base.index, base.term)
     write_database(opened, directory / "db", progress, is_snapshot=False)
     if base.index:
-        members = Membership(opened.store)
         cluster = v2_store.encode(members.members(), members.removed, members.cluster_version, base.index)
         data = encode_snapshot(Snapshot(cluster, SnapshotMetadata(base.conf_state, base.index, base.term)))
         file = snappb.snapshot(crc=crc32c(data), data=data)

@@ -1,0 +1,36 @@
+"""The way back writes each of etcd's copies of the members alike, because its releases read different ones."""
+
+import json
+
+import pytest
+
+from dualmode.member.conversion.to_etcd import convert_to_etcd
+from dualmode.member.offline.etcd_data import open_etcd_data
+from dualmode.member.offline.importing import import_data_dir
+from dualmode.member.snapshots import v2_store
+from dualmode.member.snapshots.conf_state import decode_conf_state
+from dualmode.member.state.cluster.conf_changes import add_change, remove_change, update_change
+from dualmode.peer.member import Member
+from dualmode.raft import ConfState
+from tests.member.snapshots.etcd_dir import MEMBER, EtcdDir
+
+pytestmark = pytest.mark.slow
+
+
+def test_the_database_the_v2_store_and_raft_agree_on_the_members(tmp_path):
+    former, learner = Member(7, ("http://former:2380",)), Member(8, ("http://learner:2380",), is_learner=True)
+    moved = Member(8, ("http://moved:2380",))
+    changes = [add_change(1, former), remove_change(2, 7), add_change(3, learner), update_change(4, moved)]
+    etcd = EtcdDir(tmp_path / "etcd", changes, others=[former], removed=[8])
+    etcd.write(10, 10, 10)
+    import_data_dir(etcd.path, tmp_path / "data")
+    member_dir = tmp_path / "data" / "member"
+    convert_to_etcd(member_dir, member_dir / "wal", lambda *_: None)
+
+    with open_etcd_data(member_dir.parent, member_dir / "wal", lambda *_: None) as data:
+        state, items = v2_store.decode(data.v2_store), data.database.bbolt.items
+        assert tuple(Member.from_json(json.loads(row)) for _, row in items(b"members")) == state.members
+        assert [member.id for member in state.members] == [8, MEMBER.id]
+        assert tuple(int(key, 16) for key, _ in items(b"members_removed")) == state.removed == (7,)
+        assert dict(items(b"cluster"))[b"clusterVersion"].decode() == state.version
+        assert decode_conf_state(data.meta.conf_state) == data.base.conf_state == ConfState((MEMBER.id,), (8,))
