@@ -56,7 +56,7 @@ nav:
               - recover/backup-check.md
       - Set-ups: [proxy.md, patroni.md, control-plane.md, libraries.md, two-sites.md]
       - Interfaces: [configuration.md, ctl.md, api.md, json.md, python-api.md, metrics.md]
-      - Behaviour: [security.md, limits.md, failover.md, self-repair.md, storage.md, benchmarks.md]
+      - Behaviour: [security.md, limits.md, self-repair.md, storage.md, benchmarks.md]
       - Versions: [migrating.md, differences.md, upgrading.md, older-upgrades.md, repository/CHANGELOG.md]
   - Contributing:
       - repository/CONTRIBUTING.md

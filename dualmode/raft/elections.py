@@ -39,6 +39,9 @@ def handle_peer_down(core: Core, peer: int) -> None:
 
     The report may be wrong. That is harmless, because nodes that still follow the leader ignore pre-votes, and a
     pre-vote changes no term. Without pre-vote, or with lease-based reads, it would not be, so nothing happens.
+
+    etcd members do not elect early, and neither do members that reach the leader through a TCP proxy that keeps
+    accepting connections. Both wait for the election timeout.
     """
     config = core.config
     if core.state != StateType.FOLLOWER or core.leader != peer:

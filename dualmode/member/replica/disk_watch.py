@@ -2,6 +2,12 @@
 
 It runs in its own thread, because the event loop itself may be blocked on the disk. The other members would then only
 see a silent peer.
+
+If an inline sync (`disk_sync.py`) hangs, the member responds to nothing, not even to serializable reads, keep-alives or
+health checks. Its connections stay open, so its clients leave only through their own timeouts or keepalive pings.
+
+If a sync in the thread hangs, the member soon reports that it has no leader, unless it is the only voter. Proxies then
+leave it, although the TCP gateway does not. A follower still forwards keep-alives to the leader that it last knew.
 """
 
 from __future__ import annotations
