@@ -27,7 +27,7 @@ nav:
   - Home: index.md
   - Guide:
       - Start: [installation.md, tutorial.md, concepts.md]
-      - Use: [keys.md, watches.md, leases.md, clients.md, python.md]
+      - Use: [keys.md, clients.md, python.md]
       - Deploy: [deploying.md, systemd.md, containers.md, kubernetes.md]
       - Secure: [tls.md, authentication.md]
       - Operate: [operations.md, clusters.md, backup.md, recover/everything-lost.md]

@@ -11,7 +11,6 @@ from tests.harness import curl
 def test_the_commands_print_what_the_pages_show(tmp_path):
     with open_reader(tmp_path) as reader:
         reader.run("dualmode member >member.log 2>&1 &\nuntil dualmode ctl endpoint health; do sleep 1; done")
-        for page in ("keys", "watches", "leases"):
-            reader.follow(page)
+        reader.follow("keys")
         reader.run('dualmode ctl del "" --prefix')
         reader.follow("json")
