@@ -9,6 +9,7 @@ first-python = $(shell for name in python3 python3.14 python3.13 python3.12 pyth
 INTERPRETER = $(or $(PYTHON),$(call first-python,$(HAS_ROCKSDB)),$(call first-python,$(IS_SUPPORTED)))
 # uv's installer puts it in ~/.local/bin, which is on the PATH only in the next shell.
 UV = $(firstword $(shell command -v uv) $(wildcard $(HOME)/.local/bin/uv))
+# Where uv is installed if the machine has neither it nor a supported Python.
 OWN_UV := build/uv
 NO_PYTHON := Python is not on the PATH. Pass PYTHON=path, or install uv, through which make gets one: \
   curl -LsSf https://astral.sh/uv/install.sh | sh

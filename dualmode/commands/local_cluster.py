@@ -1,4 +1,7 @@
-"""`dualmode cluster`, which runs three members with mutual TLS and authentication on this machine."""
+"""`dualmode cluster`, which runs three members with mutual TLS and authentication on this machine.
+
+The members follow exported variables such as ETCD_LOG_LEVEL, except those that `_DECIDED_OPTIONS` matches.
+"""
 
 from __future__ import annotations
 

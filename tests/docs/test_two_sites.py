@@ -1,4 +1,4 @@
-"""The page for two sites works as written."""
+"""The section on two sites works as written."""
 
 import pytest
 
@@ -29,7 +29,7 @@ def test_either_copy_takes_over_with_the_last_write(tmp_path):
         "Activating the learner": STOP_THE_LEARNER,
     }
     with open_reader(tmp_path) as reader:
-        reader.follow("two-sites", before)
+        reader.follow("deploying", before)
         for port in (2379, 22379):
             ctl = f"dualmode ctl --endpoints http://127.0.0.1:{port}"
             reader.run(f"{ctl} put other 1; {ctl} get hello", "... hello last ...")

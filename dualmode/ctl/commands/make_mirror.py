@@ -133,7 +133,11 @@ MAKE_MIRROR: Final = Command(
     "make-mirror",
     mirror,
     "DESTINATION",
-    help="Copy keys to the cluster at DESTINATION and replicate their changes, printing the count every 30 s.",
+    help="""Copy keys to the cluster at DESTINATION and replicate their changes, printing the count every 30 s.
+
+The copy is not a standby. Leases are dropped, so locks and leader keys in the copy do not expire once the mirror stops.
+Revisions and versions differ, and users are not copied. A large revision is split into several transactions, so the
+copy can show half of one. After a restart of the mirror, keys that were deleted meanwhile stay in the copy.""",
     flags=[
         text("prefix", "Mirror only keys with this prefix."),
         text("dest-prefix", "Prefix that replaces --prefix at the destination."),
