@@ -1,4 +1,8 @@
 # See docs/kubernetes.md.
+#
+# To use this chart as a dependency, copy it to charts/dualmode in yours, and list it in Chart.yaml with
+# `condition: dualmode.enabled`. Of the `global` values, only imagePullSecrets has an effect. Set nameOverride if your
+# objects are named after the release too. To run several clusters in one release, give each an alias and a name.
 
 # The image built from conf/Containerfile, with its tag. Required. Prefer the target nonroot.
 image: ""
@@ -20,7 +24,8 @@ replicas: 3
 antiAffinity: required
 clusterDomain: cluster.local
 # Members and proxies size their buffers from `limits.memory`. No limit is set by default, because an upgrade would
-# impose it on a running cluster whose connections may need more.
+# impose it on a running cluster whose connections may need more. If the namespace has a quota on limits, set `limits`
+# here, in backup.resources and in proxy.resources.
 resources:
   requests: {cpu: 500m, memory: 512Mi}
 
@@ -33,6 +38,8 @@ podLabels: {}
 podAnnotations: {}
 # These fields are set over the defaults, and "" removes one. Pods run with runAsNonRoot, the runtime's seccomp profile,
 # and 65532 as runAsUser, runAsGroup and fsGroup. For OpenShift: {runAsUser: "", runAsGroup: "", fsGroup: ""}
+# with the nonroot image. Helm drops a `null` in a parent chart's values. The defaults satisfy the Pod Security level
+# "restricted".
 podSecurityContext: {}
 # The same for containers, which have a read-only root, no capabilities and no privilege escalation.
 securityContext: {}
@@ -43,7 +50,8 @@ affinity: {}
 # A constraint without a labelSelector counts the pods of the same component. To spread them over zones:
 # [{topologyKey: topology.kubernetes.io/zone, maxSkew: 1, whenUnsatisfiable: DoNotSchedule}]
 topologySpreadConstraints: []
-# Further variables, volumes and mounts, as in a pod's manifest.
+# Further variables, volumes and mounts, as in a pod's manifest. For a bucket with a private CA, mount that CA and set
+# SSL_CERT_FILE.
 extraEnv: []
 volumes: []
 volumeMounts: []

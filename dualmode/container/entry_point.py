@@ -3,6 +3,13 @@
 etcd's image runs as root and has no entry point, so deployments that were written for it name a program, and have
 volumes that only root can write to. The default image therefore starts as root too, and gives that up wherever it can.
 The nonroot image starts as another user, and keeps it.
+
+    a member                                       the owner of its data directory: dualmode for a named volume at /data
+    a member with new data and the command `etcd`  root, as in etcd's image
+    a proxy                                        dualmode
+    dualmode's other commands                      dualmode, or root if only root can use their files (`tools.py`)
+    exec, another entry point or another program   root
+    anything in a pod without runAsUser            root
 """
 
 from __future__ import annotations

@@ -3,6 +3,8 @@
 A tool runs as the image's user, unless only root can use the files that it is given. It then stays root, and hands over
 what it has created. It never combines another user with root's capabilities: access(2) ignores those, so a library such
 as RocksDB would take a file that it can overwrite for a missing one.
+
+A tool does not stay root merely to write outside the volumes, and warns if its output is not on a volume.
 """
 
 from __future__ import annotations
