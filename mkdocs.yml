@@ -36,7 +36,6 @@ nav:
           - faq.md
           - troubleshooting.md
           - diagnosis.md
-          - tls-rules.md
           - python-problems.md
           - Recovery:
               - recover/member-down.md

@@ -23,6 +23,7 @@ _MERGED_PAGES: Final = {
     "leases": ("keys", "Leases, locks and elections"),
     "monitoring": ("operations", "Monitoring"),
     "status-page": ("operations", "Status page"),
+    "tls-rules": ("certificates", "TLS rules and errors"),
     "two-sites": ("deploying", "Two sites"),
     "watches": ("keys", "Watches"),
 }

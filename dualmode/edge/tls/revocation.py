@@ -2,6 +2,9 @@
 
 A serial number is unique only for one issuer (RFC 5280 section 4.1.2.2), so both identify a certificate. Import this
 module only when it is needed, because `cryptography` is slow to import.
+
+A list applies to the certificates of the CA that it names as its issuer, and an indirect list to all CAs. Only the file
+is read: there is no OCSP, and no list is downloaded.
 """
 
 from __future__ import annotations
