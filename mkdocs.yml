@@ -55,12 +55,13 @@ nav:
               - recover/backup-check.md
       - Set-ups: [proxy.md, patroni.md, control-plane.md, libraries.md]
       - Interfaces: [configuration.md, ctl.md, api.md, json.md, python-api.md, metrics.md]
-      - Behaviour: [security.md, limits.md, self-repair.md, storage.md, benchmarks.md]
+      - Behaviour: [security.md, limits.md, storage.md, benchmarks.md]
       - Versions: [migrating.md, differences.md, upgrading.md, older-upgrades.md, repository/CHANGELOG.md]
   - Contributing:
       - repository/CONTRIBUTING.md
       - internals/architecture.md
       - internals/safety.md
+      - internals/self-repair.md
       - internals/backup-format.md
       - internals/testing.md
       - internals/benchmarking.md

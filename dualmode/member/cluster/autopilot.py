@@ -2,6 +2,10 @@
 
 A learner is promoted once it has been connected and caught up for a while, and a member that has been unreachable for a
 long time is removed. Changes are made one at a time, and only if `reconfiguration.py` allows them.
+
+A new leader starts the periods again, and does not carry out its predecessor's decisions unless they are in the log.
+`dualmode_autopilot_decisions_total` counts decisions by `change` (promotion, removal, and in unattended clusters
+addition, replacement and update) and by `outcome` (done, refused).
 """
 
 from __future__ import annotations

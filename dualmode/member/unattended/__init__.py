@@ -1,7 +1,8 @@
 """A member that forms, joins, repairs and resizes its cluster without an operator (`--cluster-hosts`).
 
 A member repeats three steps until it may run: survey its hosts, decide, and act. `decision.py` has the five rules, and
-docs/self-repair.md explains why they are safe. An irreversible step needs positive evidence, and silence is none.
+docs/internals/self-repair.md explains why they are safe. An irreversible step needs positive evidence, and silence is
+none.
 
 Terms, besides those of `member/startup`:
 

@@ -1,6 +1,6 @@
 """The invariants that make it safe for a member to return with data that may be an older copy.
 
-They fail at the decision itself, whether or not a write is then lost (docs/self-repair.md):
+They fail at the decision itself, whether or not a write is then lost (docs/internals/self-repair.md):
 
     - A member starts without a response from each quorum that it was part of only after its timeout, and not if
       all other members have been down since it began to ask.
