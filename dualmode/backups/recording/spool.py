@@ -1,4 +1,8 @@
-"""A bounded queue of segments, and the thread that stores them in order."""
+"""A bounded queue of segments, and the thread that stores them in order.
+
+If an upload is slow, the next one carries the writes that arrived meanwhile, up to 8 MiB or a minute of them. The
+writes of about two uploads can therefore be lost.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,8 @@
 
 The key is the user if the proxy has verified it, by seeing the login or through the client's certificate. Otherwise it
 is the client's address. An unverified claim is ignored, so that no client can use up another's allowance.
+
+A proxy does not know the users' roles, so it exempts only the user named root. Its workers all know the same users.
 """
 
 from __future__ import annotations

@@ -117,7 +117,10 @@ class SpooledDelivery:
             self._subscriptions.end_stream(stream, error)
 
     def refuse(self, refusals: Refusals, most_bytes: int) -> None:
-        """Cancel the watches, because the next event exceeds `most_bytes`."""
+        """Cancel the watches, because the next event exceeds `most_bytes`.
+
+        The cancellation is reported as a compaction, after which clients read the keys again.
+        """
         if refusals.warnings.take(time.monotonic()) is not None:  # etcd's client does not show the reason
             _log.warning("cannot pass on a large watch event; raise the proxy's memory limit", most_bytes=most_bytes)
         if self.recipients:
