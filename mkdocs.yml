@@ -33,7 +33,6 @@ nav:
       - Operate: [operations.md, clusters.md, backup.md, recover/everything-lost.md]
   - Look-up:
       - Problems:
-          - faq.md
           - troubleshooting.md
           - diagnosis.md
           - python-problems.md

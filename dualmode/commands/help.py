@@ -20,6 +20,7 @@ _ROOT: Final = _INSTALLED if _INSTALLED.is_dir() else _PACKAGE.parent
 #: The pages of earlier releases that are now a section of another page, as (page, heading).
 _MERGED_PAGES: Final = {
     "failover": ("concepts", "Failover"),
+    "faq": ("api", "Frequently asked questions"),
     "leases": ("keys", "Leases, locks and elections"),
     "monitoring": ("operations", "Monitoring"),
     "status-page": ("operations", "Status page"),

@@ -5,6 +5,9 @@ on all of them. Tokens are not stored, so clients log in again after a restart.
 
 Before 3.5.3, etcd used the index of that entry; since then it uses the previous index. An etcd member accepts only its
 own form, so clients get the form that the other members expect. dualmode accepts both.
+
+etcd warns that such a token "is not cryptographically signed". It needs no signature, because its letters are random,
+and members accept only the tokens that they have recorded.
 """
 
 from __future__ import annotations
