@@ -188,10 +188,17 @@ def _flags(loads: dict[str, Load], prefix: str) -> list[Flag]:
     return [
         text("load", "Size of the workload.", "s", choices=tuple(loads)),
         text("prefix", "Prefix for the test keys, which are deleted afterwards.", prefix),
-        boolean("auto-compact", "Compact the key history after the test."),
+        boolean("auto-compact", "Compact the key history after the test, which discards that of all other keys too."),
         boolean("auto-defrag", "Defragment the endpoints after the test."),
     ]
 
+
+_PERF_HELP: Final = """\
+Test whether the cluster sustains 150 (s), 1,000 (m), 8,000 (l) or 15,000 (xl) writes/s for 60 s.
+
+It prints FAIL unless the cluster exceeds 90% of that rate, with no write over 0.5 s and a standard deviation of at most
+0.1 s. Each write leaves about 1.3 kB of history until the next compaction. If the test is interrupted, delete the keys
+under its prefix."""
 
 CHECK: Final = Command(
     "check",
@@ -200,7 +207,7 @@ CHECK: Final = Command(
         Command(
             "perf",
             perf,
-            help="Test whether the cluster sustains 150 (s), 1,000 (m), 8,000 (l) or 15,000 (xl) writes/s for 60 s.",
+            help=_PERF_HELP,
             flags=_flags(PERF, "/etcdctl-check-perf/"),
         ),
         Command(

@@ -1,4 +1,11 @@
-"""The global flags of `ctl` and their `ETCDCTL_*` environment variables. A flag overrides its variable."""
+"""The global flags of `ctl` and their `ETCDCTL_*` environment variables. A flag overrides its variable.
+
+etcdctl 3.6 inserted new columns between the old ones. To keep scripts working, -w simple follows 3.5, while -w table
+and -w fields follow 3.7, and -w json includes every field. With --print-as 3.7, `snapshot status` counts live keys
+rather than all records. --hex also applies to IDs, except with 3.5. Table borders are always ASCII.
+
+Once all endpoints have been tried for --dial-timeout, each further attempt gets at least 5 s.
+"""
 
 from __future__ import annotations
 
