@@ -19,10 +19,13 @@ _ROOT: Final = _INSTALLED if _INSTALLED.is_dir() else _PACKAGE.parent
 
 #: The pages of earlier releases that are now a section of another page, as (page, heading).
 _MERGED_PAGES: Final = {
+    "control-plane": ("integrations", "As the store of Kubernetes"),
     "failover": ("concepts", "Failover"),
     "faq": ("api", "Frequently asked questions"),
     "leases": ("keys", "Leases, locks and elections"),
+    "libraries": ("integrations", "Other libraries and applications"),
     "monitoring": ("operations", "Monitoring"),
+    "patroni": ("integrations", "Patroni"),
     "status-page": ("operations", "Status page"),
     "tls-rules": ("certificates", "TLS rules and errors"),
     "two-sites": ("deploying", "Two sites"),
