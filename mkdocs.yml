@@ -54,7 +54,7 @@ nav:
               - recover/backup-check.md
       - Set-ups: [proxy.md, integrations.md]
       - Interfaces: [configuration.md, ctl.md, api.md, json.md, python-api.md, metrics.md]
-      - Behaviour: [security.md, limits.md, storage.md, benchmarks.md]
+      - Behaviour: [security.md, limits.md, storage.md, benchmarks.md, untested.md]
       - Versions: [migrating.md, differences.md, upgrading.md, older-upgrades.md, repository/CHANGELOG.md]
   - Contributing:
       - repository/CONTRIBUTING.md

@@ -10,6 +10,9 @@ from benchmarks.tables import table, with_section
 
 ROOT: Final = Path(__file__).parents[1]
 
+#: How much a ratio varies between runs, as the README and Benchmarks state.
+_NOISE_FACTOR: Final = 1.25
+
 #: For each of the README's labels, the row in Benchmarks.
 _LOADS: Final = {
     "A put by a single client": "1 writer: Put, ms",
@@ -34,8 +37,11 @@ _SPEED_GROUPS: Final = [
 
 def speed_in_words(ratio: float) -> str:
     """Describe dualmode's speed, given a ratio of Benchmarks, which is above 1 if dualmode is better."""
-    factor = f"{max(ratio, 1 / ratio):.1f}"
-    return "About the same" if factor == "1.0" else f"{factor} times {'faster' if ratio > 1 else 'slower'}"
+    factor = max(ratio, 1 / ratio)
+    if round(factor, 1) == 1:
+        return "About the same"
+    words = f"{factor:.1f} times {'faster' if ratio > 1 else 'slower'}"
+    return f"{words}, within the noise" if factor < _NOISE_FACTOR else words
 
 
 def cost_in_words(ratio: float) -> str:

@@ -17,7 +17,14 @@ def test_the_readme_has_the_current_figures() -> None:
 
 
 @pytest.mark.parametrize(
-    ("ratio", "words"), [(4, "4.0 times faster"), (0.5, "2.0 times slower"), (0.97, "About the same")]
+    ("ratio", "words"),
+    [
+        (4, "4.0 times faster"),
+        (0.5, "2.0 times slower"),
+        (0.97, "About the same"),
+        (0.9, "1.1 times slower, within the noise"),
+        (1.2, "1.2 times faster, within the noise"),
+    ],
 )
 def test_a_ratio_is_described_with_its_direction(ratio: float, words: str) -> None:
     assert speed_in_words(ratio) == words
