@@ -115,8 +115,8 @@ It connects and logs in like `dualmode ctl`, with the same flags and ETCDCTL_* v
 
 The URL contains a secret that grants your access to the keys until the command exits.
 
-For etcd members, the page shows no watchers, and sizes only for the member in use. etcd 3.5.30 reports its leader and
-sizes only to users with the root role. If it serves HTTP on a separate port, other users see no alarms either.""",
+For etcd members, the page shows no watchers, and sizes only for the member in use. etcd 3.5.30 reports its leader \
+and sizes only to users with the root role. If it serves HTTP on a separate port, other users see no alarms either.""",
     flags=[
         number("port", "Port to listen on. The default is any free port.", 0),
         boolean("allow-writes", "Let the page change and delete keys."),

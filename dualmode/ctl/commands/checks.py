@@ -196,9 +196,9 @@ def _flags(loads: dict[str, Load], prefix: str) -> list[Flag]:
 _PERF_HELP: Final = """\
 Test whether the cluster sustains 150 (s), 1,000 (m), 8,000 (l) or 15,000 (xl) writes/s for 60 s.
 
-It prints FAIL unless the cluster exceeds 90% of that rate, with no write over 0.5 s and a standard deviation of at most
-0.1 s. Each write leaves about 1.3 kB of history until the next compaction. If the test is interrupted, delete the keys
-under its prefix."""
+It prints FAIL unless the cluster exceeds 90% of that rate, with no write over 0.5 s and a standard deviation of at \
+most 0.1 s. Each write leaves about 1.3 kB of history until the next compaction. If the test is interrupted, delete \
+the keys under its prefix."""
 
 CHECK: Final = Command(
     "check",

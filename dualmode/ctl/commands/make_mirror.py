@@ -135,9 +135,10 @@ MAKE_MIRROR: Final = Command(
     "DESTINATION",
     help="""Copy keys to the cluster at DESTINATION and replicate their changes, printing the count every 30 s.
 
-The copy is not a standby. Leases are dropped, so locks and leader keys in the copy do not expire once the mirror stops.
-Revisions and versions differ, and users are not copied. A large revision is split into several transactions, so the
-copy can show half of one. After a restart of the mirror, keys that were deleted meanwhile stay in the copy.""",
+The copy is not a standby. Leases are dropped, so locks and leader keys in the copy do not expire once the mirror \
+stops. Revisions and versions differ, and users are not copied. A large revision is split into several \
+transactions, so the copy can show half of one. After a restart of the mirror, keys that were deleted meanwhile \
+stay in the copy.""",
     flags=[
         text("prefix", "Mirror only keys with this prefix."),
         text("dest-prefix", "Prefix that replaces --prefix at the destination."),
