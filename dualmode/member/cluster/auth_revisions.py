@@ -1,4 +1,7 @@
-"""Read the auth revisions of all members at one point of the log. No hash covers the users and roles."""
+"""Read the auth revisions of all members at one point of the log. No hash covers the users and roles.
+
+To include an etcd member, the leader must be able to read /metrics at its client URL with the peer certificate.
+"""
 
 from __future__ import annotations
 

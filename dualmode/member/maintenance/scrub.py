@@ -2,6 +2,8 @@
 
 Reading a row verifies the checksum of its block. Damage is recorded in the store's `FailureLatch`, which stops the
 member.
+
+Blocks that are in the operating system's cache are not read from the disk again.
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 The gateway stores nothing on disk and inspects no traffic, so TLS and authentication are between clients and members.
 As with etcd's gateway, it never asks a member for the member list.
+
+--listen-metrics-urls serves /metrics and /health, which returns status 503 if no endpoint is active.
 """
 
 from __future__ import annotations
