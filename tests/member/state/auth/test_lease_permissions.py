@@ -1,7 +1,5 @@
 """The permission check for a lease's keys, which seeks from one permission to the next."""
 
-from pathlib import Path
-
 import pytest
 
 from dualmode import errors
@@ -10,9 +8,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.member.state import requests
 from dualmode.member.state.auth.authorization import Authorizer
 from dualmode.member.state.auth.caller import Caller
-from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.interval import contains
-from dualmode.storage.mvcc.store import Store
 from tests.member.state.harness import ApplierHarness
 
 
@@ -29,10 +25,9 @@ class CountedKeys:
 @pytest.mark.parametrize("forbidden", [None, b"0", b"b", b"c\0", b"w"])
 @pytest.mark.parametrize("put_key", [None, b"a5", b"c", b"z"])
 def test_a_lease_is_checked_with_one_read_per_permission(
-    tmp_path: Path, put_key: bytes | None, forbidden: bytes | None
+    harness: ApplierHarness, put_key: bytes | None, forbidden: bytes | None
 ) -> None:
     """The user may write [a, b), the key c, and everything from x on."""
-    harness = ApplierHarness(Store(Backend.open(tmp_path)))
     writable = [(b"a", b"b"), (b"c", b""), (b"x", b"\0")]
     permissions = [authpb.Permission(permType=authpb.Permission.WRITE, key=key, range_end=end) for key, end in writable]
     for request in (

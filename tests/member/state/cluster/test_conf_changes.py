@@ -1,7 +1,6 @@
 """Validation of membership changes when they are applied."""
 
 from collections.abc import Callable
-from pathlib import Path
 
 import pytest
 
@@ -28,7 +27,6 @@ from dualmode.raft import (
     Snapshot,
     SnapshotMetadata,
 )
-from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
 
 ONE = Member(1, ("http://one:2380",), "one", ("http://one:2379",))
@@ -53,8 +51,8 @@ def node(*voters: int) -> RawNode:
 class MembershipHarness:
     """A membership of two voters, and the Raft node that receives its changes."""
 
-    def __init__(self, directory: Path) -> None:
-        self.store = Store(Backend.open(directory / "store"))
+    def __init__(self, store: Store) -> None:
+        self.store = store
         self.membership = Membership(self.store)
         self.node = node(1, 2)
         self._index = 10
@@ -78,8 +76,8 @@ class MembershipHarness:
 
 
 @pytest.fixture
-def cluster(tmp_path: Path) -> MembershipHarness:
-    return MembershipHarness(tmp_path)
+def cluster(store: Store) -> MembershipHarness:
+    return MembershipHarness(store)
 
 
 NEW = Member(3, ("http://three:2380",))
