@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from dualmode.config.option import Mode, Option
+from dualmode.config.option import Mode
 from dualmode.config.options import BY_NAME, BY_YAML_PATH, GROUPS, OPTIONS, YAML_GROUPS
 from tests.harness.servers import DEBIAN_ETCD, ETCD
 
@@ -52,11 +52,11 @@ def test_flags_of_later_releases_and_of_the_proxies_are_known() -> None:
     assert {*ADDED_IN_36, *PROXY_FLAGS} - BY_NAME.keys() == set()
 
 
-@pytest.mark.parametrize("option", OPTIONS, ids=lambda option: option.name)
-def test_defaults_round_trip_through_their_text(option: Option) -> None:
-    for command in ("", *Mode):
-        value = option.kind.parse(option.default_for(command))
-        assert option.kind.parse(option.kind.show(value)) == value
+def test_defaults_round_trip_through_their_text() -> None:
+    for option in OPTIONS:
+        for command in ("", *Mode):
+            value = option.kind.parse(option.default_for(command))
+            assert option.kind.parse(option.kind.show(value)) == value, option.name
 
 
 def test_every_option_has_help_or_a_reason_for_being_ignored() -> None:

@@ -18,9 +18,9 @@ def read(chunks: list[bytes]) -> list[tuple[int, int, int, bytes]]:
     return [sent for chunk in chunks for sent in reader.frames(chunk, 0.0)]
 
 
-@pytest.mark.parametrize("offset", range(1, len(STREAM)))
-def test_input_split_in_two_yields_the_same_frames(offset: int) -> None:
-    assert read([STREAM[:offset], STREAM[offset:]]) == FRAMES
+def test_input_split_in_two_yields_the_same_frames() -> None:
+    for offset in range(1, len(STREAM)):
+        assert read([STREAM[:offset], STREAM[offset:]]) == FRAMES, offset
 
 
 def test_input_split_into_single_bytes_yields_the_same_frames() -> None:

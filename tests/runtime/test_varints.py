@@ -10,10 +10,10 @@ from dualmode.runtime.varints import read_varint, varint
 EDGES = sorted({(1 << bits) + near for bits in range(63) for near in (-1, 0, 1)} | {(1 << 63) - 1})
 
 
-@pytest.mark.parametrize("number", [*EDGES, -1, -(1 << 63)])
-def test_varint_matches_protobuf(number: int) -> None:
-    expected = mvccpb.KeyValue(lease=number).SerializeToString()[1:] or b"\x00"
-    assert varint(number) == expected
+def test_varint_matches_protobuf() -> None:
+    for number in (*EDGES, -1, -(1 << 63)):
+        expected = mvccpb.KeyValue(lease=number).SerializeToString()[1:] or b"\x00"
+        assert varint(number) == expected, number
 
 
 @pytest.mark.slow
