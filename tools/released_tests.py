@@ -3,8 +3,8 @@
     python -m tools.released_tests [--commit COMMIT] [PYTEST ARGUMENTS]
 
 The tests come from the git history and run in `build/released/COMMIT`, next to a copy of the current package. A test
-that several releases or the current suite have unchanged runs once, and the examples of a release run only if one of
-them is in no later manual.
+that several releases or the current suite have unchanged runs once. The examples of a release run only if one of them
+is in no later manual, and its projects only if they or their tests have changed since.
 """
 
 from __future__ import annotations
@@ -164,6 +164,8 @@ _MOVED_HELPERS: Final = {"_run_pytest": "run_pytest"}
 #: The files that come from the release, and those that come from this checkout.
 _RELEASED_PATHS: Final = ("tests", "tools", "docs", "examples", "conf", "README.md")
 _CURRENT_PATHS: Final = ("dualmode", "requirements", "pyproject.toml", "hatch_build.py", "hatch_readme.py", "LICENSE")
+_EXAMPLE_TESTS: Final = "embed/test_examples.py"
+_PROJECT_TESTS: Final = "embed/test_projects.py"
 _TIER_MARKER: Final = re.compile(r"^@pytest\.mark\.(slow|full)\n", re.MULTILINE)
 _PRIVATE_IMPORT: Final = re.compile(r"^from dualmode\.[\w.]+ import [^(\n]+$", re.MULTILINE)
 
@@ -232,23 +234,38 @@ def examples(root: Path) -> set[str]:
     return {ast.unparse(ast.parse(code)) for page in pages for code in EXAMPLE.findall(page)}
 
 
-def _select(release: Release, directory: Path, covered: set[str], has_projects: bool) -> list[str]:
+def _fingerprints_in(root: Path, name: str) -> dict[str, str]:
+    """Return the fingerprints of a test file below `root`. Those of the projects' tests include the projects."""
+    found = fingerprints((root / "tests" / name).read_text(encoding="utf-8"))
+    if name != _PROJECT_TESTS:
+        return found
+    files = sorted(file for file in (root / "examples").rglob("*") if file.is_file() and file.suffix != ".pyc")
+    projects = repr([(str(file.relative_to(root)), file.read_bytes()) for file in files])
+    return {test: code + projects for test, code in found.items()}
+
+
+def select(release: Release, directory: Path, covered: set[str], has_projects: bool) -> list[str]:
     """Return the release's tests that are neither `covered` nor in the current suite, and add them to `covered`."""
     tests, selected = directory / "tests", []
-    # These files test the release's documents, so their own code does not tell whether they must run.
-    must_run = {"test_examples.py": not examples(directory) <= covered, "test_projects.py": has_projects}
+    has_new_examples = not examples(directory) <= covered
     covered.update(examples(directory))
     for pattern in release.files.split():
         if not (files := sorted(tests.glob(pattern))):
             raise SystemExit(f"{directory.name} has no tests/{pattern}; correct RELEASES")
-        for file in files:
-            name = str(file.relative_to(tests))
-            if (current := ROOT / "tests" / name).exists():
-                covered.update(fingerprints(current.read_text(encoding="utf-8")).values())
-            for test, code in fingerprints(file.read_text(encoding="utf-8")).items():
+        for name in (str(file.relative_to(tests)) for file in files):
+            if name == _PROJECT_TESTS and not has_projects:
+                continue
+            if (ROOT / "tests" / name).exists():
+                covered.update(_fingerprints_in(ROOT, name).values())
+            for test, code in _fingerprints_in(directory, name).items():
                 if f"{name}::{test}".startswith(tuple(release.excluded)):
                     continue
-                if must_run.get(file.name, code not in covered):
+                must_run = code not in covered
+                if name == _EXAMPLE_TESTS:  # They test the release's manual, whatever their own code is.
+                    must_run = has_new_examples
+                elif name == _PROJECT_TESTS and "write_examples" in code:  # It checks the manual's types too.
+                    must_run |= has_new_examples
+                if must_run:
                     covered.add(code)
                     selected.append(f"tests/{name}::{test}")
     return selected
@@ -258,7 +275,7 @@ def prepare(commit: str, covered: set[str], has_projects: bool) -> list[str]:
     """Unpack the tests of one release, and return those that are not yet `covered`."""
     directory = _BUILD / commit
     _extract(commit, directory)
-    selection = _select(RELEASES[commit], directory, covered, has_projects)
+    selection = select(RELEASES[commit], directory, covered, has_projects)
     for file in (directory / "tests").rglob("*.py"):
         source = file.read_text(encoding="utf-8")
         for old, new in (RELEASES[commit].replaced | _MOVED_MODULES | _CHANGED_CALLS).items():

@@ -1,11 +1,20 @@
 """The parts of the runner that decide which released tests can run."""
 
+import shutil
 from pathlib import Path
 
 import pytest
 
 from dualmode.client.core.link import finish
-from tools.released_tests import examples, fingerprints, missing_commits, tolerate_private_imports
+from tools.released_tests import (
+    ROOT,
+    Release,
+    examples,
+    fingerprints,
+    missing_commits,
+    select,
+    tolerate_private_imports,
+)
 
 
 def test_private_imports_that_fail_are_left_undefined() -> None:
@@ -62,3 +71,19 @@ def test_a_released_example_runs_again_if_its_code_has_changed(tmp_path, code, i
     released = examples(tmp_path)
     (tmp_path / "README.md").write_text(f"Other words.\n\n```python\n{code}\n```\n")
     assert (released <= examples(tmp_path)) == is_same
+
+
+def test_a_released_project_runs_once_for_each_change(tmp_path):
+    shutil.copytree(ROOT / "examples", tmp_path / "examples")
+    (tmp_path / "tests/embed").mkdir(parents=True)
+    shutil.copy(ROOT / "tests/embed/test_projects.py", tmp_path / "tests/embed")
+    release, covered = Release("embed/test_projects.py"), set()
+    assert select(release, tmp_path, covered, has_projects=True) == []
+    (tmp_path / "examples/flask_project/links.py").write_text("earlier = True")
+    assert select(release, tmp_path, covered, has_projects=False) == []
+    assert len(select(release, tmp_path, covered, has_projects=True)) > 3
+    assert select(release, tmp_path, covered, has_projects=True) == []
+    (tmp_path / "README.md").write_text("```python\nearlier = True\n```\n")
+    assert select(release, tmp_path, covered, has_projects=True) == [
+        "tests/embed/test_projects.py::test_the_projects_pass_mypy"
+    ]
