@@ -56,7 +56,9 @@ _SINCE_0_4_0: Final = Release(
     excluded={
         "client/public/test_compatibility.py::test_the_api_reference_is_generated": "compares the old manual",
         "client/public/test_compatibility.py::test_the_manual_names_every_public_name": "compares the old manual",
+        "embed/test_examples.py::test_the_wheel_prints_every_file": "compares the old manual",
     },
+    replaced={r"`async with` or `await lease\.grant\(\)`": "AsyncLease"},
 )
 
 RELEASES: Final = {
