@@ -24,7 +24,13 @@ from dualmode.member.replica.replica import Replica
 from dualmode.member.state import names
 from dualmode.member.state.auth.accounts import Accounts
 from dualmode.member.state.auth.caller import ROOT
-from dualmode.member.state.auth.management import Tokens, check_grant, keeps_withdrawn_access, token_field
+from dualmode.member.state.auth.management import (
+    Tokens,
+    check_grant,
+    depends_on_order,
+    keeps_withdrawn_access,
+    token_field,
+)
 from dualmode.member.state.auth.user_permissions import READWRITE
 from dualmode.member.state.requests import AuthChange
 from dualmode.rpc.calls import Kind, Method, Reply, UnaryCall
@@ -126,7 +132,7 @@ class AuthService:
 
     def _grant_if_effective(self, request: etcdserverpb.AuthRoleGrantPermissionRequest, call: UnaryCall) -> None:
         role = self._accounts.role(request.name)
-        if role is not None and keeps_withdrawn_access(role, request.perm):
+        if role is not None and (keeps_withdrawn_access(role, request.perm) or depends_on_order(role, request.perm)):
             raise RpcError(
                 Code.FAILED_PRECONDITION,
                 "cannot replace the role's permission for this range, because another one starts at the same key. "

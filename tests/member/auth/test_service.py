@@ -635,3 +635,15 @@ async def test_a_grant_that_would_leave_the_old_permission_in_force_is_refused(t
         await client("Auth.RoleRevokePermission", role="app", key=b"a", range_end=b"b")
         await grant(after, b"b")
         assert [one.permType for one in (await client("Auth.RoleGet", role="app")).perm] == [after, after]
+
+
+async def test_a_grant_that_the_members_could_apply_to_different_permissions_is_refused(tmp_path):
+    """Go's sort can swap the two permissions for "a" in a role of this size, and etcd replaces only the first."""
+    async with running_member(tmp_path) as member:
+        client = Client(member)
+        await client("Auth.RoleAdd", name="app")
+        for key, range_end in ((b"a", b""), (b"a", b"b"), *((b"c%d" % number, b"") for number in range(5))):
+            perm = authpb.Permission(permType=READWRITE, key=key, range_end=range_end)
+            await client("Auth.RoleGrantPermission", name="app", perm=perm)
+        with pytest.raises(RpcError, match="role revoke-permission"):
+            await client("Auth.RoleGrantPermission", name="app", perm=authpb.Permission(permType=READ, key=b"a"))

@@ -20,6 +20,9 @@ from dualmode.member.state.auth.user_permissions import is_permission_range
 from dualmode.runtime.varints import varint
 
 _TOKEN_TAG: Final = b"\x12"
+#: etcd sorts a role's permissions by key alone, with Go's unstable sort. In every version of Go, that keeps the order
+#: of equal keys only in a list of at most this length.
+_STABLY_SORTED_PERMISSIONS: Final = 6
 
 #: A function that returns the bcrypt hash of a password.
 HashPassword = Callable[[str], bytes]
@@ -235,8 +238,27 @@ def _known(given: authpb.Permission) -> authpb.Permission:
 
 def keeps_withdrawn_access(role: authpb.Role, given: authpb.Permission) -> bool:
     """Return whether `grant_permission` would leave a permission for the same range that allows more than `given`."""
-    unreplaced = [existing for existing in role.keyPermission if existing.key == given.key][1:]
-    kinds = {existing.permType for existing in unreplaced if existing.range_end == given.range_end}
+    return _withdraws_access(_with_same_key(role, given)[1:], given)
+
+
+def depends_on_order(role: authpb.Role | None, given: authpb.Permission) -> bool:
+    """Return whether a grant might withdraw access on some members only.
+
+    It replaces a permission only if that is the first for its key. In a large role, which one is first can differ
+    between etcd and dualmode, between builds of etcd, and so between members that were converted at different times.
+    """
+    if role is None or len(role.keyPermission) <= _STABLY_SORTED_PERMISSIONS:
+        return False
+    same_key = _with_same_key(role, given)
+    return len(same_key) > 1 and _withdraws_access(same_key, given)
+
+
+def _with_same_key(role: authpb.Role, given: authpb.Permission) -> list[authpb.Permission]:
+    return [existing for existing in role.keyPermission if existing.key == given.key]
+
+
+def _withdraws_access(permissions: list[authpb.Permission], given: authpb.Permission) -> bool:
+    kinds = {existing.permType for existing in permissions if existing.range_end == given.range_end}
     return given.permType != authpb.Permission.READWRITE and not kinds <= {given.permType}
 
 
