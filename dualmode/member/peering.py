@@ -14,6 +14,7 @@ import trio
 from dualmode import limits
 from dualmode.errors import OtherHistoryError, PeerError, RpcError
 from dualmode.http.routing import Mux, Route
+from dualmode.member.cluster.agreement import Agreement
 from dualmode.member.cluster.autopilot import AUTOPILOT_SECONDS, AutopilotTask
 from dualmode.member.cluster.corruption import CorruptionChecks
 from dualmode.member.cluster.legacy_entries import LegacyEntryCompactor
@@ -40,6 +41,14 @@ TICK_ADVANCE_WAIT_SECONDS: Final = 5.0
 _TIMEOUT_NOW: Final = MessageType.TIMEOUT_NOW
 
 _log = log.get("member")
+
+
+def _warn_of_ambiguous_grant(role: str) -> None:
+    _log.error(
+        "a grant may have withdrawn access on some members only, because several of the role's ranges start at its key",
+        role=role,
+        remedy="revoke that range with `dualmode ctl role revoke-permission`, and then grant it again",
+    )
 
 
 class Peering:
@@ -89,6 +98,12 @@ class Peering:
             interval_seconds=member.settings.corrupt_check_seconds,
             compaction_interval_seconds=member.settings.compact_hash_check_seconds,
         )
+        self.agreement = Agreement(
+            self._replica, self.client, self.checks, lambda: self.etcd_members.has_etcd_peers, self.hand_over
+        )
+        self._replica.peer_messages.must_wait = self.etcd_members.must_wait
+        self._replica.applier.doubts.are_checks_recorded = self.etcd_members.are_checks_recorded
+        self._replica.applier.doubts.on_ambiguous_grant = _warn_of_ambiguous_grant
         self._peer_service = MemberPeerService(
             self._replica,
             member.cluster,
@@ -117,6 +132,7 @@ class Peering:
                 nursery.start_soon(self.versions.run)
                 nursery.start_soon(self.checks.run)
                 nursery.start_soon(self.etcd_members.run)
+                nursery.start_soon(self.agreement.run)
                 nursery.start_soon(self.legacy_entries.run)
                 nursery.start_soon(follow_quorum_space, self._replica, self.overview.peer_states)
                 if member.settings.autopilot.is_wanted:

@@ -16,6 +16,7 @@ from dualmode.member.auth.call_access import Access
 from dualmode.member.auth.method_rules import after_pending_login, guarded
 from dualmode.member.auth.passwords import Passwords, VerifiedPasswords
 from dualmode.member.auth.service import AuthService
+from dualmode.member.auth.simple_tokens import SimpleTokens
 from dualmode.member.cluster.announcing import Announcer
 from dualmode.member.cluster.etcd_members import EtcdMembers, missing_in
 from dualmode.member.cluster.prechecks import PrecheckingProposer
@@ -181,6 +182,7 @@ class MemberServer:
             self.space_guard.raise_alarm,
             apply_budget,
         )
+        applier.doubts.are_tokens_current = isinstance(self.management.tokens, SimpleTokens)
         free_space = FreeSpace(
             (settings.data_dir, opened.wal.directory),
             settings.free_space_bytes,
@@ -235,6 +237,7 @@ class MemberServer:
         self.auto_compactor = self._make_auto_compactor()
         self.log_compactor = self._make_log_compactor()
         self._compacted = self.store.compacted
+        self._prevent_replays()
 
     def _make_auto_compactor(self) -> AutoCompactor | None:
         settings, replica, store = self.settings, self.replica, self.store
@@ -448,6 +451,7 @@ class MemberServer:
         applier.alarms.load()
         applier.downgrade.load()
         applier.missing_checks.load()
+        applier.doubts.load()
         self.management.reload()
         self.lessor.load(self.store.leases.all())
         self.watch_hub.replace_history(self.store)
@@ -458,8 +462,14 @@ class MemberServer:
         if self.membership.is_removed(self.opened.member_id):
             self.left.set()
 
+    def _prevent_replays(self) -> None:
+        """Keep new members from replaying an entry that their release might apply differently."""
+        if self.replica.applier.doubts.has_dependent_entry:
+            self.log_compactor.drop_first_entry()
+
     def _on_applied(self) -> None:
         self.log_compactor.note_applied(self.store.applied_index)
+        self._prevent_replays()
         self.space_guard.note_size()
         compacted = self.store.compacted
         if compacted != self._compacted:

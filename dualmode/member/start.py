@@ -319,6 +319,7 @@ async def _serve_until_stopped(
         await peering.announce(settings.name, urls)
         if tracker.data_dirs.own.begun_at is None and settings.cluster.unattended is None:  # It joined or was imported.
             warn_if_version_will_rise(member.settings, member.membership)
+        await peering.agreement.confirm()
         await peering.checks.check_after_catching_up()
         await supervision.until_ready()
         observer.serving.set()

@@ -184,6 +184,11 @@ class Problem(StrEnum):
         "frequent-elections", WARNING, "slow", "the leader keeps changing",
         "There were 4 elections in 10 minutes, and at least one per voter, apart from handovers",
     )
+    UNCONFIRMED_DATA = (
+        "unconfirmed-data", CRITICAL, "corruption", "a member may have applied etcd's log differently",
+        "A starting member's users or keys differ from its peers', or it cannot confirm them after an entry that "
+        "releases of etcd apply differently",
+    )
     WRITES_FAIL = (
         "writes-fail", WARNING, "slow", "some writes keep failing",
         "Proposals have kept failing for 90 s",

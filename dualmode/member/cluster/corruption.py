@@ -283,6 +283,28 @@ class CorruptionChecks:
                 remedy = f"Replace the member {member_id:x} before you enable authentication."
                 conditions.hold(Problem.AUTH_DIFFERS, reason, remedy)
 
+    async def has_same_keys(self, member: Member) -> bool:
+        """Return whether `member` has this member's history, including its last write.
+
+        Raises `PeerError` if that cannot be decided now, and `RpcError` without a quorum.
+        """
+        store, caller = self._replica.store, self._caller_fields(member.id)
+        own = await self._own_hash(0)
+        extra_seconds = _PEER_HASH_TIME_FACTOR * self._hash_seconds
+        found = await from_any(
+            member.peer_urls, lambda url: self._client.hash_kv(url, 0, self._cluster_id, caller, extra_seconds)
+        )
+        await self._replica.pending.wait_until_readable()
+        if found.revision > store.revision:
+            return False
+        if found.revision < own.revision:  # It lags, or it has refused a write.
+            raise PeerError(f"it is at revision {found.revision}, and this member at {own.revision}")
+        if found.revision > own.revision:
+            own = await self._own_hash(found.revision)
+        if found.compact_revision != own.compact_revision:
+            raise PeerError(f"it is compacted at revision {found.compact_revision}")
+        return found.hash == own.hash
+
     @property
     def _member_count(self) -> int:
         return len(self._replica.applier.membership)

@@ -7,6 +7,7 @@ operator.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from typing import Final
 
 import trio
@@ -15,6 +16,7 @@ from dualmode.errors import PeerError, RpcError
 from dualmode.member.replica.peers import Peers
 from dualmode.member.replica.replica import Replica
 from dualmode.member.state import missing_checks
+from dualmode.member.state.doubts import Doubts
 from dualmode.member.state.missing_checks import (
     NESTED_PERMISSIONS,
     NESTED_SPACE,
@@ -30,7 +32,8 @@ from dualmode.peer.identity_headers import is_before
 from dualmode.peer.member import Member
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.runtime import log
-from dualmode.runtime.waking import next_multiple
+from dualmode.runtime.waking import WakeUp, next_multiple
+from dualmode.storage.mvcc.store import Store
 
 #: For each check, the first patch release that has it in each minor version. Earlier minor versions never have the
 #: check, and later ones always do.
@@ -53,6 +56,9 @@ _log = log.get("member")
 CHECK_INTERVAL_SECONDS: Final = 1.0
 #: How long a starting member waits for the omitted checks to be recorded before it serves clients.
 SETTLE_SECONDS: Final = 2.0
+#: How long a peer's proposals wait for its release to be recorded. A peer with a wrong URL never reports it.
+HOLD_SECONDS: Final = 5.0
+_QUERY_TIMEOUT_SECONDS: Final = 5.0
 #: The field that distinguishes dualmode's /version response from etcd's.
 DUALMODE_FIELD: Final = "dualmode"
 
@@ -102,6 +108,16 @@ class EtcdMembers:
         #: By member ID: the version that the peer reported, and its etcd release (None for dualmode).
         self._known: dict[int, tuple[str, str | None]] = {}
         self._had_fewer = False
+        #: The omitted checks that the last `check` has found.
+        self._missing = 0
+        #: For each peer whose release is not recorded, the time at which it first sent a proposal.
+        self._held_since: dict[int, float] = {}
+        self._wake = WakeUp()
+
+    @property
+    def has_etcd_peers(self) -> bool:
+        """Whether a peer is known to run etcd."""
+        return any(release is not None for _, release in self._known.values())
 
     @property
     def compare_compaction_hashes(self) -> bool:
@@ -112,7 +128,35 @@ class EtcdMembers:
         """Keep the recorded checks up to date, until cancelled."""
         while True:
             await self.check()
-            await trio.sleep_until(next_multiple(CHECK_INTERVAL_SECONDS))
+            with trio.move_on_at(next_multiple(CHECK_INTERVAL_SECONDS)):
+                await self._wake.wait()
+
+    def must_wait(self, member_id: int) -> bool:
+        """Return whether a member's proposals must be held, so that they follow the entry that records its checks."""
+        if self._is_recorded(member_id):
+            self._held_since.pop(member_id, None)
+            return False
+        if member_id not in self._held_since:
+            self._held_since[member_id] = trio.current_time()
+            self._wake.set()
+        return trio.current_time() - self._held_since[member_id] < HOLD_SECONDS
+
+    def are_checks_recorded(self) -> bool:
+        """Return whether the log reflects the release of each peer that is connected, leads or has proposed."""
+        active = (one.id for one in self._others() if self._peers.active_since(one.id) is not None)
+        return all(map(self._is_recorded, {*active, *self._held_since, self._replica.node.leader} - {0}))
+
+    def _is_recorded(self, member_id: int) -> bool:
+        if member_id == self._replica.node.id or self._peers.runs_dualmode(member_id):
+            return True
+        known = self._known.get(member_id)
+        if known is None or known[0] != self._peers.server_version(member_id):
+            return False
+        recorded = self._replica.applier.missing_checks.checks
+        return known[1] is None or (recorded == self._missing and not missing_in(known[1]) & ~recorded)
+
+    def _others(self) -> list[Member]:
+        return [peer for peer in self._replica.applier.membership.members() if peer.id != self._replica.node.id]
 
     async def settle(self) -> None:
         """Wait, for at most `SETTLE_SECONDS`, until the log reflects the releases of the connected peers."""
@@ -122,16 +166,17 @@ class EtcdMembers:
 
     async def check(self) -> bool:
         """Identify the peers, propose any change to the omitted checks, and return whether the log is up to date."""
-        own_id = self._replica.node.id
-        others = [peer for peer in self._replica.applier.membership.members() if peer.id != own_id]
-        is_complete = True
+        others, is_complete = self._others(), True
         for member in others:
             is_complete &= await self._is_known(member)
         self._known = {peer.id: self._known[peer.id] for peer in others if peer.id in self._known}
+        waiting = {peer.id for peer in others if not self._is_recorded(peer.id)}
+        self._held_since = {member_id: at for member_id, at in self._held_since.items() if member_id in waiting}
         missing = missing_in_any(release for _, release in self._known.values() if release is not None)
         recorded = self._replica.applier.missing_checks
         if not is_complete:
             missing |= recorded.checks  # An unreachable peer may be the reason for the recorded omissions.
+        self._missing = missing
         if missing == recorded.checks and (recorded.is_kept or not missing):
             self._had_fewer = False
             return True
@@ -189,3 +234,27 @@ def _warn_if_outdated(member: Member, release: str) -> None:
             release=release,
             least_release=minimum,
         )
+
+
+async def query_releases(client: PeerClient, peers: Iterable[Member]) -> list[str]:
+    """Return the releases of the `peers` that run etcd and respond in time."""
+    responses: list[dict[str, str]] = []
+
+    async def query(url: str) -> None:
+        with trio.move_on_after(_QUERY_TIMEOUT_SECONDS), suppress(PeerError):
+            responses.append(await client.version(url))
+
+    async with trio.open_nursery() as nursery:
+        for peer in peers:
+            for url in peer.peer_urls:
+                nursery.start_soon(query, url)
+    return [fields["etcdserver"] for fields in responses if "etcdserver" in fields and DUALMODE_FIELD not in fields]
+
+
+def assume_checks(store: Store, checks: int) -> None:
+    """Make a member that is not running catch up without `checks`, and doubt the result. Raises `StorageError`."""
+    store.begin_batch()
+    missing_checks.MissingChecks(store).assume(checks)
+    Doubts(store).set_catching_up(True)
+    store.end_batch(store.applied_index, store.applied_term)
+    store.backend.flush()  # Closing the member would not report a full disk.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 import time
 from collections.abc import Sequence
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -14,18 +14,15 @@ from typing import Final
 import trio
 
 from dualmode.config.settings import CoreSettings, MemberSettings
-from dualmode.errors import PeerError
 from dualmode.member.auth.assembly import check_token_settings
-from dualmode.member.cluster.etcd_members import DUALMODE_FIELD
+from dualmode.member.cluster.etcd_members import query_releases
 from dualmode.member.conversion.records import read_found_version
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.peer.client import PeerClient
 from dualmode.peer.identity_headers import release_of
-from dualmode.peer.member import Member
 from dualmode.runtime import log, systemd
 
 _PROGRESS_SECONDS: Final = 2.0
-_PEERS_TIMEOUT_SECONDS: Final = 5.0
 #: How long systemd waits after each sign of progress. It allows for one stage of 8 GB on a slow disk.
 _STAGE_TIMEOUT_SECONDS: Final = 600
 
@@ -42,26 +39,11 @@ async def convert(settings: MemberSettings, client: PeerClient, locks: ExitStack
         _log.info("etcd's first start has failed and left no data, so this member starts as a new one")
         return
     arguments = (settings.member_dir, settings.wal_dir, settings.storage_engine, _Progress(), locks)
-    find_releases = partial(trio.from_thread.run, partial(_etcd_releases, client))
+    find_releases = partial(trio.from_thread.run, partial(query_releases, client))
     converted = await trio.to_thread.run_sync(convert_from_etcd, *arguments, find_releases)
     for lease in sorted(converted.imported.loaded.lost_leases):
         _log.warning("some keys will not expire, because their lease does not exist", lease=f"{lease:x}")
     log_conversion(settings, converted.originals)
-
-
-async def _etcd_releases(client: PeerClient, peers: Sequence[Member]) -> list[str]:
-    """Return the releases of the `peers` that run etcd and respond in time."""
-    responses: list[dict[str, str]] = []
-
-    async def query(url: str) -> None:
-        with trio.move_on_after(_PEERS_TIMEOUT_SECONDS), suppress(PeerError):
-            responses.append(await client.version(url))
-
-    async with trio.open_nursery() as nursery:
-        for peer in peers:
-            for url in peer.peer_urls:
-                nursery.start_soon(query, url)
-    return [fields["etcdserver"] for fields in responses if "etcdserver" in fields and DUALMODE_FIELD not in fields]
 
 
 def log_conversion(settings: MemberSettings, originals: Sequence[Path]) -> None:

@@ -14,12 +14,13 @@ from pathlib import Path
 from google.protobuf.message import DecodeError
 
 from dualmode.config.option import Mode
-from dualmode.errors import StorageError
-from dualmode.member.cluster.etcd_members import missing_in_any
+from dualmode.errors import StartError, StorageError
+from dualmode.member.cluster.etcd_members import assume_checks, missing_in_any
 from dualmode.member.directory import store_directories
 from dualmode.member.directory.log_snapshot import LogSnapshot
 from dualmode.member.directory.open_member import Bootstrap, OpenMember, open_member
 from dualmode.member.offline.copying import copy_files
+from dualmode.member.offline.dependent_entries import first_dependent_entry
 from dualmode.member.offline.etcd_data import EtcdData, open_etcd_data
 from dualmode.member.offline.etcd_membership import import_membership
 from dualmode.member.offline.restoring import (
@@ -94,21 +95,33 @@ def import_data(
         try:
             members, waiting = Membership(opened.store), check_entries(opened, data.meta.consistent_index)
             peers = [member for member in members.members() if member.id != opened.member_id]
-            _assume_checks(opened.store, data, find_releases(peers) if find_releases else [])
+            assume_checks(opened.store, _omitted_checks(opened, data, find_releases(peers) if find_releases else []))
             version = members.cluster_version if members.knows_releases else None
             return Imported(loaded, len(members), opened.member_id, opened.cluster_id, waiting, version, data.v2_keys)
         finally:
             opened.close()
 
 
-def _assume_checks(store: Store, data: EtcdData, peer_releases: list[str]) -> None:
-    """Make the member apply its next entries as its etcd peers have, or else as the log has last specified."""
+def _omitted_checks(opened: OpenMember, data: EtcdData, peer_releases: list[str]) -> int:
+    """Return the checks that the etcd peers omit, or else those that the log has last specified.
+
+    Raises StartError if no peer runs etcd and the result of an unapplied entry depends on the release, which etcd's
+    files do not record.
+    """
+    if peer_releases:
+        return missing_in_any(peer_releases)
+    store, log = opened.store, opened.raft_storage
+    first, end = store.applied_index + 1, log.last_index() + 1
+    if index := first_dependent_entry(store, store.leases, log.entries(first, end) if first < end else ()):
+        # etcd 3.4 saves its applied index only with a change, or with a log snapshot.
+        raise StartError(
+            f"cannot convert etcd's data: etcd has yet to apply entry {index} of its log, the result depends on "
+            "etcd's release, and no etcd peer has reported one. Nothing was changed. To apply the entry, start etcd "
+            "once with `--snapshot-count=1`, stop it gracefully when it is healthy, and try again"
+        )
     found = (missing_checks.read(entry.data) for entry in reversed(data.applied_entries))
     logged, _ = next(filter(None, found), (0, 0))
-    store.begin_batch()
-    missing_checks.MissingChecks(store).assume(missing_in_any(peer_releases) if peer_releases else logged)
-    store.end_batch(store.applied_index, store.applied_term)
-    store.backend.flush()  # Closing the member would not report a full disk.
+    return logged
 
 
 def check_entries(opened: OpenMember, consistent_index: int) -> int:

@@ -141,6 +141,11 @@ class LogCompactor:
         if index >= storage.first_index():
             storage.compact(index)
 
+    def drop_first_entry(self) -> None:
+        """Make every new member start from a snapshot. The members that have any entry are not affected."""
+        if self._storage.first_index() == 1 and self._store.applied_index:
+            self._compact_memory(self._mark(), 1)
+
     def shorten(self) -> None:
         """Schedule a log snapshot immediately, for example to free space on a nearly full disk."""
         if self._due is None and self._store.applied_index > self.newest.index:

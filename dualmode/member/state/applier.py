@@ -19,11 +19,13 @@ from dualmode.errors import RpcError, copy_of
 from dualmode.member.state import leases as lease_apply
 from dualmode.member.state import requests
 from dualmode.member.state.alarms import Alarms
-from dualmode.member.state.auth.authorization import Authorizer
+from dualmode.member.state.auth.authorization import ROOT_KINDS
 from dualmode.member.state.auth.caller import ANONYMOUS, Caller
-from dualmode.member.state.auth.management import Management, check_grant
+from dualmode.member.state.auth.management import Management, check_grant, depends_on_order
 from dualmode.member.state.cluster.membership import Membership
+from dualmode.member.state.doubts import DATA, USERS, Doubts
 from dualmode.member.state.downgrade import Downgrade, parse_version
+from dualmode.member.state.entry_checks import EntryChecks, is_empty_grant, reads_at_revision
 from dualmode.member.state.headers import ResponseHeaders
 from dualmode.member.state.kv import ranges, transaction_run, writes
 from dualmode.member.state.kv.fast_path import SimplePut
@@ -32,9 +34,9 @@ from dualmode.member.state.kv.ranges import ReadView
 from dualmode.member.state.kv.transaction import DELETE_RANGE, PUT, Deletion, Operation, RangeReader, Transaction
 from dualmode.member.state.kv.writes import WriteView
 from dualmode.member.state.leases import LeaseRegistry
-from dualmode.member.state.missing_checks import NESTED_SPACE, PERMISSIONS_UNDER_ALARM, PERMITTED_KEYS, MissingChecks
+from dualmode.member.state.missing_checks import PERMITTED_KEYS, MissingChecks
 from dualmode.member.state.paused_entry import PausedEntry
-from dualmode.member.state.quota import UNLIMITED, Quota, cost_bytes
+from dualmode.member.state.quota import UNLIMITED, Quota
 from dualmode.member.state.requests import Request
 from dualmode.storage.mvcc.budget import DEFAULT_BUDGET, ApplyBudget, OverBudgetError
 from dualmode.storage.mvcc.changes import Commit
@@ -123,7 +125,8 @@ class Applier:
         self.on_quota_exceeded = on_quota_exceeded
         self.accounts = management.accounts
         self.missing_checks = MissingChecks(store)
-        self._authorizer = Authorizer(management.accounts, store.leases, self.missing_checks)
+        self.doubts = Doubts(store)
+        self._checks = EntryChecks(management.accounts, store.leases, alarms)
         self._management = management
         #: The index of the entry being applied.
         self._index = 0
@@ -267,6 +270,11 @@ class Applier:
         return self._header_field() + response
 
     def _role_grant_permission(self, request: etcdserverpb.AuthRoleGrantPermissionRequest) -> bytes:
+        if is_empty_grant(request):
+            self.doubts.note_dependent_entry(USERS)
+        elif depends_on_order(self.accounts.role(request.name), request.perm):
+            self.doubts.note_dependent_entry(USERS)
+            self.doubts.on_ambiguous_grant(request.name)
         check_grant(request, allows_empty_range=bool(self.missing_checks.checks & PERMITTED_KEYS))
         self._management.grant_permission(request)
         return self._header_field()
@@ -282,16 +290,14 @@ class Applier:
 
     def _check(self, request: Request, caller: Caller) -> None:
         """Raise `RpcError` if an alarm or the caller's permissions forbid the request."""
-        disabled_checks, alarms = self.missing_checks.checks, self.alarms
-        is_before_3_6 = disabled_checks & PERMISSIONS_UNDER_ALARM
-        types = alarms.in_force if is_before_3_6 else alarms.types
-        if types:
-            grows = cost_bytes(request, not disabled_checks & NESTED_SPACE) > 0
-            refusal = alarms.refusal(requests.kind_of(request), grows, types)
-            if refusal is not None:
-                raise copy_of(refusal)
-        if self.accounts.is_enabled and not (types and is_before_3_6):
-            self._authorizer.check(request, caller)
+        checks = self._checks
+        if checks.refusal(request, caller, 0) is None:
+            return
+        if checks.may_be_applied(request, caller):
+            self.doubts.note_dependent_entry(USERS if requests.kind_of(request) in ROOT_KINDS else DATA)
+        refusal = checks.refusal(request, caller, self.missing_checks.checks)
+        if refusal is not None:
+            raise refusal
 
     def apply(self, request: Request | None, caller: Caller = ANONYMOUS, index: int = 0) -> bytes | RpcError | None:
         """Apply the request of the entry at `index` on behalf of `caller`.
@@ -309,10 +315,10 @@ class Applier:
             if self.accounts.is_enabled or not self.alarms.is_quiet:
                 self._check(request, caller)
             response = effect(request)
-        except RpcError as error:
-            return copy_of(error)
-        except OverBudgetError:
-            return None
+        except (RpcError, OverBudgetError) as error:
+            if reads_at_revision(request):  # A paused entry would fail outside a batch.
+                self.doubts.note_dependent_entry(DATA)
+            return copy_of(error) if isinstance(error, RpcError) else None
         if had_capacity:
             return response
         self.on_quota_exceeded()

@@ -31,7 +31,7 @@ PERMITTED_KEYS: Final = 32
 #: Preservation of the learner flag when a member's peer URLs are updated (see `cluster.conf_changes`).
 UPDATED_LEARNERS: Final = 64
 
-_ALL: Final = (
+ALL_CHECKS: Final = (
     NESTED_PERMISSIONS
     | PUT_PERMISSIONS
     | NESTED_SPACE
@@ -84,11 +84,11 @@ class MissingChecks:
             self.checks = int(stored)
 
     def assume(self, checks: int) -> None:
-        """Disable `checks` in a store that was imported from etcd, until an entry sets the disabled checks.
+        """Disable `checks` in a store that is new or was imported from etcd, until an entry sets the disabled checks.
 
         etcd does not apply those entries, so any value in its database is outdated.
         """
-        self.checks = checks & _ALL
+        self.checks = checks & ALL_CHECKS
         self.is_kept = False
         self._rows.bucket_delete(_BUCKET, _ROW)
         self._rows.bucket_delete(_BUCKET, _ASSUMED_ROW)
@@ -97,7 +97,7 @@ class MissingChecks:
 
     def set(self, checks: int) -> None:
         """Apply an entry that sets the disabled checks."""
-        self.checks = checks & _ALL
+        self.checks = checks & ALL_CHECKS
         self.is_kept = True
         if self._rows.bucket_get(_BUCKET, _ASSUMED_ROW) is not None:
             self._rows.bucket_delete(_BUCKET, _ASSUMED_ROW)

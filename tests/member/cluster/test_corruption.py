@@ -27,6 +27,7 @@ from dualmode.member.cluster.peer_service import MemberPeerService
 from dualmode.member.server import MemberServer
 from dualmode.peer.client import PeerClient
 from dualmode.peer.interface import KvHash
+from dualmode.peer.member import Member
 from dualmode.peer.member_state import MemberState
 from tests.harness.waiting import until
 from tests.member.cluster.group import Group, running_group
@@ -63,6 +64,9 @@ class FakePeerClient:
 
     async def digest(self, url: str, revision: int, *_: object) -> int | None:
         return None if self._member(url) in self.etcd_members else await self._service(url).digest(revision)
+
+    async def members(self, url: str) -> tuple[int, list[Member]]:
+        return 1, self._service(url).members()
 
     async def state(self, url: str) -> MemberState | None:
         return (

@@ -6,9 +6,10 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+import trio
 
 from dualmode.errors import PeerError
-from dualmode.member.cluster.etcd_members import EtcdMembers, minimum_release, missing_in, missing_in_any
+from dualmode.member.cluster.etcd_members import HOLD_SECONDS, EtcdMembers, minimum_release, missing_in, missing_in_any
 from dualmode.member.state.missing_checks import (
     NESTED_PERMISSIONS,
     NESTED_SPACE,
@@ -85,14 +86,18 @@ class FakeCluster:
         self.missing_checks = MissingChecks(FakeRows())  # type: ignore[arg-type]
         self.members = [Member(number, (f"{number}",)) for number in (1, 2, 3)]
         replica: Any = SimpleNamespace(
-            node=SimpleNamespace(id=1),
+            node=SimpleNamespace(id=1, leader=1),
             applier=SimpleNamespace(
                 membership=SimpleNamespace(members=lambda: self.members), missing_checks=self.missing_checks
             ),
             pending=SimpleNamespace(propose_encoded=self.propose),
         )
         self.identified: set[int] = set()
-        peers: Any = SimpleNamespace(server_version=self.versions.get, runs_dualmode=self.identified.__contains__)
+        peers: Any = SimpleNamespace(
+            server_version=self.versions.get,
+            runs_dualmode=self.identified.__contains__,
+            active_since=lambda member_id: 0.0 if member_id in self.versions else None,
+        )
         self.monitor = EtcdMembers(replica, SimpleNamespace(version=self.version), peers, lambda: 9)  # type: ignore[arg-type]
 
     def propose(self, data: bytes, request_id: int, checks: int, reply: Any) -> None:
@@ -180,3 +185,31 @@ async def test_the_checks_that_etcd_members_omit_are_proposed_again_after_a_snap
     cluster.missing_checks.load()
     await cluster.monitor.check()
     assert cluster.proposed == [RANGES, RANGES]
+
+
+async def test_the_proposals_of_a_returning_etcd_wait_until_its_release_is_recorded() -> None:
+    cluster = FakeCluster()
+    cluster.versions |= {2: "3.7.1", 3: "3.7.1"}
+    cluster.identified |= {2, 3}
+    await cluster.monitor.check()
+    assert (cluster.monitor.must_wait(3), cluster.monitor.are_checks_recorded()) == (False, True)
+    cluster.identified.remove(3)
+    assert (cluster.monitor.must_wait(3), cluster.monitor.are_checks_recorded()) == (True, False)
+    cluster.set_release(3, "3.5.1")
+    await cluster.monitor.check()
+    assert cluster.proposed == [missing_in("3.5.1")]
+    assert (cluster.monitor.must_wait(3), cluster.monitor.are_checks_recorded()) == (False, True)
+    cluster.set_release(3, "3.5.33")
+    for _ in range(2):
+        assert cluster.monitor.must_wait(3)
+        await cluster.monitor.check()
+    assert cluster.proposed[1:] == [missing_in("3.5.33")]
+    assert not cluster.monitor.must_wait(3)
+
+
+async def test_a_peer_that_never_reports_its_release_is_held_only_briefly(autojump_clock: Any) -> None:
+    cluster = FakeCluster()
+    assert cluster.monitor.must_wait(3)
+    await trio.sleep(HOLD_SECONDS)
+    await cluster.monitor.check()
+    assert (cluster.monitor.must_wait(3), cluster.monitor.are_checks_recorded()) == (False, False)

@@ -1,22 +1,111 @@
-"""A converted member applies the entries that it has missed as the etcd members did."""
+"""A member that is converted or joins applies etcd's entries as that etcd did, or refuses."""
 
 import pytest
 
-from tests.harness.cluster import Cluster
+from dualmode.api import authpb
+from tests.campaigns.comparison.programs import ETCD as PATCHED_ETCD
+from tests.harness.cluster import ROOT_PASSWORD, Cluster
+from tests.harness.servers import ETCD_CRASH_FLAGS
+from tests.harness.waiting import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.full]
 
+#: etcd 3.5.1 accepts both, although the user may not write the key, and the range is empty.
+NESTED_PUT = [{"request_txn": {"success": [{"request_put": {"key": b"a", "value": b"written"}}]}}]
+EMPTY_RANGE = authpb.Permission(key=b"/app/", range_end=b"/app/")
 
-def test_a_write_that_an_old_etcd_accepts_during_the_conversion_is_applied(tmp_path):
-    """etcd 3.5.1 does not check the permissions of nested transactions."""
-    with Cluster(tmp_path, ("--bcrypt-cost=4",), has_relays=False) as cluster:
-        cluster.start_new(dict.fromkeys(("m1", "m2", "m3"), "etcd"))
-        cluster.enable_authentication()
-        cluster.add_user("app")
-        app = cluster.connect(cluster.members["m1"]).log_in("app", "app-password")
-        cluster.move_leader("m1")
-        cluster.stop("m3")
-        app.Txn(success=[{"request_txn": {"success": [{"request_put": {"key": b"a", "value": b"written"}}]}}])
-        cluster.members["m3"].program = "dualmode"
-        cluster.restart("m3")
-        assert "written" in cluster.ctl("get", "a", via="m3").stdout
+
+@pytest.fixture
+def cluster(tmp_path):
+    with Cluster(tmp_path, ("--bcrypt-cost=4", "--strict-reconfig-check=false"), has_relays=False) as cluster:
+        yield cluster
+
+
+def start_etcd(cluster, *names, flags=()):
+    cluster.start_new(dict.fromkeys(names, "etcd"), flags)
+    cluster.enable_authentication()
+    cluster.add_user("app", b"/app/")
+
+
+def app(cluster, name):
+    return cluster.connect(cluster.members[name]).log_in("app", "app-password")
+
+
+def restart_as(cluster, name, program):
+    cluster.stop(name)
+    cluster.members[name].program = program
+    cluster.restart(name)
+
+
+def join(cluster, name, via):
+    """Add a dualmode voter and launch it. `Cluster.add` needs a quorum in between."""
+    member, root = (
+        cluster.prepare(name, "dualmode"),
+        cluster.connect(cluster.members[via]).log_in("root", ROOT_PASSWORD),
+    )
+    member.id = root.MemberAdd(peerURLs=[member.peer_url]).member.ID
+    cluster.launch(member, cluster.initial_cluster())
+    return member
+
+
+def assert_writes_reach(cluster, writer, reader):
+    app(cluster, writer).Put(key=b"/app/" + writer.encode(), value=b"acknowledged")
+    assert "acknowledged" in cluster.ctl("get", f"/app/{writer}", via=reader).stdout
+
+
+def test_a_write_that_an_old_etcd_accepts_during_the_conversion_is_applied(cluster):
+    start_etcd(cluster, "m1", "m2", "m3")
+    client = app(cluster, "m1")
+    cluster.move_leader("m1")
+    cluster.stop("m3")
+    client.Txn(success=NESTED_PUT)
+    cluster.members["m3"].program = "dualmode"
+    cluster.restart("m3")
+    assert "written" in cluster.ctl("get", "a", via="m3").stdout
+
+
+def test_members_that_join_get_what_only_an_old_etcd_accepts_also_after_it_has_left(cluster):
+    start_etcd(cluster, "m1")
+    cluster.root.RoleGrantPermission(name="app", perm=EMPTY_RANGE)
+    app(cluster, "m1").Txn(success=NESTED_PUT)
+    join(cluster, "d1", "m1").running.wait_ready()
+    assert_writes_reach(cluster, "d1", "m1")
+    cluster.move_leader("d1")
+    cluster.remove("m1", via="d1")
+    join(cluster, "d2", "d1").running.wait_ready()
+    assert_writes_reach(cluster, "d2", "d1")
+    assert "written" in cluster.ctl("get", "a", via="d2").stdout
+
+
+def test_a_killed_etcd_with_such_an_entry_is_converted_only_after_it_has_applied_it(cluster):
+    start_etcd(cluster, "m1", flags=ETCD_CRASH_FLAGS)
+    app(cluster, "m1").Txn(success=NESTED_PUT)
+    app(cluster, "m1")  # etcd 3.5.1 responds before it writes an entry, but writes them in order.
+    cluster.kill("m1")
+    member = cluster.members["m1"]
+    member.program = "dualmode"
+    cluster.launch(member)
+    assert member.running.wait_for_exit() == 1
+    assert "start etcd once with `--snapshot-count=1`" in member.running.log_since_launch()
+    member.program, member.flags = "etcd", ("--snapshot-count=1",)
+    cluster.restart("m1")
+    member.flags = ()
+    restart_as(cluster, "m1", "dualmode")
+    assert "written" in cluster.ctl("get", "a").stdout
+
+
+@pytest.mark.skipif(not PATCHED_ETCD.exists(), reason="needs the etcd from `make comparison-programs`")
+def test_a_member_that_replays_the_log_of_an_upgraded_etcd_refuses_to_serve_and_its_advice_works(cluster):
+    start_etcd(cluster, "m1")
+    cluster.root.RoleGrantPermission(name="app", perm=EMPTY_RANGE)
+    restart_as(cluster, "m1", str(PATCHED_ETCD))
+    refused = join(cluster, "d1", "m1")
+    eventually(lambda: "the auth revisions differ" in refused.running.log_since_launch(), "the member refuses")
+    assert "ready to serve client requests" not in refused.running.log_since_launch()
+    assert f"member remove {refused.id:x}" in refused.running.log_since_launch()
+    cluster.change_membership("member", "remove", f"{refused.id:x}", via="m1")
+    refused.running.wait_for_exit()
+    del cluster.members["d1"]
+    restart_as(cluster, "m1", "dualmode")
+    join(cluster, "d2", "m1").running.wait_ready()
+    assert_writes_reach(cluster, "d2", "m1")

@@ -259,3 +259,19 @@ def test_a_follower_that_is_far_behind_in_applying_takes_heartbeats_but_no_appen
         messages.receive(heartbeat)
         messages.take_in()
     assert node.received == [heartbeat, append, heartbeat]
+
+
+def test_proposals_wait_until_the_release_of_their_sender_is_recorded() -> None:
+    peers, node, _ = make_peer_messages()
+    unrecorded = {3}
+    peers.must_wait = unrecorded.__contains__
+    held, other = (Message(MessageType.PROPOSAL, sender=sender, to=1, entries=[Entry()]) for sender in (3, 2))
+    peers.receive(held)
+    peers.receive(other)
+    for _ in range(2):
+        peers.take_in()
+        peers.tick()
+    assert node.received == [other]
+    unrecorded.clear()
+    peers.take_in()
+    assert node.received == [other, held]

@@ -45,36 +45,27 @@ class AttachedKeys(Protocol):
     def first_key(self, lease_id: int, low: bytes, high: bytes | None) -> bytes | None: ...
 
 
-class DisabledChecks(Protocol):
-    """The checks that are currently disabled (`state.missing_checks.MissingChecks`)."""
-
-    @property
-    def checks(self) -> int: ...
-
-
-class _None:
-    checks: Final = 0
-
-
 class Authorizer:
     """Permission checks for each kind of request, used both before proposing and when applying an entry."""
 
-    def __init__(
-        self, accounts: Accounts, attached: AttachedKeys, disabled_checks: DisabledChecks | None = None
-    ) -> None:
+    def __init__(self, accounts: Accounts, attached: AttachedKeys) -> None:
         self._permissions = Permissions(accounts)
         self._attached = attached
-        self._uncounted = disabled_checks or _None()
         self._checks: dict[int, Callable[[Any, Caller], None]] = {
             requests.PUT: self.check_put,
             requests.DELETE_RANGE: self.check_delete_range,
-            requests.TXN: self.check_txn,
             requests.LEASE_REVOKE: self._check_lease_revoke,
         }
         self._checks.update(dict.fromkeys(ROOT_KINDS, self._check_root))
 
-    def check(self, request: Request, caller: Caller) -> None:
-        """Raise `RpcError` unless `caller` may make the request. Kinds without a check are open to all."""
+    def check(self, request: Request, caller: Caller, omitted: int = 0) -> None:
+        """Raise `RpcError` unless `caller` may make the request. Kinds without a check are open to all.
+
+        `omitted` is a bit mask of the checks to skip (`state.missing_checks`).
+        """
+        if isinstance(request, Transaction):
+            self.check_txn(request, caller, omitted)
+            return
         check = self._checks.get(requests.kind_of(request))
         if check is not None:
             check(request, caller)
@@ -104,26 +95,26 @@ class Authorizer:
         if request.prev_kv:
             self._permissions.check_read(caller, request.key, request.range_end)
 
-    def check_txn(self, transaction: Transaction, caller: Caller) -> None:
+    def check_txn(self, transaction: Transaction, caller: Caller, omitted: int = 0) -> None:
         """Check all comparisons and both branches, including nested transactions, regardless of which will run."""
         for compare in transaction.compares:
             self._permissions.check_read(caller, compare.key, compare.range_end)
         for branch in (transaction.success, transaction.failure):
             for operation in branch:
-                self._check_operation(operation, caller)
+                self._check_operation(operation, caller, omitted)
 
-    def _check_operation(self, operation: Operation, caller: Caller) -> None:
+    def _check_operation(self, operation: Operation, caller: Caller, omitted: int) -> None:
         kind = operation.kind
         if kind == RANGE:
             self.check_range(operation.request, caller)
-        elif kind == PUT and self._uncounted.checks & PUT_PERMISSIONS:
+        elif kind == PUT and omitted & PUT_PERMISSIONS:
             self._permissions.check_write(caller, operation.request.key, b"")
         elif kind == PUT:
             self.check_put(operation.request, caller)
         elif kind == DELETE_RANGE:
             self.check_delete_range(operation.request, caller)
-        elif kind == TXN and not self._uncounted.checks & NESTED_PERMISSIONS:
-            self.check_txn(operation.request, caller)
+        elif kind == TXN and not omitted & NESTED_PERMISSIONS:
+            self.check_txn(operation.request, caller, omitted)
 
     def _check_lease_revoke(self, request: etcdserverpb.LeaseRevokeRequest, caller: Caller) -> None:
         self.check_lease(request.ID, caller)

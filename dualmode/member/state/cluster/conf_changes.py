@@ -63,6 +63,8 @@ class AppliedChange:
     change_id: int
     conf_state: ConfState  # the configuration after this entry
     error: RpcError | None  # why the change was rejected, if it was
+    #: Whether another release, or another limit on learners, might give another result.
+    is_dependent: bool = False
 
 
 def apply_conf_change(node: RawNode, membership: Membership, entry: Entry) -> AppliedChange:
@@ -70,10 +72,17 @@ def apply_conf_change(node: RawNode, membership: Membership, entry: Entry) -> Ap
     change = decode_change(entry)
     if not isinstance(change, ConfChange):
         return AppliedChange(0, node.apply_conf_change(change, entry.index), None)
-    error = change_members(membership, change)
+    is_dependent, error = updates_learner(membership, change), change_members(membership, change)
     if error is not None:
         change = replace(change, node_id=0)
-    return AppliedChange(change.id, node.apply_conf_change(change, entry.index), error)
+        is_dependent = is_dependent or error == errors.TOO_MANY_LEARNERS
+    return AppliedChange(change.id, node.apply_conf_change(change, entry.index), error, is_dependent)
+
+
+def updates_learner(membership: Membership, change: ConfChange) -> bool:
+    """Return whether `change` updates the peer URLs of a learner, which some releases then list as a voter."""
+    member = membership.get(change.node_id)
+    return change.type == ConfChangeType.UPDATE_NODE and member is not None and member.is_learner
 
 
 def change_members(membership: Membership, change: ConfChange) -> RpcError | None:

@@ -1,0 +1,94 @@
+"""A member's doubts about having applied the log as its etcd peers have.
+
+The result of a few requests depends on the release that applies them (`missing_checks`), and the log does not say
+which releases applied its older entries. A member that had to assume the answer records that here, in the batch of the
+entry, until a comparison with its peers confirms its data (`member.cluster.agreement`). The record is not replicated,
+and never changes the result of an entry.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from dualmode.member.state.buckets import BucketRows
+
+#: The keys or the member list, or else the users and roles, may differ from the peers'.
+DATA: Final = 1
+USERS: Final = 2
+#: The member has joined or was converted, and has not caught up yet.
+_CATCHING_UP: Final = 4
+#: The log has an entry whose result depends on the release.
+_DEPENDENT_ENTRY: Final = 8
+
+_BUCKET: Final = b"dualmode"
+_ROW: Final = b"doubts"
+
+
+class Doubts:
+    """The doubts of one member, persisted in its store. Only `load` may be called outside a batch."""
+
+    def __init__(self, rows: BucketRows) -> None:
+        self._rows = rows
+        self._flags = 0
+        self._claimed_revision = 0
+        #: Whether the users are in doubt. etcd would then drop the writes that this member authorizes.
+        self.about_users = False
+        #: Whether a member that replays this log might get another result.
+        self.has_dependent_entry = False
+        #: The number of reasons for a comparison so far.
+        self.count = 0
+        #: Returns whether the recorded checks are those that the connected peers make.
+        self.are_checks_recorded: Callable[[], bool] = lambda: True
+        #: Whether a token carries the auth revision of the moment at which it is used. A JWT carries that of the login,
+        #: which can have been before a restore or in another cluster.
+        self.are_tokens_current = False
+        #: Called with the name of a role whose permissions may now differ between members.
+        self.on_ambiguous_grant: Callable[[str], None] = lambda role: None
+        self.load()
+
+    @property
+    def about_data(self) -> bool:
+        """Whether the keys or the member list are in doubt."""
+        return self._flags & DATA != 0
+
+    @property
+    def is_catching_up(self) -> bool:
+        """Whether the member has not caught up since it joined or was converted."""
+        return self._flags & _CATCHING_UP != 0
+
+    def load(self) -> None:
+        """Read the record, at start-up or after a snapshot, which replaces the data that was in doubt."""
+        self._take(int(self._rows.bucket_get(_BUCKET, _ROW) or 0) | self._flags & _CATCHING_UP)
+
+    def set_catching_up(self, is_catching_up: bool) -> None:
+        """Record whether the next entries were applied by other members before this one could observe them."""
+        self._store(self._flags | _CATCHING_UP if is_catching_up else self._flags & ~_CATCHING_UP)
+
+    def note_dependent_entry(self, subject: int) -> None:
+        """Record an entry whose effect on the DATA or USERS depends on the release."""
+        is_assumed = self.is_catching_up or not self.are_checks_recorded()
+        self.count += is_assumed or subject == USERS
+        self._store(self._flags | _DEPENDENT_ENTRY | (subject if is_assumed else 0))
+
+    def note_later_revision(self, auth_revision: int) -> None:
+        """Record that an entry was authorized at an auth revision that this member has not reached."""
+        if auth_revision != self._claimed_revision:
+            self._claimed_revision = auth_revision
+            self.count += 1
+            if self.are_tokens_current:
+                self._store(self._flags | USERS)
+
+    def resolve(self) -> None:
+        """Record that the peers have confirmed all that was in doubt."""
+        self._store(self._flags & ~(DATA | USERS))
+
+    def _store(self, flags: int) -> None:
+        if flags != self._flags:
+            self._rows.bucket_put(_BUCKET, _ROW, b"%d" % flags)
+            self._take(flags)
+
+    def _take(self, flags: int) -> None:
+        self._flags = flags
+        self.about_users = flags & USERS != 0
+        self.has_dependent_entry = flags & _DEPENDENT_ENTRY != 0
