@@ -23,9 +23,8 @@ def test_messages_are_percent_encoded(text: str, wire: bytes) -> None:
     assert encode_message(text) == wire
 
 
-@given(st.text())
+@given(st.text(st.characters(exclude_categories=["Cs"])))
 def test_a_message_round_trips(text: str) -> None:
-    text = text.encode("utf-8", "replace").decode()
     assert decode_message(encode_message(text)) == text
 
 
