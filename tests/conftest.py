@@ -91,24 +91,46 @@ def pytest_collection(session: pytest.Session) -> Generator[None, object, object
         gc.enable()
 
 
+def _own_share(config: pytest.Config) -> slice | None:
+    """Return this worker's share of a list, or None unless several workers run the whole suite."""
+    worker = getattr(config, "workerinput", None)
+    if worker is None or config.args != ["tests"]:
+        return None
+    return slice(int(worker["workerid"].removeprefix("gw")), None, worker["workercount"])
+
+
 def _import_share_of_modules(config: pytest.Config) -> None:
     """Import this worker's share of the test modules first, so that the other workers find their bytecode cached.
 
     On a fresh clone, all workers would otherwise rewrite the assertions of the same modules at the same time.
     """
-    worker = getattr(config, "workerinput", None)
-    if worker is None or config.args != ["tests"]:
+    if not (share := _own_share(config)):
         return
     paths = [path for path in sorted(Path(__file__).parent.rglob("test_*.py")) if not _is_left_out(path, config)]
-    for path in paths[int(worker["workerid"].removeprefix("gw")) :: worker["workercount"]]:
+    for path in paths[share]:
         # Collection imports the module again, and reports the error or the skip.
         with contextlib.suppress(Exception, pytest.skip.Exception):
             importlib.import_module(".".join(path.relative_to(config.rootpath).with_suffix("").parts))
 
 
+def _scan_share_of_package(config: pytest.Config) -> None:
+    """Let Hypothesis find the constants in this worker's share of the package, and cache them for the other workers.
+
+    It parses every imported module for example values. On a fresh clone, all workers would do that at the same time.
+    """
+    if not (share := _own_share(config)):
+        return
+    with contextlib.suppress(ImportError):  # The function is private, and only time is lost without it.
+        from hypothesis.internal.constants_ast import constants_from_module
+
+        for name in sorted(name for name in sys.modules if name.startswith("dualmode."))[share]:
+            constants_from_module(sys.modules[name])
+
+
 @pytest.hookimpl(tryfirst=True)  # Before `-m` selects tests by their markers.
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Complete the markers of the tiers, and skip tests that need plain modules in a compiled build."""
+    _scan_share_of_package(config)  # Hypothesis scans the rest in this hook.
     if seed := config.option.shuffle:
         items.sort(key=lambda item: random.Random(f"{seed} {item.location[0]}").random())
     for item in items:
