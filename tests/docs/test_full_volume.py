@@ -29,7 +29,6 @@ END"""
 
 @pytest.mark.slow
 @pytest.mark.full
-@pytest.mark.timeout(600)
 @pytest.mark.parametrize("engine", ENGINES)
 @pytest.mark.parametrize("value_bytes", [1000, 4000, 50_000])
 def test_deleting_compacting_and_defragmenting_fit_into_the_reserve(tmp_path, monkeypatch, engine, value_bytes):

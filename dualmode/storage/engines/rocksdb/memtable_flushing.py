@@ -21,6 +21,8 @@ from dualmode.storage.failures import FailureLatch
 
 #: The size at which a memtable is flushed if there is space, or less on a small disk. Up to three may exist at a time.
 STORE_MEMTABLE_BYTES: Final = 16 * 1024 * 1024
+#: The lower limit of that size. RocksDB counts arena blocks and Bloom filters, and so reports 2.8 MB for the first rows.
+STORE_MIN_MEMTABLE_BYTES: Final = 4 * 1024 * 1024
 #: The size at which RocksDB itself would flush. Without disk space a memtable may grow to half of this.
 STORE_HELD_MEMTABLE_BYTES: Final = 192 * 1024 * 1024
 #: The bytes written between two checks of the memtable's size.
@@ -52,6 +54,7 @@ class FlushControl:
         self._directory = directory
         self._failures = failures
         self._statvfs = statvfs
+        #: This follows the reserve and not the free space, because the files must be compacted once the disk is full.
         self._memtable_bytes = int(STORE_MEMTABLE_BYTES * disk_space.reserve_share(statvfs(directory)))
         self._unseen_bytes = 0
         self._range_deletions = 0
@@ -169,7 +172,7 @@ class FlushControl:
         return True
 
     def _flush_if_large(self) -> None:
-        is_large = self._number("cur-size-active-mem-table") >= self._memtable_bytes
+        is_large = self._number("cur-size-active-mem-table") >= max(self._memtable_bytes, STORE_MIN_MEMTABLE_BYTES)
         if is_large or self._range_deletions >= STORE_RANGE_DELETIONS:
             self._start_flush()
 

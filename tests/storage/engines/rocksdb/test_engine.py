@@ -7,7 +7,7 @@ import resource
 import sys
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +18,7 @@ pytest.importorskip("rocksdict")
 from dualmode.errors import CorruptionError, StorageError
 from dualmode.limits import MIN_STORE_OPEN_FILES
 from dualmode.storage.backend import Backend
+from tests.harness.waiting import eventually
 from tests.storage.engines.writing import put_rows
 from tests.storage.open_files import open_file_count
 
@@ -125,6 +126,20 @@ def test_a_missing_blob_file_is_detected_when_the_store_is_opened(tmp_path: Path
 
 
 # --- Resources ---------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("disk_mib", [64, 256])
+def test_small_writes_on_a_small_disk_are_not_flushed_one_by_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, disk_mib: int
+) -> None:
+    monkeypatch.setattr("os.statvfs", lambda _: os.statvfs_result((1, 1 << 20, disk_mib, 0, disk_mib, 0, 0, 0, 0, 255)))
+    with closing(Backend.open(tmp_path / "store")) as backend:
+        put_rows(backend, {b"K": b"", b"R": b""})
+        backend.flush()  # From now on, the store knows that space is low.
+        for number in range(200):
+            eventually(lambda: backend.can_write, "the flush has ended")
+            put_rows(backend, {b"K%d" % number: bytes(1500), b"R%d" % number: bytes(1500)})
+        assert max(int(path.stem) for path in backend.directory.glob("*.sst")) < 40
 
 
 @pytest.mark.parametrize("value_bytes", [500, 5_000, 50_000])
