@@ -31,6 +31,14 @@ def reserve_share(status: os.statvfs_result) -> float:
     return reserve_bytes(status.f_blocks * status.f_frsize, limits.FREE_SPACE_BYTES) / limits.FREE_SPACE_BYTES or 1.0
 
 
+def usable_share(status: os.statvfs_result) -> float:
+    """Return the space for work that ends soon, as a share of a large disk's reserve.
+
+    That is half of the free space, and at least the disk's own reserve. The other half allows for concurrent writes.
+    """
+    return max(reserve_share(status), free_bytes(status) / 2 / limits.FREE_SPACE_BYTES)
+
+
 def lacks_inodes(status: os.statvfs_result) -> bool:
     """Return whether too few files can be created. Btrfs and others have no such limit, and report a total of 0."""
     return status.f_files > 0 and status.f_favail < _MIN_INODES

@@ -13,7 +13,7 @@ from typing import Final
 
 from dualmode.errors import NoSpaceError, StorageError
 from dualmode.runtime import platform
-from dualmode.storage.disk_space import reserve_share
+from dualmode.storage.disk_space import reserve_share, usable_share
 from dualmode.storage.engines.interface import Batch, Change, Row
 from dualmode.storage.engines.sqlite.batch import SqliteBatch
 from dualmode.storage.engines.sqlite.database import Database
@@ -24,7 +24,8 @@ from dualmode.storage.failures import FailureLatch
 from dualmode.storage.layout import RECORDS_FROM
 from dualmode.storage.read_limits import first, take_rows, take_values
 
-#: The weight at which a memtable is flushed. Both limits are lower on a disk whose reserve is smaller.
+#: The weight at which a memtable is flushed. Both limits apply to a large disk that has only its reserve left.
+#: They scale with the space that is usable, but never allow more memory than this.
 MEMTABLE_BYTES: Final = 8 * 1024 * 1024
 #: The weight to which a memtable may grow while the one below it is being flushed, or waits for disk space. Its flush
 #: stores up to twice as much, both in SQLite's log and in its file, and that must fit into the disk's reserve.
@@ -65,10 +66,12 @@ class SqliteEngine:
         self._directory = directory
         self._is_writable = not read_only
         self._failures = failures
-        self._reserve_share = reserve_share(platform.disk_status(directory))
+        disk = platform.disk_status(directory)
+        #: The factor for the limits on a memtable's weight, as of the last poll or flush.
+        self._usable_share = usable_share(disk)
         self._database = Database(directory, read_only, failures)
         try:
-            self._writer = BlockWriter(self._database, self._reserve_share)
+            self._writer = BlockWriter(self._database, reserve_share(disk))
             if not read_only:  # A killed process may have left a commit that is readable but not synced.
                 with suppress(NoSpaceError):  # The log is synced first.
                     self._database.checkpoint()
@@ -123,7 +126,7 @@ class SqliteEngine:
 
     @property
     def can_write(self) -> bool:
-        if self._memtable.weight_bytes < HELD_MEMTABLE_BYTES * self._reserve_share:
+        if not self._has_reached(HELD_MEMTABLE_BYTES):
             return True
         self._start_flush_if_due()
         return False
@@ -134,6 +137,7 @@ class SqliteEngine:
 
     @property
     def has_recovered(self) -> bool:
+        self._measure_space()
         self._start_flush_if_due()
         return self._retry_at is None
 
@@ -186,7 +190,16 @@ class SqliteEngine:
         retry_at = self._retry_at
         if retry_at is not None:
             return self._is_writable and time.monotonic() >= retry_at
-        return self._is_writable and self._memtable.weight_bytes >= MEMTABLE_BYTES * self._reserve_share
+        return self._is_writable and self._has_reached(MEMTABLE_BYTES)
+
+    def _has_reached(self, limit_bytes: int) -> bool:
+        memtable = self._memtable
+        return memtable.footprint.size_bytes >= limit_bytes or memtable.weight_bytes >= limit_bytes * self._usable_share
+
+    def _measure_space(self) -> None:
+        """Follow the free space, so that a memtable is flushed while its blocks still fit on a disk that is filling."""
+        with suppress(OSError):  # The last value stays. A failure that matters also fails a flush.
+            self._usable_share = usable_share(platform.disk_status(self._directory))
 
     def _flush_in_background(self) -> None:
         with suppress(StorageError), self._flushing():  # `has_recovered` reports the outcome.
@@ -220,6 +233,7 @@ class SqliteEngine:
                 self._memtable = Memtable(self._memtable)
                 self._version += 1
         self._write_frozen()
+        self._measure_space()
         self._retry_at = None
 
     def _write_frozen(self) -> None:

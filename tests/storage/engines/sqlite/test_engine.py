@@ -1,5 +1,6 @@
 """The SQLite engine does its long work in other threads, and bounds its memory."""
 
+import os
 import threading
 import tracemalloc
 from concurrent.futures import ThreadPoolExecutor
@@ -7,6 +8,7 @@ from contextlib import closing
 
 import pytest
 
+from dualmode.limits import FREE_SPACE_BYTES
 from dualmode.storage.backend import Backend
 from dualmode.storage.engines.sqlite import engine, flushing
 from dualmode.storage.engines.sqlite.database import Database
@@ -89,16 +91,46 @@ def test_half_of_an_interrupted_batch_is_never_flushed(backend, monkeypatch):
         assert dict(reopened.scan(b"", b"L")) == ROWS
 
 
-def test_writes_wait_once_a_few_scattered_deletions_would_rewrite_many_blocks(backend, monkeypatch):
-    monkeypatch.setattr(engine, "HELD_MEMTABLE_BYTES", 100_000)
-    before_bytes = backend.size_bytes()
+def set_free_space(backend, monkeypatch, free_bytes):
+    """Give the store a disk of 1 TB, and poll it as a member does."""
+    monkeypatch.setattr("os.statvfs", lambda _: os.statvfs_result((1, 1, 10**12, 0, free_bytes, 0, 0, 0, 0, 255)))
+    assert backend.has_recovered
+
+
+def delete_scattered_rows(backend):
+    """Delete a row in each block for as long as the store accepts writes."""
     for key in list(ROWS)[::8]:
         if backend.can_write:
             batch = backend.new_batch()
             batch.delete(key)
             backend.write(batch)
+
+
+def test_writes_wait_once_a_few_scattered_deletions_would_rewrite_more_than_the_reserve(backend, monkeypatch):
+    monkeypatch.setattr(engine, "HELD_MEMTABLE_BYTES", 100_000)
+    set_free_space(backend, monkeypatch, FREE_SPACE_BYTES)
+    before_bytes = backend.size_bytes()
+    delete_scattered_rows(backend)
     backend.flush()
     assert 0 < backend.size_bytes() - before_bytes < 250_000
+
+
+def test_scattered_changes_are_flushed_only_once_the_free_space_shrinks(backend, monkeypatch):
+    monkeypatch.setattr(engine, "MEMTABLE_BYTES", 100_000)
+    set_free_space(backend, monkeypatch, 100 * FREE_SPACE_BYTES)
+    version = backend.memtable_version()
+    delete_scattered_rows(backend)
+    assert backend._engine._flush_thread is None
+    set_free_space(backend, monkeypatch, 2 * FREE_SPACE_BYTES)
+    backend._engine._flush_thread.join()
+    assert backend.memtable_version() != version
+
+
+def test_free_space_does_not_raise_the_limit_on_memory(backend, monkeypatch):
+    monkeypatch.setattr(engine, "HELD_MEMTABLE_BYTES", 900_000)
+    set_free_space(backend, monkeypatch, 100 * FREE_SPACE_BYTES)
+    put_rows(backend, ROWS)
+    assert not backend.can_write
 
 
 def test_a_defragmentation_keeps_the_list_of_free_pages_short(backend, monkeypatch):
