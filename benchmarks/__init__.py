@@ -16,6 +16,7 @@ BENCHMARKS: Final = {
     "revisions": ("revisions", "CPU per change in revisions of 10 to 100,000 changes"),
     "patterns": ("patterns", "CPU of locks, queues, watched deletions and streamed lists, at two sizes"),
     "queue-writes": ("queue_writes", "Disk writes for each job of a queue, in stores of two sizes"),
+    "flush-writes": ("flush_writes", "Disk writes for scattered updates, on a small and on a large disk"),
     "scale": ("scale", "One member with very many connections or leases"),
     "pagination": ("pagination", "What each read cache contributes to a paginated list"),
     "starts": ("starts", "Time to start and stop a member, and to restart three"),

@@ -1,6 +1,6 @@
 """`make guard`: detect performance regressions by comparing CPU time with a calibration loop.
 
-The recorded values are in guard.json. The exit status is 1 if a workload is too slow, or a queue writes too much.
+The recorded values are in guard.json. The exit status is 1 if a workload is too slow, or the store writes too much.
 
 Each workload runs several times and the lowest CPU time counts. It is divided by the time of a loop that does similar
 work without dualmode, which cancels out the machine's speed. The two alternate, because a shared machine's speed
@@ -21,7 +21,7 @@ from typing import Any, Final
 
 import click
 
-from benchmarks import patterns, queue_writes
+from benchmarks import flush_writes, patterns, queue_writes
 from benchmarks.reference.loads import Load
 from dualmode.api import etcdserverpb
 from dualmode.http.interface import WHOLE_OR_STREAMED, Fields
@@ -418,6 +418,17 @@ def check_queue_writes() -> bool:
     return max(found.values()) <= QUEUE_BYTES_PER_JOB
 
 
+def check_flush_writes() -> bool:
+    """Print the disk writes of scattered updates on each engine, and return whether they are within their limits."""
+    is_ok = True
+    for name, updates in flush_writes.UPDATES.items():
+        written = flush_writes.bytes_per_byte(updates)
+        is_ok &= written <= updates.allowed
+        result = "ok" if written <= updates.allowed else "TOO MANY"
+        click.echo(f"{name}: {written:.1f} bytes per byte, allowed {updates.allowed}: {result}")
+    return is_ok
+
+
 @click.command()
 @click.option("--record", is_flag=True, help="Record the current measurements as the baseline.")
 def main(record: bool) -> None:
@@ -440,5 +451,5 @@ def main(record: bool) -> None:
         click.echo(
             f"{name}: {ratio:.2f} calibration loops, recorded {recorded[name]:.2f}, allowed {allowed:.2f}: {result}"
         )
-    if not check_queue_writes() or is_slower:
+    if not all([check_queue_writes(), check_flush_writes()]) or is_slower:
         raise SystemExit(1)

@@ -39,7 +39,7 @@ QUEUES: Final = {
 }
 
 
-def _settled_bytes() -> int:
+def settled_bytes() -> int:
     """Wait until the store's threads have stopped writing, and return the bytes that this process has written."""
     before = -1
     while (written := psutil.Process().io_counters().write_chars) != before:
@@ -60,7 +60,7 @@ def bytes_per_job(queue: Queue, other_megabytes: int, jobs: int) -> float:
             store.put_all([(b"other/%08d" % (first + one), rng.randbytes(_OTHER_VALUE_BYTES)) for one in range(100)])
             store.end_batch(store.applied_index + 1, 1)
         backend.compact(b"", RECORDS_FROM)  # The queue would otherwise be charged for compacting what the fill left.
-        before = _settled_bytes()
+        before = settled_bytes()
         for job in range(jobs):
             store.begin_batch()
             store.put(b"queue/%08d" % names[job + queue.waiting_jobs], rng.randbytes(_JOB_BYTES))
@@ -68,7 +68,7 @@ def bytes_per_job(queue: Queue, other_megabytes: int, jobs: int) -> float:
                 store.delete_range(b"queue/%08d" % names[job], b"")
             store.end_batch(store.applied_index + 1, 1)
             store.select(b"queue/", b"queue0", limit=1)
-        return (_settled_bytes() - before) / jobs
+        return (settled_bytes() - before) / jobs
 
 
 @click.command()

@@ -11,9 +11,12 @@ from click.testing import CliRunner
 from benchmarks import guard
 
 
-@pytest.mark.parametrize(("factor", "job_bytes", "code"), [(1.0, 200, 0), (1.5, 200, 0), (2.0, 200, 1), (1.0, 9000, 1)])
+@pytest.mark.parametrize(
+    ("factor", "job_bytes", "per_byte", "code"),
+    [(1.0, 200, 2, 0), (1.5, 200, 2, 0), (2.0, 200, 2, 1), (1.0, 9000, 2, 1), (1.0, 200, 10, 1)],
+)
 def test_the_performance_guard_fails_on_a_twofold_slowdown_or_on_excess_disk_writes(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, factor: float, job_bytes: int, code: int
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, factor: float, job_bytes: int, per_byte: int, code: int
 ) -> None:
     """The guard compares CPU costs with recorded baselines. Here, one workload costs `factor` times its baseline."""
     recorded = dict.fromkeys([*guard.GUARDED, *guard.CLUSTER_GUARDED, *guard.PATTERNS_GUARDED], 3.0)
@@ -22,6 +25,7 @@ def test_the_performance_guard_fails_on_a_twofold_slowdown_or_on_excess_disk_wri
         guard, "measured", lambda names: {name: 3.0 * (factor if name == "applied puts" else 1.0) for name in names}
     )
     monkeypatch.setattr(guard.queue_writes, "bytes_per_job", lambda queue, megabytes, jobs: job_bytes)
+    monkeypatch.setattr(guard.flush_writes, "bytes_per_byte", lambda updates: per_byte)
     guard.RECORD.write_text(json.dumps(recorded))
     result = CliRunner().invoke(guard.main, [])
     assert result.exit_code == code
