@@ -55,7 +55,7 @@ def bytes_per_byte(updates: Updates) -> float:
     disk = os.statvfs_result((1, 1, updates.disk_bytes, 0, updates.disk_bytes * 9 // 10, 0, 0, 0, 0, 255))
     with (
         tempfile.TemporaryDirectory() as root,
-        mock.patch("os.statvfs", lambda _: disk),
+        mock.patch("os.statvfs", return_value=disk),
         contextlib.closing(Backend.open(Path(root, "store"), new_engine=updates.engine)) as backend,
     ):
         store = Store(backend)

@@ -21,7 +21,7 @@ from dualmode.storage.failures import FailureLatch
 
 #: The size at which a memtable is flushed if there is space, or less on a small disk. Up to three may exist at a time.
 STORE_MEMTABLE_BYTES: Final = 16 * 1024 * 1024
-#: The lower limit of that size. RocksDB counts arena blocks and Bloom filters, and so reports 2.8 MB for the first rows.
+#: The lower limit of that size. RocksDB counts arena blocks and Bloom filters, so it reports 2.8 MB for a few rows.
 STORE_MIN_MEMTABLE_BYTES: Final = 4 * 1024 * 1024
 #: The size at which RocksDB itself would flush. Without disk space a memtable may grow to half of this.
 STORE_HELD_MEMTABLE_BYTES: Final = 192 * 1024 * 1024
