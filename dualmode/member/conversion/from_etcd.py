@@ -20,6 +20,7 @@ from dualmode.peer.identity_headers import release_of
 from dualmode.version import ETCD_VERSION
 
 _OLDEST_RELEASE: Final = (3, 4)
+_UNDECIDED_RELEASE: Final = (3, 0)
 _NAMED_KEYS: Final = 3
 
 
@@ -72,9 +73,8 @@ def _refuse_v2_keys(data_dir: Path, keys: list[str]) -> None:
 
 
 def _supported_version(data_dir: Path, imported: Imported, data: EtcdData) -> str:
-    """Return the cluster version, such as "3.5". If there is none yet, the database shows which etcd wrote it."""
-    written_by = dict(data.database.bbolt.items(b"meta")).get(b"storageVersion", "3.5" if data.meta.term else "3.4")
-    major, minor = release_of(imported.cluster_version or written_by)
+    """Return the cluster version, such as "3.5". Raises `StartError` if it is not supported."""
+    major, minor = release_of(imported.cluster_version) if imported.cluster_version else _release_of_database(data)
     if (major, minor) < _OLDEST_RELEASE:
         remedy = "Upgrade all members to etcd 3.4 first"
     elif (major, minor) > release_of(ETCD_VERSION) and imported.members > 1:
@@ -84,6 +84,14 @@ def _supported_version(data_dir: Path, imported: Imported, data: EtcdData) -> st
     raise StartError(
         f"cannot convert {data_dir}: its cluster version is {major}.{minor}. Nothing was changed. {remedy}"
     )
+
+
+def _release_of_database(data: EtcdData) -> tuple[int, int]:
+    """Return the version of the cluster before a restore, or else that of the etcd which has written the database."""
+    items = data.database.bbolt.items
+    listed = release_of(dict(items(b"cluster")).get(b"clusterVersion"))
+    written_by = dict(items(b"meta")).get(b"storageVersion", "3.5" if data.meta.term else "3.4")
+    return listed if listed > _UNDECIDED_RELEASE else release_of(written_by)
 
 
 def _keep_identity(member_dir: Path, new_member_dir: Path, imported: Imported) -> None:

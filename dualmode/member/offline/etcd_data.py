@@ -1,9 +1,11 @@
 """Read the files of a stopped etcd member, without changing them.
 
-member/snap/db               the database, with the effects of the log up to its *consistent index*
-member/snap/INDEX.snap.db    a database from the leader that a crash has kept from replacing `db`
-member/snap/TERM-INDEX.snap  a log snapshot with the v2 store; etcd 3.8 writes none
-member/wal/                  the write-ahead log
+    member/snap/db               the database, with the effects of the log up to its *consistent index*
+    member/snap/INDEX.snap.db    a database from the leader that a crash has kept from replacing `db`
+    member/snap/TERM-INDEX.snap  a log snapshot with the v2 store; etcd 3.8 writes none
+    member/wal/                  the write-ahead log
+
+The files can disagree on the members, and `etcd_membership.py` chooses between them.
 """
 
 from __future__ import annotations
