@@ -33,7 +33,7 @@ PYTEST = -m pytest -q -n $(JOBS) --dist worksteal
 # pytest recompiles the whole package of each plugin that it finds by itself, in every worker of a first run.
 NAMED_PLUGINS = --disable-plugin-autoload -p xdist.plugin -p pytest_timeout -p pytest_trio.plugin -p hypothesispytest -p dualmode.testing.plugin
 
-.PHONY: member cluster proxy wheel image release ci-wheel compile-if-possible test test-slow test-incidents test-full test-all test-compiled test-image test-platforms test-platforms-long test-python test-newest-python test-sqlite test-new-user test-released test-lowest docs lint lint-workflows guard sim sim-planted comparison-programs compare judge fuzz mutation bench bench-workloads bench-proxies bench-networks bench-large bench-sustained bench-all protos clean help
+.PHONY: member cluster proxy wheel image release ci-wheel compile-if-possible test test-slow test-incidents test-full test-all test-compiled test-image test-platforms test-platforms-long test-python test-newest-python test-sqlite test-new-user test-released test-lowest docs lint lint-workflows guard sim sim-planted comparison-programs compare histories judge fuzz mutation bench bench-workloads bench-proxies bench-networks bench-large bench-sustained bench-all protos clean help
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 21
@@ -228,6 +228,9 @@ comparison-programs: $(READY_DEV) ## fetch etcd and build the Go client for `mak
 
 compare: comparison-programs ## compare seeded days with etcd and the last release (ARGS="--minutes 60")
 	$(BIN)/python -m tests.campaigns.comparison $(ARGS)
+
+histories: comparison-programs ## migrate etcd clusters that have a seeded history (ARGS="--seeds 300")
+	$(BIN)/python -m tests.campaigns.histories $(ARGS)
 
 judge: $(READY_DEV) ## check linearizability for an hour while members fail (ARGS="--members 1 --seconds 600")
 	$(BIN)/python -m tests.campaigns.linearizability $(ARGS)
