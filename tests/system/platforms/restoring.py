@@ -11,14 +11,34 @@ OCCASIONS = ("total-loss", "earlier-time", "snapshot-file")
 CONFIRMED = "The cluster was restored from"
 
 
-def steps(page, is_running):
-    """Return the blocks of a page's section "Restoring", each as (the text that introduces it, its commands)."""
-    text = (ROOT / "docs" / f"{page}.md").read_text(encoding="utf-8")
-    section = text.partition("\n## Restoring\n")[2].partition("\n## ")[0]
+def steps(page, is_running, continuation=None):
+    """Return the blocks of a page's section "Restoring", each as (the text that introduces it, its commands).
+
+    `continuation` is the page and the heading of a section that replaces steps 4 to 6.
+    """
+    section = _section(page, "## Restoring")
+    if continuation:
+        section = section.partition("\n**4. ")[0] + _section(*continuation)
     assert re.findall(r"^\*\*(\d)\. ", section, re.MULTILINE) == list("123456")
     blocks = re.findall(r"(.*?)^```sh\n(.*?)^```", section, re.MULTILINE | re.DOTALL)
     blocks = [(" ".join(introduction.split()), commands) for introduction, commands in blocks]
     return [block for block in blocks if is_running or "If the cluster still runs" not in block[0]]
+
+
+def _section(page, heading):
+    text = (ROOT / "docs" / f"{page}.md").read_text(encoding="utf-8")
+    return re.split(rf"\n#{{2,{heading.count('#')}}} ", text.partition(f"\n{heading}\n")[2])[0]
+
+
+def paste_on_machines(cluster, choice, blocks):
+    """Paste each of the `blocks` of `steps` on the machines that it names."""
+    terminals = {machine.name: Terminal(machine, choice) for machine in cluster}
+    for introduction, commands in blocks:
+        where = introduction.rpartition(" On ")[2]
+        for name, terminal in terminals.items():
+            if name in where or where == "every machine:":
+                terminal.paste(commands)
+    assert CONFIRMED in terminals["m1"].transcript
 
 
 class Terminal:
@@ -34,6 +54,7 @@ class Terminal:
         output = self._shell.run(f". {self._variables}\n{commands}\ndeclare -p {names} >{self._variables}")
         print(f"$ {commands.strip()}\n{output}")
         self.transcript += output
+        return output
 
 
 class Deployment:

@@ -1,18 +1,20 @@
-"""docs/migrating.md on three machines with Debian's etcd.service, while Patroni runs PostgreSQL on that cluster."""
+"""docs/migrating.md on three machines with Debian's etcd.service: beside Patroni, and through backup and restore."""
 
 import json
+from contextlib import contextmanager
 
 import pytest
 
 from tests.campaigns.runbooks.page import runbooks
 from tests.system.platforms import machines
-from tests.system.platforms.checks import long_scenario
+from tests.system.platforms.checks import etcdctl, long_scenario
 from tests.system.platforms.enclosure import Enclosure
 from tests.system.platforms.machines import ADDRESSES
+from tests.system.platforms.restoring import Terminal, paste_on_machines, steps
 
 pytestmark = [long_scenario, pytest.mark.timeout(1800)]
 
-MANUAL = runbooks(["migrating"], heading_levels=3)
+MANUAL = runbooks(["migrating", "upgrading"], heading_levels=3)
 #: The name and the data directory come from the unit's own `Environment` lines.
 ENVIRONMENT_FILE = """
 ETCD_INITIAL_CLUSTER="{members}"
@@ -24,6 +26,25 @@ ETCD_PEER_CLIENT_CERT_AUTH="true"
 ETCD_PEER_TRUSTED_CA_FILE="/etc/etcd/ca.pem"
 DAEMON_ARGS="--peer-cert-file /etc/etcd/peer.pem --peer-key-file /etc/etcd/peer-key.pem"
 """
+#: Mutual TLS for clients too, and the host names of the manual.
+SECURE_SETTINGS = """
+ETCD_INITIAL_CLUSTER="m1=https://m1:2380,m2=https://m2:2380,m3=https://m3:2380"
+ETCD_LISTEN_PEER_URLS="https://0.0.0.0:2380"
+ETCD_INITIAL_ADVERTISE_PEER_URLS="https://{name}:2380"
+ETCD_LISTEN_CLIENT_URLS="https://0.0.0.0:2379"
+ETCD_ADVERTISE_CLIENT_URLS="https://{name}:2379"
+ETCD_CLIENT_CERT_AUTH="true"
+ETCD_TRUSTED_CA_FILE="/etc/etcd/ca.pem"
+ETCD_CERT_FILE="/etc/etcd/server.pem"
+ETCD_KEY_FILE="/etc/etcd/server-key.pem"
+"""
+CREDENTIALS = """
+export ETCDCTL_ENDPOINTS=https://m1:2379,https://m2:2379,https://m3:2379 ETCDCTL_CACERT=tls/ca.pem
+export ETCDCTL_CERT=tls/client-root.pem ETCDCTL_KEY=tls/client-root-key.pem
+"""
+BACKUPS = "/var/lib/dualmode-backup"
+#: Records the member's state late in the job's stop. A member that was stopped together with the job is gone by then.
+SLOW_STOP = "[Service]\nExecStop=+sh -c 'sleep 3; systemctl is-active etcd >/var/log/member-state'\n"
 PATRONI = {
     "scope": "shop",
     "name": "primary",
@@ -39,30 +60,33 @@ PATRONI = {
 }
 
 
-@pytest.fixture
-def cluster(directory):
-    """Return the machines, once etcd and Patroni run. Their journals are shown if the test fails."""
+@pytest.fixture(scope="module")
+def enclosure(directory):
     with Enclosure(directory, {}, cgroup_version=2) as enclosure:
         machines.prepare(enclosure)
         enclosure.install_dualmode()
-        enclosure.run(f"dualmode certs create --dir /etc/etcd --hosts {','.join(ADDRESSES.values())}")
+        enclosure.run(f"dualmode certs create --dir tls --hosts {','.join([*ADDRESSES, *ADDRESSES.values()])}")
+        enclosure.run("mkdir -p /etc/etcd; cp tls/{ca,server,server-key,peer,peer-key}.pem /etc/etcd")
         enclosure.run("chown -R etcd: /etc/etcd")
-        cluster = [machines.Machine(enclosure, name) for name in ADDRESSES]
-        try:
-            for machine in cluster:
-                start_etcd(machine)
-            start_patroni(cluster[0])
-            yield cluster
-        finally:
-            for machine in cluster:
-                print(machine.attempt("journalctl -u etcd -n 30; journalctl -u patroni -n 60").stdout)
-                machine.shut_down("KILL")
+        yield enclosure
 
 
-def start_etcd(machine):
+@pytest.fixture
+def cluster(enclosure):
+    """Return new machines. Their journals are shown if the test fails."""
+    cluster = [machines.Machine(enclosure, name) for name in ADDRESSES]
+    yield cluster
+    for machine in cluster:
+        print(machine.attempt("for unit in etcd patroni dualmode-backup; do journalctl -u $unit -n 40; done").stdout)
+        machine.shut_down("KILL")
+
+
+def start_etcd(cluster, more_settings=""):
     members = ",".join(f"{name}=https://{address}:2380" for name, address in ADDRESSES.items())
-    machine.write("/etc/default/etcd", ENVIRONMENT_FILE.format(members=members, address=ADDRESSES[machine.name]))
-    machine.run("install -d -o etcd -g etcd -m 700 /var/lib/etcd; systemctl start --no-block etcd")
+    for machine in cluster:
+        values = {"members": members, "address": ADDRESSES[machine.name], "name": machine.name}
+        machine.write("/etc/default/etcd", (ENVIRONMENT_FILE + more_settings).format(**values))
+        machine.run("install -d -o etcd -g etcd -m 700 /var/lib/etcd; systemctl start --no-block etcd")
 
 
 def start_patroni(machine):
@@ -85,6 +109,8 @@ def what_must_not_change(machine):
 
 def test_each_member_changes_to_dualmode_and_back_while_patroni_keeps_its_primary(cluster):
     m1, keys = cluster[0], []
+    start_etcd(cluster)
+    start_patroni(m1)
     before = what_must_not_change(m1)
     for section, is_dualmode in (("Under systemd", True), ("Going back under systemd", False)):
         for machine in cluster:
@@ -105,3 +131,67 @@ def test_each_member_changes_to_dualmode_and_back_while_patroni_keeps_its_primar
             m1.wait_for(f"psql -h 127.0.0.1 -U postgres -Atc 'show work_mem' | grep -x {size}")
             assert what_must_not_change(m1) == before
     assert [machine.run("systemctl show --value -p DropInPaths etcd") for machine in cluster] == [""] * 3
+
+
+@contextmanager
+def writing(host, prefix):
+    """Put new keys during the block, and list the acknowledged ones in the file `acknowledged`."""
+    put = f"{etcdctl(*(f'{name}:2379' for name in ADDRESSES))} put {prefix}/$n value && echo {prefix}/$n >>acknowledged"
+    host.write("writer", f"for ((n = 0; ; n++)); do [ -e stop ] && break; {put}; sleep 0.5; done; rm stop")
+    host.start("writer", "bash writer")
+    try:
+        host.wait_for(f"grep ^{prefix}/ acknowledged")
+        yield
+    finally:
+        host.run("touch stop; while [ -e stop ]; do sleep 0.2; done")
+
+
+def check_members(host, is_dualmode):
+    """Check each member's program, cluster version and authentication, and that it has every acknowledged write."""
+    acknowledged = set(host.run("cat acknowledged").split())
+    for name in ADDRESSES:
+        assert acknowledged <= set(host.wait_for(f"{etcdctl(f'{name}:2379')} get --prefix '' --keys-only").split())
+        assert "Status: true" in host.run(f"{etcdctl(f'{name}:2379')} auth status")
+        tls = "--cacert tls/ca.pem --cert tls/client-root.pem --key tls/client-root-key.pem"
+        version = json.loads(host.run(f"curl -sf {tls} https://{name}:2379/version"))
+        assert ("dualmode" in version, version["etcdcluster"]) == (is_dualmode, "3.5.0")
+    print(f"each member has all {len(acknowledged)} acknowledged writes, and reports {version}")
+
+
+def test_the_cluster_is_migrated_backed_up_upgraded_restored_and_taken_back_with_every_write(enclosure, cluster):
+    start_etcd(cluster, SECURE_SETTINGS)
+    terminals = [Terminal(machine, CREDENTIALS) for machine in cluster]
+    terminals[0].paste("until etcdctl endpoint health; do sleep 1; done")
+    terminals[0].paste("etcdctl user add root --no-password; etcdctl user grant-role root root; etcdctl auth enable")
+
+    with writing(enclosure, "migrating"):
+        for terminal in terminals:
+            terminal.paste(MANUAL["Under systemd"] + "systemctl is-active etcd")
+        for machine, terminal in zip(cluster, terminals, strict=True):
+            terminal.paste(MANUAL["Backups under etcd's unit"])
+            machine.wait_for(f"grep 'last_run_failed 0' {BACKUPS}/backup.prom")
+    check_members(enclosure, is_dualmode=True)
+
+    with writing(enclosure, "upgrading"):
+        for machine, terminal in zip(cluster, terminals, strict=True):
+            before = machine.run("systemctl show -P MainPID etcd dualmode-backup").split()
+            machine.write("/etc/systemd/system/dualmode-backup.service.d/slow.conf", SLOW_STOP)
+            machine.run("systemctl daemon-reload")
+            terminal.paste(MANUAL["Upgrading under systemd"])
+            terminal.paste("until dualmode ctl endpoint health --cluster; do sleep 1; done")
+            assert not {"0", *before} & set(machine.run("systemctl show -P MainPID etcd dualmode-backup").split())
+            assert machine.run("cat /var/log/member-state") == "active"
+            machine.run("rm -r /etc/systemd/system/dualmode-backup.service.d; systemctl daemon-reload")
+    check_members(enclosure, is_dualmode=True)
+
+    paste_on_machines(cluster, "choice=()", steps("systemd", True, ("migrating", "### Restoring under etcd's unit")))
+    check_members(enclosure, is_dualmode=True)
+
+    with writing(enclosure, "returning"):
+        for machine, terminal in zip(cluster, terminals, strict=True):
+            machine.wait_for("curl -sf http://127.0.0.1:2382/readyz")
+            output = terminal.paste(MANUAL["Going back under systemd"] + "systemctl is-active etcd")
+            assert "Start etcd 3.5 or 3.6" in output
+            assert "could not notify" not in output
+            assert machine.run("find /var/lib/etcd/default ! -user etcd") == ""
+    check_members(enclosure, is_dualmode=False)

@@ -9,7 +9,7 @@ from tests.campaigns.runbooks.page import runbooks
 from tests.system.platforms import machines
 from tests.system.platforms.checks import check_security, check_service, issue_test_certificates
 from tests.system.platforms.enclosure import Enclosure
-from tests.system.platforms.restoring import CONFIRMED, Deployment, Terminal, steps
+from tests.system.platforms.restoring import Deployment, paste_on_machines, steps
 
 pytestmark = pytest.mark.timeout(1800)
 
@@ -85,14 +85,9 @@ def test_the_manuals_cluster_is_secure_and_survives_an_upgrade_and_a_reboot(encl
 
 
 def restore(cluster, choice, others, is_running=True):
-    """Paste each block of the manual on the machines that it names."""
-    terminals = {machine.name: Terminal(machine, choice) for machine in cluster}
-    for introduction, commands in steps("systemd", is_running):
-        where = introduction.rpartition(" On ")[2]
-        for name, terminal in terminals.items():
-            if name in where or where == "every machine:":
-                terminal.paste(commands.replace('others="m2 m3"', f'others="{others}"'))
-    assert CONFIRMED in terminals["m1"].transcript
+    blocks = steps("systemd", is_running)
+    blocks = [(text, commands.replace('others="m2 m3"', f'others="{others}"')) for text, commands in blocks]
+    paste_on_machines(cluster, choice, blocks)
 
 
 def test_the_restore_procedure(boot):
