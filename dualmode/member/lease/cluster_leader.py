@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from typing import Any, Final, Protocol
 
@@ -43,9 +44,9 @@ class ClusterLeader:
         self._now = now
         self._confirmed_until = -float("inf")
         self._confirmed_term = 0
-        #: The IDs for which `may_be_replaced` holds, at this term, applied index and last index.
-        self._replaced_ids: set[int] = set()
-        self._scanned_at = (0, 0, 0)
+        #: The index of the last logged grant and revocation of each ID, in the log's order; see `lease_change`.
+        self._logged_at: OrderedDict[tuple[int, int], int] = OrderedDict()
+        self._scanned_term = self._scanned_index = 0
         self._calls: set[trio.CancelScope] = set()
         replica.leadership.on_leader.append(self._cancel_calls)
 
@@ -72,14 +73,31 @@ class ClusterLeader:
 
     def may_be_replaced(self, lease_id: int) -> bool:
         node, applied_index = self._replica.node, self._replica.store.applied_index
-        position = (node.term, applied_index, node.last_index)
+        if applied_index >= node.last_index:
+            return False
         # The log of a former leader may have been replaced by a snapshot. Its decisions are dropped anyway.
-        if position != self._scanned_at and self._replica.is_leader:
-            entries = [one.data for one in node.core.log.scan(applied_index + 1, node.last_index + 1) if not one.type]
-            granted = requests.lease_ids(requests.LEASE_GRANT, entries)
-            self._replaced_ids = granted and granted & requests.lease_ids(requests.LEASE_REVOKE, entries)
-            self._scanned_at = position
-        return lease_id in self._replaced_ids
+        if (node.last_index != self._scanned_index or node.term != self._scanned_term) and self._replica.is_leader:
+            self._scan(applied_index)
+        logged_at = self._logged_at
+        return (
+            len(logged_at) > 1
+            and logged_at.get((requests.LEASE_REVOKE, lease_id), 0) > applied_index
+            and logged_at.get((requests.LEASE_GRANT, lease_id), 0) > applied_index
+        )
+
+    def _scan(self, applied_index: int) -> None:
+        """Bring `_logged_at` up to date. Within a term a leader only appends, so each entry is examined once."""
+        node, logged_at = self._replica.node, self._logged_at
+        if node.term != self._scanned_term:
+            logged_at.clear()
+            self._scanned_index = 0
+        while logged_at and next(iter(logged_at.values())) <= applied_index:
+            logged_at.popitem(last=False)
+        for entry in node.core.log.scan(max(applied_index, self._scanned_index) + 1, node.last_index + 1):
+            if not entry.type and (change := requests.lease_change(entry.data)) is not None:
+                logged_at[change] = entry.index
+                logged_at.move_to_end(change)
+        self._scanned_term, self._scanned_index = node.term, node.last_index
 
     async def confirm(self) -> None:
         await self._confirm(self._replica.pending.wait_until_readable)

@@ -197,7 +197,7 @@ class LeaseService:
                 response = self._responses.get(message)
                 if identity is not None:
                     self._authorize_renewal(stream, response.lease_id, identity)
-                ttl_seconds = lessor.renew(response.lease_id, now) if is_immediate else 0
+                ttl_seconds = self._renew_current(response.lease_id, now) if is_immediate else 0
                 if ttl_seconds:
                     frames.append(response.frame(header_field, ttl_seconds))
                 elif renewals.try_add(response, header_field):
@@ -234,7 +234,7 @@ class LeaseService:
     def renew_immediately(self, lease_ids: list[int]) -> list[int] | None:
         """Renew leases as a confirmed leader and return their TTLs, or return None if any needs `renew_as_leader`."""
         lessor, now = self._lessor, self._now()
-        if lessor.is_primary and self._leader.is_confirmed and all(lessor.is_renewable(one, now) for one in lease_ids):
+        if lessor.is_primary and self._leader.is_confirmed and all(self._is_renewable(one, now) for one in lease_ids):
             return [lessor.renew(lease_id, now) for lease_id in lease_ids]
         return None
 
@@ -242,23 +242,23 @@ class LeaseService:
         """Renew leases for clients or followers and return a result for each (see `peer.renewal_batches`).
 
         An expired lease gets RETRY until it has been revoked, because a leader change before then would keep it alive.
-        So does a lease that depends on the log, because it is unknown or has a checkpoint, if waiting for the disk
-        would delay the renewal of another lease. Raises NOT_LEADER.
+        So does a lease that depends on the log, because it is unknown, is being granted again or has a checkpoint, if
+        waiting for the disk would delay the renewal of another lease. Raises NOT_LEADER.
         """
         lessor, leader = self._lessor, self._leader
         self._check_primary()
         now = self._now()
         is_confirmed = leader.is_confirmed
-        results = [lessor.renew(lease_id, now) if is_confirmed else 0 for lease_id in lease_ids]
+        results = [self._renew_current(lease_id, now) if is_confirmed else 0 for lease_id in lease_ids]
         remaining = [lease_id for position, lease_id in enumerate(lease_ids) if not results[position]]
         if not remaining:
             return results
         for lease_id in remaining:
             lessor.extend(lease_id, now)  # it must not expire during the wait
-        has_renewable = any(lessor.is_renewable(lease_id, now) for lease_id in lease_ids)
+        has_renewable = any(self._is_renewable(lease_id, now) for lease_id in lease_ids)
         waits_for_log = not has_renewable and self._batches_waiting_for_log < BATCHES_WAITING_FOR_LOG
         # An unknown lease may not be applied here yet, or a new leader may have granted it.
-        has_unknown = not all(map(lessor.has, remaining))
+        has_unknown = any(not lessor.has(one) or leader.may_be_replaced(one) for one in remaining)
         is_current, knows_all = False, not has_unknown
         self._batches_waiting_for_log += int(waits_for_log)
         wait_seconds = self._request_timeout_seconds if has_unknown and waits_for_log else LEADER_WAIT_SECONDS
@@ -285,10 +285,17 @@ class LeaseService:
             elif not is_current:
                 results[position] = RETRY
             elif lessor.has(lease_id):
-                results[position] = lessor.renew(lease_id, now) or RETRY
+                results[position] = self._renew_current(lease_id, now) or RETRY
             else:
                 results[position] = NOT_FOUND if knows_all else RETRY
         return results
+
+    def _renew_current(self, lease_id: int, now: float) -> int:
+        """Renew like `Lessor.renew`, but return 0 if a follower may have acknowledged a new lease with this ID."""
+        return 0 if self._leader.may_be_replaced(lease_id) else self._lessor.renew(lease_id, now)
+
+    def _is_renewable(self, lease_id: int, now: float) -> bool:
+        return self._lessor.is_renewable(lease_id, now) and not self._leader.may_be_replaced(lease_id)
 
     def _check_primary(self) -> None:
         if not self._lessor.is_primary:

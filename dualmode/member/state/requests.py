@@ -143,13 +143,15 @@ def is_key_value_request(data: bytes) -> bool:
     return tag in (_PUT_TAG, _TXN_TAG, _DELETE_TAG)
 
 
-def lease_ids(kind: int, entries: list[bytes]) -> set[int]:
-    """Return the IDs in the entries of one `kind`, LEASE_GRANT or LEASE_REVOKE, without decoding the others."""
-    tag = _TAGS[kind]
-    found = [decode(data).request for data in entries if data.startswith(tag)]
-    return {
-        one.ID for one in found if isinstance(one, etcdserverpb.LeaseGrantRequest | etcdserverpb.LeaseRevokeRequest)
-    }
+def lease_change(data: bytes) -> tuple[int, int] | None:
+    """Return LEASE_GRANT or LEASE_REVOKE and the lease's ID, or None for another entry, which is not decoded."""
+    if data.startswith((_TAGS[LEASE_GRANT], _TAGS[LEASE_REVOKE])):
+        request = decode(data).request
+        if isinstance(request, etcdserverpb.LeaseGrantRequest):
+            return LEASE_GRANT, request.ID
+        if isinstance(request, etcdserverpb.LeaseRevokeRequest):
+            return LEASE_REVOKE, request.ID
+    return None
 
 
 class _Ids:

@@ -9,6 +9,7 @@ replaced leader has promised too much. Holders send some requests to such leader
 checkpoints in the newest leader's log must allow the promise too, because an election would go by them.
 
 Holders also revoke a lease as it runs out, and grant its ID again. The new lease must not suffer the old one's expiry.
+Or they grant it again with another TTL at any member, and each keep-alive must then report that TTL.
 """
 
 from __future__ import annotations
@@ -43,6 +44,8 @@ class HeldLease:
     is_revoked: bool = False
     #: Whether another lease has had its ID, or may have it now.
     shares_id: bool = False
+    #: Whether a replaced leader had not yet stepped down when the ID was granted again.
+    has_rival: bool = False
     renewals: int = 0
 
 
@@ -104,6 +107,8 @@ class LeaseHolder:
                     await self._revoke(lease, await self._world.any_voter(self._rng))
                 elif ending < 0.6:
                     nursery.start_soon(self._replace, lease)
+                elif ending < 0.8:
+                    await self._change_ttl(lease)
             await trio.sleep(self._rng.expovariate(1 / 0.2))
 
     async def _renew_during_checkpoint(self, lease: HeldLease) -> None:
@@ -130,10 +135,22 @@ class LeaseHolder:
             new = await self._grant(leader, old.ttl_seconds, old.lease_id)
         if new is not None:
             # Only one leader's log is certain to have the two requests in their order.
-            new.shares_id, new.is_revoked = True, leader.member.replica.node.term != term
-            self.held.append(new)
-            if not new.is_revoked:
-                await self._keep_alive(new)
+            new.is_revoked = leader.member.replica.node.term != term
+            await self._hold_again(new)
+
+    async def _change_ttl(self, old: HeldLease) -> None:
+        """Grant an ID again at any member, which may acknowledge that before the leader has applied it."""
+        process, old.shares_id = await self._world.any_voter(self._rng), True
+        if await self._revoke(old, process) and (new := await self._grant(process, old.ttl_seconds + 1, old.lease_id)):
+            await self._hold_again(new)
+
+    async def _hold_again(self, lease: HeldLease) -> None:
+        """Hold a lease whose ID has just been granted again."""
+        lease.shares_id = True
+        lease.has_rival = sum(process.member.replica.is_leader for process in self._world.processes) > 1
+        self.held.append(lease)
+        if not lease.is_revoked:
+            await self._keep_alive(lease)
 
     async def _grant(self, process: MemberProcess, ttl_seconds: int, lease_id: int = 0) -> HeldLease | None:
         sent_at, request = trio.current_time(), pb.LeaseGrantRequest(ID=lease_id, TTL=ttl_seconds)
@@ -218,10 +235,12 @@ class LeaseHolder:
 
     def _note_renewal(self, lease: HeldLease, sent_at: float, ttl_seconds: int) -> None:
         """Record an acknowledged keep-alive, and check that a leader which was elected now would honour it."""
-        elected_at = max(self._world.ledger.led_since.values(), default=-math.inf)
-        follows_election = sent_at < elected_at + 2 * self._world.plan.election_seconds
-        if lease.shares_id and (lease.is_revoked or follows_election):
-            return  # A replaced leader may have renewed the other lease with this ID (docs/internals/safety.md).
+        if lease.shares_id and lease.is_revoked:
+            return  # The keep-alive may rightly have reached a later lease with this ID.
+        if lease.has_rival:
+            return  # The replaced leader may not know that the earlier lease is gone (docs/internals/safety.md).
+        if lease.shares_id and ttl_seconds != lease.ttl_seconds:
+            raise Violation(f"lease {lease.lease_id:x} has {lease.ttl_seconds} s, but was renewed for {ttl_seconds} s")
         self._note_promise(lease, sent_at, ttl_seconds)
         leader = self._newest_leader()
         if leader is None or not leader.member.lessor.is_primary:
@@ -245,9 +264,10 @@ class LeaseHolder:
                 f"but expires at {expiry:.3f} on {leader.node.name}"
             )
 
-    async def _revoke(self, lease: HeldLease, process: MemberProcess) -> None:
-        lease.is_revoked = True
-        await checked_call(self._world.oracle, process, "LeaseRevoke", pb.LeaseRevokeRequest(ID=lease.lease_id))
+    async def _revoke(self, lease: HeldLease, process: MemberProcess) -> bool:
+        lease.is_revoked, request = True, pb.LeaseRevokeRequest(ID=lease.lease_id)
+        result = await checked_call(self._world.oracle, process, "LeaseRevoke", request)
+        return isinstance(result, pb.LeaseRevokeResponse)
 
     def check(self) -> None:
         """Raise Violation if a lease expired early."""
