@@ -1,8 +1,10 @@
-"""Private directories, and changes to a directory that survive a crash."""
+"""Private directories and copies, and changes to a directory that survive a crash."""
 
 from __future__ import annotations
 
 import os
+import shutil
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -54,3 +56,14 @@ def write_durably(path: Path, content: str | bytes, mode: int | None = None) -> 
         platform.sync_file(file.fileno())
     temporary.replace(path)
     sync_directory(path.parent)
+
+
+def copy_privately(source: str | Path, target: str | Path) -> None:
+    """Copy a file's contents to `target`, which only its owner can read at any moment. Raises `OSError`.
+
+    The target's directory is no protection, because it may be the root of a volume that everybody may enter.
+    """
+    with suppress(FileNotFoundError):
+        os.unlink(target)
+    os.close(os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600))
+    shutil.copyfile(source, target)

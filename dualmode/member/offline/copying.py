@@ -22,7 +22,7 @@ from dualmode.member.directory.open_member import Bootstrap, OpenMember, open_me
 from dualmode.member.offline.restoring import ProgressCallback, check_is_unused, creating_member_dir
 from dualmode.peer.codec import encode_conf_state
 from dualmode.runtime import platform
-from dualmode.runtime.directories import make_private_directory, sync_directory
+from dualmode.runtime.directories import copy_privately, make_private_directory, sync_directory
 from dualmode.storage.failures import classify
 from dualmode.storage.wal import WriteAheadLog
 from dualmode.storage.wal.files import list_segments, newest_run, staging_directory
@@ -108,7 +108,8 @@ def copy_files(files: list[Path], target: Path) -> None:
     """Create the directory `target`, copy `files` into it, and sync them. Raises OSError."""
     make_private_directory(target)
     for file in files:
-        with open(shutil.copyfile(file, target / file.name), "rb") as copied:
+        copy_privately(file, target / file.name)
+        with open(target / file.name, "rb") as copied:
             platform.sync_file(copied.fileno())
     sync_directory(target)
 

@@ -11,7 +11,7 @@ from typing import Final
 from dualmode.datadir import OLD_MEMBER, REPAIRS
 from dualmode.member.replica.free_space import segment_bytes
 from dualmode.runtime import platform
-from dualmode.runtime.directories import make_private_directory, sync_directory, write_durably
+from dualmode.runtime.directories import copy_privately, make_private_directory, sync_directory, write_durably
 from dualmode.storage.directory_lock import DirectoryLock
 from dualmode.storage.disk_space import free_bytes
 from dualmode.storage.failures import classify
@@ -91,7 +91,7 @@ def move_files(source: Path, target: Path) -> None:
     make_private_directory(target)
     for path in sorted(source.iterdir()):
         if path.is_file():
-            with Path(shutil.move(path, target / path.name)).open("rb") as moved:
+            with Path(shutil.move(path, target / path.name, copy_privately)).open("rb") as moved:
                 platform.sync_file(moved.fileno())
     sync_directory(target)
     sync_directory(source)

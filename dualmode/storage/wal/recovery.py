@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import os
-import shutil
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
 from dualmode.runtime import platform
+from dualmode.runtime.directories import copy_privately
 from dualmode.storage.failures import classify, corruption
 from dualmode.storage.wal.files import SegmentFile, list_segments, newest_run
 from dualmode.storage.wal.replay import Replay
@@ -92,7 +92,7 @@ def truncate_torn_tail(segment: SegmentFile, damage: Damage) -> str:
     """Truncate `segment` at `damage`, keeping a copy of the original, and return a description for the log."""
     broken = segment.path.with_name(segment.path.name + ".broken")
     try:
-        shutil.copyfile(segment.path, broken)
+        copy_privately(segment.path, broken)
         os.ftruncate(segment.descriptor, damage.offset)
         platform.sync_file(segment.descriptor)
     except OSError as error:
