@@ -75,9 +75,9 @@ ELSEWHERE = {
     "member/startup/joining": {"--endpoints": "ctl member"},
     "serving": dict.fromkeys(("--peer-trusted-ca-file", "--peer-cert-allowed-cn"), "member"),
 }
-#: Options that --cluster-hosts refuses, and the modules that name them only to a member without it.
+#: Options that --cluster-hosts refuses, and the modules that name them only to a member without it, or to etcd.
 MANUAL_FLAGS = {"--initial-cluster-state", "--replace-lost-member"}
-MANUAL_MODULES = ("config/", "diagnosis/checks", "member/manual/", "member/startup/joining")
+MANUAL_MODULES = ("commands/back_to_etcd", "config/", "diagnosis/checks", "member/manual/", "member/startup/joining")
 
 _LITERAL = r"""(?:"[^"\\\n]*(?:\\.[^"\\\n]*)*"|'[^'\\\n]*(?:\\.[^'\\\n]*)*')"""
 _TOKEN = re.compile(rf'#.*|"""(?s:(.*?))"""|{_LITERAL}(?:\s*[rfb]*{_LITERAL})*')

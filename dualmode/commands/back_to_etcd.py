@@ -65,6 +65,8 @@ def main(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
         print("etcd has no status page and no dualmode_* metrics, and `dualmode ctl diagnose` will find less.")
         for line in _differences(loaded, settings):
             print(line)
+        if flags := _flags_against_founding(settings, returned.peers):
+            print(f"Set {flags}, or etcd will found a new, empty cluster if it loses its data.")
         sys.stdout.flush()
         _report_peers(trio.run(notify_peers, client, returned))
     return 0
@@ -120,6 +122,18 @@ def _differences(loaded: Loaded, settings: MemberSettings) -> Iterator[str]:
     size_bytes, quota_bytes = (settings.member_dir / "snap" / "db").stat().st_size, settings.core.quota_bytes
     if quota_bytes is not None and size_bytes >= quota_bytes:
         yield f"Set --quota-backend-bytes above the database's {size_bytes} bytes, or etcd will refuse writes."
+
+
+def _flags_against_founding(settings: MemberSettings, peers: Sequence[Member]) -> str:
+    """Return the flags that etcd needs if the member's own would describe a cluster of one to it, or else ""."""
+    cluster = settings.cluster
+    if cluster.unattended is None:
+        # The command may have been given only the directory, so the member's name and URLs may be defaults.
+        is_founder = len(cluster.initial_cluster) == 1 and not cluster.is_existing
+        return "--initial-cluster-state=existing" if peers and is_founder else ""
+    entries = [f"{settings.name}={url}" for url in cluster.advertise_peer_urls]
+    entries += [f"{peer.name or format(peer.id, 'x')}={url}" for peer in peers for url in peer.peer_urls]
+    return f"--initial-cluster={','.join(sorted(entries))} and --initial-cluster-state=existing"
 
 
 def _report_peers(failures: Mapping[Member, str]) -> None:

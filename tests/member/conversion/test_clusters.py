@@ -1,6 +1,7 @@
 """The members of a cluster change their program one at a time."""
 
 import itertools
+import re
 import shutil
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -206,3 +207,27 @@ def test_a_member_that_joins_etcd_warns_that_the_way_back_will_close(tmp_path):
         cluster.start_new({"m1": "etcd"})
         log = cluster.add("m2", "dualmode", learner=True).running.log_since_launch
         eventually(lambda: "--highest-cluster-version 3.5" in log(), "the warning is logged")
+
+
+@pytest.mark.full
+def test_etcd_with_the_advised_flags_of_an_unattended_member_never_founds_an_empty_cluster(cluster):
+    member = cluster.members["m3"]
+    cluster.stop("m3")
+    own = (f"--data-dir={member.directory}", "--name=m3", f"--initial-advertise-peer-urls={member.peer_url}")
+    assert "Set --initial-cluster-state=existing" in back_to_etcd(own[0])
+    assert "--initial-cluster" not in back_to_etcd(*own, f"--initial-cluster={cluster.initial_cluster()}")
+    printed = back_to_etcd(*own, "--cluster-hosts=a,b,c", "--cluster-size=3", "--cluster-allow-insecure-peers")
+    member.program, member.flags = "etcd", tuple(re.findall(r"--initial-cluster[a-z-]*=\S*[^\s,.]", printed))
+    cluster.launch(member, None)
+    member.running.wait_ready()
+    assert "kept" in cluster.ctl("get", "a", via="m3").stdout
+    cluster.stop("m3")
+    shutil.rmtree(member.directory)
+    cluster.remove("m3")
+    cluster.launch(member, None)
+    assert member.running.wait_for_exit() != 0
+    cluster.members["m3"] = member
+    cluster.change_membership("member", "add", "m3", f"--peer-urls={member.peer_url}", via="m1")
+    cluster.launch(member, None)
+    member.running.wait_ready()
+    assert "kept" in cluster.ctl("get", "a", via="m3").stdout
