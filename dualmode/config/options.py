@@ -237,8 +237,8 @@ GROUPS: Final = (
                    aliases=("experimental-max-learners",)),
             Option("highest-cluster-version", choice("3.4", "3.5", "3.6", "3.7"), "3.6",
                    "etcd version that this member reports to its peers. It caps the cluster version, so etcd members "
-                   "of that version can still join. Unless it is set, a member that has converted etcd's data "
-                   "directory keeps the cluster version.", since=DUALMODE),
+                   "of that version can still join. Unless it is set, a cluster that was converted from etcd "
+                   "keeps its version, also after a restore or the replacement of a member.", since=DUALMODE),
             Option("autopilot-promote-after", DURATION, "0",
                    "Automatically promote a learner that has been connected and caught up for this long. 0 disables "
                    "promotion.", since=DUALMODE),

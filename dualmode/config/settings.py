@@ -251,6 +251,7 @@ class CoreSettings:
     strict_reconfig_check: bool = True
     highest_cluster_version: str = "3.6"  # the etcd version that this member reports to its peers
     is_version_chosen: bool = field(default=False, compare=False)  # whether that is more than the default
+    kept_version: str = ""  # the same version, if the cluster was converted from etcd
     downgrade_check_seconds: float = limits.VERSION_CHECK_SECONDS
     autopilot: AutopilotSettings = AutopilotSettings()
     initial_corrupt_check: bool = True

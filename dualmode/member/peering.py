@@ -110,6 +110,7 @@ class Peering:
             member.lease,
             member.maintenance.hasher,
             highest_cluster_version=member.settings.highest_cluster_version,
+            kept_version=member.settings.kept_version,
             quota_bytes=member.settings.quota_bytes or 0,
             watches=lambda: client_watches(member.watch_hub, member.access.name_of),
             token_fingerprint=lambda: member.management.tokens.fingerprint if member.access.is_on else "",

@@ -397,6 +397,7 @@ class MemberServer:
             self.environment.run_blocking,
             observe_seconds=self.snapshot_files.seconds.observe,
             epoch=self._epoch,
+            kept_version=self.settings.kept_version,
         )
 
     def _make_concurrency_services(self) -> None:

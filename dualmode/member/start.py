@@ -21,7 +21,7 @@ from dualmode.edge.tls import ClientTls
 from dualmode.http.routing import Mux
 from dualmode.member.cluster.admission import JOIN_PATH, Admissions
 from dualmode.member.cluster.peer_urls import warn_if_not_listening
-from dualmode.member.conversion.at_start import warn_if_version_will_rise, with_kept_version
+from dualmode.member.conversion import at_start
 from dualmode.member.conversion.peers import ReturnHandler
 from dualmode.member.diagnosis.leaks import Leaks
 from dualmode.member.diagnosis.monitor import Monitor
@@ -198,7 +198,9 @@ async def _run_member(
     """Run a member on its open data until it is cancelled or removed, and close the data."""
     opened = data.member
     try:
-        core = with_kept_version(settings, Membership(opened.store))
+        if data.remotes:
+            await at_start.inherit_version(settings.member_dir, network.client, data.remotes)
+        core = at_start.with_kept_version(settings, Membership(opened.store))
         core = replace(core, snapshot_bytes=segment_bytes(settings.wal_dir))
         peer_urls = tuple(map(str, settings.cluster.advertise_peer_urls))
         transport = PeerTransport(
@@ -318,7 +320,8 @@ async def _serve_until_stopped(
         urls = [str(url) for url in settings.cluster.advertise_client_urls]
         await peering.announce(settings.name, urls)
         if tracker.data_dirs.own.begun_at is None and settings.cluster.unattended is None:  # It joined or was imported.
-            warn_if_version_will_rise(member.settings, member.membership)
+            at_start.warn_if_version_will_rise(member.settings, member.membership)
+        at_start.warn_of_plain_passwords(member.settings, member.membership)
         await peering.agreement.confirm()
         await peering.checks.check_after_catching_up()
         await supervision.until_ready()

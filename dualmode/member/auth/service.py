@@ -1,7 +1,7 @@
 """The handlers of `etcdserverpb.Auth`: logins, and the management of users and roles.
 
 Changes go through the Raft log, and queries are served from the store. Passwords are hashed before they are proposed,
-so that none is written to disk. The exception is a cluster with an etcd 3.4 member, which needs the plain password.
+so that none is written to disk. The exception is a cluster at version 3.4, whose etcd needs the plain password.
 """
 
 from __future__ import annotations
@@ -43,6 +43,12 @@ from dualmode.runtime.log_text import FIELD_CHARACTERS
 from dualmode.storage.mvcc.interval import FROM_KEY
 
 _log = log.get("auth")
+
+#: How to get passwords hashed before they reach the log.
+HASHING_REMEDY: Final = (
+    "once no etcd 3.4 runs or needs to return, restart each dualmode member with --highest-cluster-version 3.5, and "
+    "change the passwords that were set until then"
+)
 
 _SERVICE: Final = "etcdserverpb.Auth"
 #: The limit for user and role names. A longer name crashes etcd members, because bbolt rejects it as a key.
@@ -174,6 +180,8 @@ class AuthService:
         if await self.has_old_members():
             # An etcd 3.4 member ignores the hash and computes its own. Newer members prefer the hash.
             request.password = password
+            user = request.name[:FIELD_CHARACTERS]
+            _log.warning("writing a password to the Raft log as plain text", user=user, remedy=HASHING_REMEDY)
         await self._propose_and_wait(request, call)
 
     async def _propose_and_wait(self, request: AuthChange, call: UnaryCall) -> None:

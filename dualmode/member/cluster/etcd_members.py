@@ -238,17 +238,23 @@ def _warn_if_outdated(member: Member, release: str) -> None:
 
 async def query_releases(client: PeerClient, peers: Iterable[Member]) -> list[str]:
     """Return the releases of the `peers` that run etcd and respond in time."""
+    responses = await query_versions(client, peers, _QUERY_TIMEOUT_SECONDS)
+    return [fields["etcdserver"] for fields in responses if "etcdserver" in fields and DUALMODE_FIELD not in fields]
+
+
+async def query_versions(client: PeerClient, peers: Iterable[Member], timeout_seconds: float) -> list[dict[str, str]]:
+    """Return the fields of /version from each URL of the `peers` that responds in time."""
     responses: list[dict[str, str]] = []
 
     async def query(url: str) -> None:
-        with trio.move_on_after(_QUERY_TIMEOUT_SECONDS), suppress(PeerError):
+        with trio.move_on_after(timeout_seconds), suppress(PeerError):
             responses.append(await client.version(url))
 
     async with trio.open_nursery() as nursery:
         for peer in peers:
             for url in peer.peer_urls:
                 nursery.start_soon(query, url)
-    return [fields["etcdserver"] for fields in responses if "etcdserver" in fields and DUALMODE_FIELD not in fields]
+    return responses
 
 
 def assume_checks(store: Store, checks: int) -> None:

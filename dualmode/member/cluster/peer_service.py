@@ -7,6 +7,7 @@ from collections.abc import Callable
 from dualmode.member.cluster.etcd_members import DUALMODE_FIELD
 from dualmode.member.cluster.service import ClusterService
 from dualmode.member.cluster.version_monitor import reported_release
+from dualmode.member.directory.kept_version import PEER_FIELD
 from dualmode.member.lease.service import LeaseService
 from dualmode.member.maintenance.hashes import Hasher
 from dualmode.member.replica.replica import Replica
@@ -28,12 +29,14 @@ class MemberPeerService:
         hasher: Hasher,
         *,
         highest_cluster_version: str,
+        kept_version: str = "",
         quota_bytes: int = 0,
         watches: Callable[[], list[ClientWatches]] = list,
         token_fingerprint: Callable[[], str] = str,
     ) -> None:
         """Create the service. A `quota_bytes` of 0 means no quota."""
         self._highest_cluster_version = highest_cluster_version
+        self._kept_version = kept_version
         self._replica = replica
         self._cluster = cluster
         self._lease = lease
@@ -55,6 +58,7 @@ class MemberPeerService:
             "etcdcluster": membership.cluster_version or "not_decided",
             "storage": membership.storage_version or "unknown",
             DUALMODE_FIELD: __version__,
+            **({PEER_FIELD: self._kept_version} if self._kept_version else {}),
         }
 
     def state(self) -> MemberState:

@@ -15,11 +15,14 @@ import trio
 
 from dualmode.config.settings import CoreSettings, MemberSettings
 from dualmode.member.auth.assembly import check_token_settings
-from dualmode.member.cluster.etcd_members import query_releases
-from dualmode.member.conversion.records import read_found_version
+from dualmode.member.auth.service import HASHING_REMEDY
+from dualmode.member.cluster.etcd_members import query_releases, query_versions
+from dualmode.member.directory import kept_version
+from dualmode.member.startup.joining import FIRST_START_QUERY_SECONDS
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.peer.client import PeerClient
 from dualmode.peer.identity_headers import release_of
+from dualmode.peer.member import Member
 from dualmode.runtime import log, systemd
 
 _PROGRESS_SECONDS: Final = 2.0
@@ -84,13 +87,30 @@ class _Progress:
             systemd.extend_timeout(_STAGE_TIMEOUT_SECONDS)
 
 
+async def inherit_version(member_dir: Path, client: PeerClient, peers: Sequence[Member]) -> None:
+    """Let a joining member keep the cluster version if one of its `peers` does. Raises `StorageError`."""
+    voters = [peer for peer in peers if peer.name and not peer.is_learner]  # The others may be starting too.
+    responses = await query_versions(client, voters, FIRST_START_QUERY_SECONDS)
+    if found := [fields[kept_version.PEER_FIELD] for fields in responses if kept_version.PEER_FIELD in fields]:
+        kept_version.inherit_kept_version(member_dir, min(found, key=release_of))
+
+
 def with_kept_version(settings: MemberSettings, membership: Membership) -> CoreSettings:
-    """Return the core settings, in which a converted member by default never raises the cluster version."""
-    core = settings.core
-    if core.is_version_chosen or (found := read_found_version(settings.member_dir)) is None:
+    """Return the core settings, in which a member of a converted cluster by default never raises the version."""
+    core, member_dir = settings.core, settings.member_dir
+    if not (member_dir / kept_version.NAME).exists():
         return core
-    major, minor = release_of(membership.cluster_version if membership.knows_releases else found)
-    return replace(core, highest_cluster_version=f"{major}.{minor}", is_version_chosen=True)
+    kept = None if core.is_version_chosen else kept_version.read_kept_version(member_dir)
+    version = kept.highest(membership.cluster_version) if kept else core.highest_cluster_version
+    return replace(core, highest_cluster_version=version, is_version_chosen=True, kept_version=version)
+
+
+def warn_of_plain_passwords(core: CoreSettings, membership: Membership) -> None:
+    """Warn if this member holds the cluster at version 3.4, whether or not an etcd 3.4 still runs."""
+    if core.highest_cluster_version == "3.4" and release_of(membership.cluster_version) < (3, 5):
+        _log.warning(
+            "the cluster keeps version 3.4, so new passwords reach the Raft log as plain text", remedy=HASHING_REMEDY
+        )
 
 
 def warn_if_version_will_rise(core: CoreSettings, membership: Membership) -> None:

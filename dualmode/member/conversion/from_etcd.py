@@ -9,8 +9,9 @@ from typing import Final
 
 from dualmode.errors import StartError
 from dualmode.member.conversion.exchange import Exchange
-from dualmode.member.conversion.records import read_returned, write_found_version
+from dualmode.member.conversion.records import read_returned
 from dualmode.member.directory.data_dir_record import DataDirRecord, write_record
+from dualmode.member.directory.kept_version import KeptVersion, write_kept_version
 from dualmode.member.offline.etcd_data import EtcdData, open_etcd_data
 from dualmode.member.offline.importing import Imported, ReleaseFinder, import_data
 from dualmode.member.offline.restoring import ProgressCallback
@@ -56,7 +57,7 @@ def convert_from_etcd(
     with exchange.replacing("etcd") as kept:
         imported = import_data(data, exchange.staging_dir, exchange.new_wal_dir, progress, engine, find_releases)
         exchange.check_space(reserve_bytes, 0)  # The size of the store was only an estimate.
-        write_found_version(exchange.new_member_dir, _supported_version(member_dir.parent, imported, data))
+        write_kept_version(exchange.new_member_dir, KeptVersion(_supported_version(member_dir.parent, imported, data)))
         _keep_identity(member_dir, exchange.new_member_dir, imported)
         progress("exchanging the files", None)
     return Converted(imported, exchange.kept_directories(kept))

@@ -1,4 +1,4 @@
-"""The files `member/from-etcd.json` and `member/to-etcd.json`, which the two conversions leave."""
+"""The file `member/to-etcd.json`, which the conversion for etcd leaves."""
 
 from __future__ import annotations
 
@@ -10,31 +10,8 @@ from dualmode.member.directory import record_files
 from dualmode.peer.member import Member
 from dualmode.peer.return_notice import ReturnNotice
 from dualmode.runtime.frozen import frozen
-from dualmode.storage.failures import classify, corruption
 
-_FROM_ETCD: Final = "from-etcd.json"
 _TO_ETCD: Final = "to-etcd.json"
-
-
-def write_found_version(member_dir: Path, version: str) -> None:
-    """Record that the data was converted from etcd at a cluster version such as "3.5". Raises `StorageError`."""
-    record_files.write(member_dir / _FROM_ETCD, {"clusterVersion": version})
-
-
-def read_found_version(member_dir: Path) -> str | None:
-    """Return the cluster version at the conversion from etcd, or None if there was none. Raises `StorageError`."""
-    path = member_dir / _FROM_ETCD
-    try:
-        fields = json.loads(path.read_bytes())
-        record_files.verify(fields)
-        return str(fields["clusterVersion"])
-    except FileNotFoundError:
-        return None
-    except OSError as error:
-        raise classify("read", path, error) from error
-    except record_files.MALFORMED:
-        remedy = "set --highest-cluster-version to the version of the etcd that you may return to"
-        raise corruption(path, "the file is not a valid record", remedy) from None
 
 
 @frozen

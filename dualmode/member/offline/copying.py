@@ -17,9 +17,11 @@ from dualmode.api import etcdserverpb
 from dualmode.config.option import Mode
 from dualmode.errors import StorageError
 from dualmode.member.directory import store_directories
+from dualmode.member.directory.kept_version import inherit_kept_version, version_to_pass_on
 from dualmode.member.directory.log_snapshot import LogSnapshot
 from dualmode.member.directory.open_member import Bootstrap, OpenMember, open_member
 from dualmode.member.offline.restoring import ProgressCallback, check_is_unused, creating_member_dir
+from dualmode.member.state.cluster.membership import Membership
 from dualmode.peer.codec import encode_conf_state
 from dualmode.runtime import platform
 from dualmode.runtime.directories import copy_privately, make_private_directory, sync_directory
@@ -62,6 +64,8 @@ def copy_member(
         try:
             with staging_directory(new_wal_dir, ".new") as temporary_dir:
                 write_log(temporary_dir, opened, secrets.randbits(63) | 1, opened.log_snapshot)
+            kept_version = version_to_pass_on(member_dir, Membership(opened.store).cluster_version)
+            inherit_kept_version(new_member_dir, kept_version)
             waiting = opened.raft_storage.last_index() - opened.store.applied_index
             return Copied(opened.store.revision, waiting)
         finally:

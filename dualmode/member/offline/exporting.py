@@ -19,6 +19,7 @@ from typing import Final
 from dualmode.config.settings import AuthSettings
 from dualmode.errors import StartError, StorageError
 from dualmode.member.auth.assembly import make_management
+from dualmode.member.directory.kept_version import version_to_pass_on
 from dualmode.member.directory.open_member import OpenMember
 from dualmode.member.lease.lessor import AppliedLeases, Lessor, minimum_ttl_seconds
 from dualmode.member.offline.copying import open_copy
@@ -74,7 +75,8 @@ def export_member(member_dir: Path, wal_dir: Path, target: Path, progress: Progr
                 is_sole_voter = opened.conf_state.voters == (opened.member_id,)
                 committed = last if is_sole_voter else max(applied, opened.raft_storage.initial_state()[0].commit)
                 _apply_log(opened, progress)
-                write_database(opened, file, progress, is_snapshot=True)
+                kept_version = version_to_pass_on(member_dir, Membership(opened.store).cluster_version)
+                write_database(opened, file, progress, is_snapshot=True, kept_version=kept_version)
                 state = opened.store.state
             finally:
                 opened.close()
@@ -111,7 +113,9 @@ def _apply_log(opened: OpenMember, progress: ProgressCallback) -> None:
         progress("applying the write-ahead log", store.applied_index - first + 1)
 
 
-def write_database(opened: OpenMember, path: Path, progress: ProgressCallback, *, is_snapshot: bool) -> None:
+def write_database(
+    opened: OpenMember, path: Path, progress: ProgressCallback, *, is_snapshot: bool, kept_version: str = ""
+) -> None:
     """Write the store as etcd's database, then sync and check the file. Raises OSError or StorageError.
 
     A snapshot ends with its SHA-256, and declares a cluster version that older releases can restore.
@@ -122,7 +126,8 @@ def write_database(opened: OpenMember, path: Path, progress: ProgressCallback, *
     view = opened.backend.view(rows.RECORDS)
     try:
         with path.open("r+b") as file:
-            dump = Dump(view, encode_conf_state(opened.conf_state), OLDEST_RESTORING_RELEASE if is_snapshot else None)
+            readable_by = OLDEST_RESTORING_RELEASE if is_snapshot else None
+            dump = Dump(view, encode_conf_state(opened.conf_state), readable_by, kept_version)
             for _ in dump.write(Writer(file)):
                 progress(stage, dump.records_written)
             if is_snapshot:

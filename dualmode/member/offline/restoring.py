@@ -24,6 +24,7 @@ from dualmode.errors import StartError, StorageError
 from dualmode.member.cluster.peer_urls import describe_mismatch, initial_urls_of
 from dualmode.member.directory.data_dir_record import new_record, write_record
 from dualmode.member.directory.epoch_record import write_epoch
+from dualmode.member.directory.kept_version import inherit_kept_version
 from dualmode.member.directory.log_snapshot import LogSnapshot
 from dualmode.member.directory.open_member import Bootstrap, OpenMember, open_member
 from dualmode.member.state.cluster.membership import Membership
@@ -36,6 +37,7 @@ from dualmode.raft.log_end import LogEnd
 from dualmode.runtime.directories import LOST_AND_FOUND, make_private_directory
 from dualmode.storage.backend import Backend
 from dualmode.storage.bbolt.check import check
+from dualmode.storage.bbolt.dump import KEPT_VERSION
 from dualmode.storage.bbolt.files import MappedFile, open_mapped
 from dualmode.storage.bbolt.load import LoadedDatabase, load
 from dualmode.storage.bbolt.record_tables import LoadedRun, write_runs
@@ -98,6 +100,8 @@ def restore_snapshot(
                 if plan.backup_revision:
                     epoch = replace(epoch, fork=LogEnd(0, plan.backup_revision))
                 write_epoch(member_dir, record.own.id, epoch)
+                kept_version = dict(mapped.bbolt.items(b"meta")).get(KEPT_VERSION, b"")
+                inherit_kept_version(member_dir, kept_version.decode(errors="replace"))
                 return loaded
             finally:
                 opened.close()

@@ -63,8 +63,9 @@ class SnapshotChunks:
         readable_by: tuple[int, int] | None,
         pause: Callable[[], None] = lambda: None,
         spare_pages: int = 0,
+        kept_version: str = "",
     ) -> None:
-        dump = Dump(view, conf_state, readable_by)
+        dump = Dump(view, conf_state, readable_by, kept_version)
         page_count = dump.page_count(pause) + spare_pages
         self._digest = hashlib.sha256()
         self._chunks = _generate(dump, page_count, pause)
@@ -121,10 +122,12 @@ class SnapshotService:
         uncounted_pages: int = 0,
         observe_seconds: Callable[[float], None] = lambda seconds: None,
         epoch: Callable[[], Epoch | None] = lambda: None,
+        kept_version: str = "",
     ) -> None:
         """Create the service. `observe_seconds` is called with the duration of each snapshot."""
         self._observe_seconds = observe_seconds
         self._epoch = epoch
+        self._kept_version = kept_version
         self._replica = replica
         self._views = views
         self._run_blocking = run_blocking
@@ -154,7 +157,13 @@ class SnapshotService:
         paced = self._views.add(view.close, stream.peer.account)
         try:
             chunks = await self._run_exclusively(
-                SnapshotChunks, view, conf_state, OLDEST_RESTORING_RELEASE, pause, self._uncounted_pages
+                SnapshotChunks,
+                view,
+                conf_state,
+                OLDEST_RESTORING_RELEASE,
+                pause,
+                self._uncounted_pages,
+                self._kept_version,
             )
             _log.info("sending database snapshot to client", total_bytes=chunks.size_bytes)
             await self._send(stream, chunks, paced, memory)

@@ -26,6 +26,9 @@ SNAPSHOT_CHUNK_ROWS: Final = 512
 #: Snapshots for operators declare at most this version, so that etcd 3.5 and every later release can restore them.
 OLDEST_RESTORING_RELEASE: Final = (3, 5)
 
+#: The item of the bucket `meta` with the version that a cluster which was converted from etcd keeps. etcd ignores it.
+KEPT_VERSION: Final = b"dualmodeKeptVersion"
+
 _CLUSTER_VERSION: Final = b"clusterVersion"
 #: etcd writes this row at its first start, dualmode with the first change of a user or role. An etcd that receives a
 #: snapshot without it counts from 0 and stays one behind, so the other members drop the writes that it authorizes.
@@ -62,9 +65,14 @@ class Dump:
     """An incremental `dump`, for callers that do other work between the steps."""
 
     def __init__(
-        self, view: View, conf_state: bytes, readable_by: tuple[int, int] | None = OLDEST_RESTORING_RELEASE
+        self,
+        view: View,
+        conf_state: bytes,
+        readable_by: tuple[int, int] | None = OLDEST_RESTORING_RELEASE,
+        kept_version: str = "",
     ) -> None:
         self.records_written = 0
+        self._marks = [(KEPT_VERSION, kept_version.encode())] if kept_version else []
         self._view = view
         self._conf_state = conf_state
         stored = view.get(rows.STATE)
@@ -93,7 +101,7 @@ class Dump:
                     if has_revisions:
                         yield from self._write_records(bucket)
                 elif name == b"meta":
-                    bucket.put_all(list(meta_rows(self._state, self._conf_state, self._version)))
+                    bucket.put_all(sorted([*meta_rows(self._state, self._conf_state, self._version), *self._marks]))
                 elif name in (b"auth", b"cluster"):
                     bucket.put_all(sorted(self._adjusted_items(name).items()))
                 else:
