@@ -9,7 +9,7 @@
     <data-dir>/member/epoch.json      the epoch of a cluster that was forced or restored
     <data-dir>/member/progress.json   an unattended member's record of how far the other members' logs have got
     <data-dir>/member/replacing.json  the identity that an unfinished --replace-lost-member is replacing
-    <data-dir>/member/from-etcd.json  the cluster version that a conversion from etcd found
+    <data-dir>/member/from-etcd.json  the version that a cluster keeps after its conversion from etcd
     <data-dir>/member/to-etcd.json    the peers that `back-to-etcd` notifies
     <data-dir>/member/outdated-*/     the originals of conversions from and to etcd; see `member/conversion`
     <data-dir>/member.old/            the data that an unattended member last replaced
