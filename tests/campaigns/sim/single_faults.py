@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 import trio
@@ -59,13 +60,22 @@ async def _lose_read_index(world: World, leader: MemberProcess, followers: list[
 
 
 async def _stall_leader_disk(world: World, leader: MemberProcess, followers: list[MemberProcess]) -> None:
-    """Stall the leader's disk under a write. A keep-alive needs no disk, so it must not wait."""
+    """Stall the leader's disk under a write. A keep-alive needs no disk, so it must not wait.
+
+    It must wait once a follower has granted the lease's ID again, or it would promise the former TTL.
+    """
     client, disk = MemberClient(world.oracle, leader), leader.node.disk
     lease = await call_promptly(client, "LeaseGrant", pb.LeaseGrantRequest(TTL=1000))
     await trio.sleep(world.plan.election_seconds)  # The leader must then ask a quorum again.
     disk.stalled_until = trio.current_time() + 2 * PROMPT_SECONDS
     await checked_call(world.oracle, followers[0], "Put", _PUT, timeout_seconds=0.2)
     await call_promptly(client, "LeaseKeepAlive", pb.LeaseKeepAliveRequest(ID=lease.ID))
+    call = partial(checked_call, world.oracle, followers[0], timeout_seconds=0.2)
+    await call("LeaseRevoke", pb.LeaseRevokeRequest(ID=lease.ID))
+    if isinstance(await call("LeaseGrant", pb.LeaseGrantRequest(ID=lease.ID, TTL=999)), pb.LeaseGrantResponse):
+        renewed = await call("LeaseKeepAlive", pb.LeaseKeepAliveRequest(ID=lease.ID))
+        if isinstance(renewed, pb.LeaseKeepAliveResponse) and renewed.TTL != 999:
+            raise Violation(f"a lease that was granted again for 999 s was renewed for {renewed.TTL} s")
     disk.stalled_until = 0.0
 
 

@@ -51,6 +51,13 @@ BUGS: Final = (
         "max(lease.expiry, now + lease.ttl_seconds)",
         "lease.expiry",
     ),
+    # A keep-alive reports the TTL of the lease that has the ID now.
+    Bug(
+        "keep-alive-reaches-an-earlier-lease",
+        "member/lease/service.py",
+        "0 if self._leader.may_be_replaced(lease_id) else ",
+        "",
+    ),
     # A lease does expire.
     Bug(
         "leases-expire-20-seconds-late",
