@@ -13,7 +13,7 @@ from tests.campaigns.histories.moves import Move
 from tests.campaigns.histories.operations import EVENTS, FAMILIES, Step
 
 CLEAN, REFUSED, ETCD_BROKEN, FAILED = OUTCOMES = ("clean", "refused", "etcd-broken", "failed")
-_FLAGS = ("--heartbeat-interval=50", "--election-timeout=500", "--bcrypt-cost=4", "--strict-reconfig-check=false")
+FLAGS = ("--heartbeat-interval=50", "--election-timeout=500", "--bcrypt-cost=4", "--strict-reconfig-check=false")
 _FAMILY_WEIGHTS = {"keys": 3, "leases": 2, "accounts": 4, "members": 6, "alarms": 1, "restarts": 1}
 
 
@@ -51,14 +51,14 @@ class _History:
         self._skipped = skipped
         self._rng = rng = Random(seed)
         self._number = 0
-        flags = [*_FLAGS, f"--snapshot-count={rng.choice((5, 20, 100_000, 100_000))}"]
+        flags = [*FLAGS, f"--snapshot-count={rng.choice((5, 20, 100_000, 100_000))}"]
         if rng.random() < 0.4:  # A killed etcd then leaves many entries that its database lacks.
             flags.append("--backend-batch-interval=1h")
         if rng.random() < 0.3:
             (directory / "jwt.key").write_text("a key for the tokens of one history")
             flags.append(f"--auth-token=jwt,priv-key={directory / 'jwt.key'},sign-method=HS256,ttl=1h")
         self.cluster = Cluster(directory, flags)
-        self._note(" ".join(flags[len(_FLAGS) :]))
+        self._note(" ".join(flags[len(FLAGS) :]))
 
     def run(self):
         self._live_on_etcd()

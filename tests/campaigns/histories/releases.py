@@ -8,6 +8,8 @@ import sys
 from dataclasses import dataclass
 from pathlib import Path
 
+import pytest
+
 from tests.campaigns.comparison import programs
 from tests.harness.servers import DEBIAN_ETCD, ETCD
 
@@ -37,6 +39,13 @@ def find_releases(paths):
     """Return the releases of these etcd programs, oldest first."""
     versions = {path: subprocess.check_output([path, "--version"], text=True).split()[2] for path in paths}
     return sorted(Release(tuple(map(int, version.split("."))), path) for path, version in versions.items())
+
+
+def releases_or_skip(paths):
+    """Return the releases of these etcd programs, or skip the test if one is missing."""
+    if missing := [str(path) for path in paths if not path.exists()]:
+        pytest.skip(f"needs {', '.join(missing)}, from Debian's etcd-server and `make comparison-programs`")
+    return find_releases(paths)
 
 
 def prepare_worker(source):
