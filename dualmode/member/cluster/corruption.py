@@ -9,13 +9,17 @@ to be right. Without a majority, the corrupt member is unknown (as in etcd 3.6's
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 import trio
 
+from dualmode import errors
 from dualmode.api import etcdserverpb
 from dualmode.errors import DivergedError, PeerError, RpcError, StartError
 from dualmode.member.cluster.auth_revisions import describe_difference, read_auth_revisions
@@ -38,13 +42,28 @@ UNKNOWN_MEMBER: Final = 0
 
 #: The first delay before a periodic check that missed a member is repeated. It doubles up to the check interval.
 RETRY_SECONDS: Final = 60.0
+#: How often, and how long apart, a peer is asked for its digest until it has reached the leader's revision.
+_CATCH_UP_ATTEMPTS: Final = 10
+_CATCH_UP_POLL_SECONDS: Final = 0.2
+#: The share of one core that a member may spend on hashes after compactions. Kubernetes compacts every five minutes.
+HASHING_SHARE: Final = 0.01
+#: The CPU time of a hash. Measuring it instead would let one stall of the leader postpone the next hash by hours.
+_HASH_SECONDS_PER_BYTE: Final = 2.5e-9
+_HASH_SECONDS_PER_RECORD: Final = 4e-6
 #: A large store takes longer to hash than a peer request may take, so peers get this multiple of the local time.
 _PEER_HASH_TIME_FACTOR: Final = 5
+#: They get at least this multiple of the expected CPU time, because they serve clients meanwhile.
+_EXPECTED_HASH_TIME_FACTOR: Final = 20
 #: A store up to this size is always hashed at the start, which also finds damaged blocks before the member serves.
 ALWAYS_HASHED_BYTES: Final = 32 * 1024 * 1024
 
 _log = log.get("member")
 _ACTIVATE: Final = 1
+
+
+def expected_hash_seconds(size_bytes: int, records: int) -> float:
+    """Return the CPU time that HashKV takes for a store of this size."""
+    return size_bytes * _HASH_SECONDS_PER_BYTE + records * _HASH_SECONDS_PER_RECORD
 
 
 def differing_members(own_id: int, own: KvHash, others: Mapping[int, KvHash], members: int) -> list[int]:
@@ -101,7 +120,10 @@ class CorruptionChecks:
         self._caller_fields = caller_fields
         self._interval_seconds = interval_seconds
         self._compaction_interval_seconds = compaction_interval_seconds
-        self._checked_compaction = replica.store.compacted
+        #: The last compactions after which the hashes and the digests of all members were compared.
+        self._hashed_compaction = self._digested_compaction = replica.store.compacted
+        #: The earliest time for the next hash after a compaction.
+        self._hash_due_at = -math.inf
         #: How long the last local hash took.
         self._hash_seconds = 0.0
         #: The directory and the compacted revision of the store at the start, until a peer has confirmed its data.
@@ -189,18 +211,10 @@ class CorruptionChecks:
         if CORRUPT in self._replica.applier.alarms.types:  # HashKV has found a difference that digests may not show.
             return False
         own, revision = store.digest.value, store.revision
-
-        async def digest_of(member: Member) -> int | None:
-            caller = self._caller_fields(member.id)
-            return await from_any(
-                member.peer_urls,
-                lambda url: self._client.digest(url, revision, self._cluster_id, caller, MAX_UNDO_SECONDS),
-            )
-
         found: list[int | None] = []
         for some in (peers[:needed], peers[needed:]):
             if found.count(own) < needed:
-                digests, _ = await query_peers(some, digest_of)
+                digests, _ = await query_peers(some, partial(self._digest_of, revision=revision))
                 found += digests.values()
         if found.count(own) >= min(needed, len(found)):
             self._note_compared(revision, found.count(own))
@@ -214,12 +228,12 @@ class CorruptionChecks:
 
         Raises `RpcError` if this member loses the leadership during the check.
         """
-        own = await self._own_hash(0)
-        await self._check_auth_revisions()  # This also gives lagging followers time to reach the hashed revision.
-        hashes, failures = await self._peer_hashes(self._others(), own.revision, own.compact_revision)
-        await self._replica.pending.wait_until_readable()
         store, own_id = self._replica.store, self._replica.node.id
-        again = await self._own_hash(own.revision) if store.compacted == own.compact_revision else own
+        revision = store.revision
+        await self._check_auth_revisions()  # This also gives lagging followers time to reach the hashed revision.
+        own, hashes, failures = await self._all_hashes(revision, store.compacted)
+        await self._replica.pending.wait_until_readable()
+        again = await self._own_hash(revision) if store.compacted == own.compact_revision else own
         if again.compact_revision == own.compact_revision and again.hash != own.hash:
             await self.raise_alarm(own_id, "two hashes of the same revision differ")
             return True
@@ -241,21 +255,52 @@ class CorruptionChecks:
         return not failures
 
     async def check_compaction(self) -> bool:
-        """Compare what the last compaction left, unless that was done before. Return whether nothing is left to do.
+        """Compare what the last compaction left, unless that was done before. Return whether no retry is needed.
+
+        The digests are compared after every compaction. A hash makes every member read its whole store, so it waits
+        until it fits into `HASHING_SHARE` of the time, unless a digest differs. Only hashes raise the alarm.
 
         The hashes are taken one revision after the compaction. For the compacted revision itself, etcd returns the hash
         that it computed while compacting, which is lost in a restart.
         """
-        compacted = self._replica.store.compacted
-        if compacted <= self._checked_compaction or self._replica.store.revision == compacted:
+        store = self._replica.store
+        compacted, revision = store.compacted, store.revision
+        if compacted <= self._hashed_compaction or revision == compacted:
             return True
-        own = await self._own_hash(compacted + 1)
-        hashes, failures = await self._peer_hashes(self._others(), compacted + 1, compacted)
+        if compacted > self._digested_compaction and await self._digests_differ():
+            _log.warning("a peer has another digest of the keys; comparing the full hashes", revision=revision)
+            return await self._compare_compaction(compacted, revision)
+        return trio.current_time() < self._hash_due_at or await self._compare_compaction(compacted, compacted + 1)
+
+    async def _digests_differ(self) -> bool:
+        """Return whether a peer has another digest at the current revision. Peers without one do not count."""
+        store = self._replica.store
+        own, revision, compacted = store.digest.value, store.revision, store.compacted
+        if not store.digest.is_complete:
+            return False
+
+        async def digest_after_catching_up(member: Member) -> int | None:
+            for _ in range(_CATCH_UP_ATTEMPTS - 1):
+                with suppress(PeerError):
+                    return await self._digest_of(member, revision)
+                await trio.sleep(_CATCH_UP_POLL_SECONDS)
+            return await self._digest_of(member, revision)
+
+        digests, failures = await query_peers(self._others(), digest_after_catching_up)
+        is_different = bool(set(digests.values()) - {own, None})
+        if is_different or not failures:
+            self._digested_compaction = compacted
+        return is_different
+
+    async def _compare_compaction(self, compacted: int, revision: int) -> bool:
+        """Compare the hashes at `revision`, and return whether every member provided one for that compaction."""
+        self._hash_due_at = trio.current_time() + self._expected_hash_seconds / HASHING_SHARE
+        own, hashes, failures = await self._all_hashes(revision, compacted)
         for member_id in differing_members(self._replica.node.id, own, hashes, self._member_count):
             await self.raise_alarm(member_id, "the hashes differ after a compaction")
-        if not failures and all(response.compact_revision == compacted for response in hashes.values()):
-            self._checked_compaction = compacted
-        return self._checked_compaction == compacted
+        if not failures and all(response.compact_revision == compacted for response in (own, *hashes.values())):
+            self._hashed_compaction = compacted
+        return self._hashed_compaction == compacted
 
     async def _check_auth_revisions(self) -> None:
         """Compare the auth revisions, which HashKV does not cover.
@@ -313,6 +358,44 @@ class CorruptionChecks:
         own_id = self._replica.node.id
         return [member for member in self._replica.applier.membership.members() if member.id != own_id]
 
+    @property
+    def _expected_hash_seconds(self) -> float:
+        store = self._replica.store
+        return expected_hash_seconds(store.total_size, store.state.record_count)
+
+    async def _digest_of(self, member: Member, revision: int) -> int | None:
+        caller = self._caller_fields(member.id)
+        return await from_any(
+            member.peer_urls, lambda url: self._client.digest(url, revision, self._cluster_id, caller, MAX_UNDO_SECONDS)
+        )
+
+    async def _all_hashes(self, revision: int, compacted: int) -> tuple[KvHash, dict[int, KvHash], dict[int, str]]:
+        """Return this member's hash at `revision`, and what `_peer_hashes` does. Raises `RpcError`.
+
+        All members hash concurrently. A large store takes minutes, after which the peers may have been compacted again.
+        """
+        hashes: dict[int, KvHash] = {}
+        failures: dict[int, str] = {}
+
+        async def query() -> None:
+            found, failed = await self._peer_hashes(self._others(), revision, compacted)
+            hashes.update(found)
+            failures.update(failed)
+
+        own: KvHash | RpcError
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(query)
+            try:
+                own = await self._own_hash(0 if revision == compacted else revision)
+            except RpcError as error:  # The nursery would wrap it in a group.
+                own = error
+                nursery.cancel_scope.cancel()
+        if isinstance(own, RpcError):
+            raise own
+        if revision == compacted and own.revision != revision:
+            raise errors.COMPACTED  # A write came first, so `own` is the hash of a later revision.
+        return own, hashes, failures
+
     async def _own_hash(self, revision: int) -> KvHash:
         started = trio.current_time()
         checksum, compact_revision, current = await self._hash_by_revision(revision)
@@ -325,7 +408,9 @@ class CorruptionChecks:
         """Return the hashes of `peers` at `revision`, and the errors of those that provided none."""
         # Requesting the compacted revision by number would return the hash saved during the compaction.
         requested = 0 if revision == compacted else revision
-        extra_seconds = _PEER_HASH_TIME_FACTOR * self._hash_seconds
+        extra_seconds = max(
+            _PEER_HASH_TIME_FACTOR * self._hash_seconds, _EXPECTED_HASH_TIME_FACTOR * self._expected_hash_seconds
+        )
 
         async def hash_of(member: Member) -> KvHash:
             caller = self._caller_fields(member.id)

@@ -159,6 +159,101 @@ async def test_the_hashes_of_a_compaction_are_compared_only_after_the_next_write
     assert cluster.alarmed == [cluster.follower]
 
 
+class Compactions:
+    """The checks after the compactions of a store that takes `HASH_SECONDS` to hash, on a clock that the test sets."""
+
+    HASH_SECONDS = 60
+
+    def __init__(self, cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+        self._cluster = cluster
+        self.now = 0.0
+        self._asked: list[KvHash] = []
+        cluster.peers.tampered[cluster.follower] = lambda found: self._asked.append(found) or found
+        monkeypatch.setattr(corruption, "expected_hash_seconds", lambda *_: self.HASH_SECONDS)
+        monkeypatch.setattr(corruption, "trio", SimpleNamespace(**vars(trio) | {"current_time": lambda: self.now}))
+
+    async def compact(self) -> None:
+        await submit(self._cluster.leader, pb.CompactionRequest(revision=self._cluster.leader.store.revision))
+        await submit(self._cluster.leader, PUT)
+        await self._cluster.group.assert_converged()
+
+    async def is_hashed(self) -> bool:
+        self._asked.clear()
+        await self._cluster.checks.check_compaction()
+        return bool(self._asked)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_one_down", [False, True])
+async def test_hashing_after_compactions_takes_a_hundredth_of_the_time(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, is_one_down: bool
+) -> None:
+    compactions = Compactions(cluster, monkeypatch)
+    monkeypatch.setattr(corruption, "_CATCH_UP_ATTEMPTS", 1)
+    if is_one_down:
+        cluster.peers.unreachable = set(cluster.group.members.values()) - {cluster.leader, cluster.follower}
+    await compactions.compact()
+    assert await compactions.is_hashed()
+    await compactions.compact()
+    compactions.now = 99 * compactions.HASH_SECONDS
+    assert not await compactions.is_hashed()
+    compactions.now = 100 * compactions.HASH_SECONDS
+    assert await compactions.is_hashed(), "the last compaction is still owed its hash"
+    assert cluster.alarmed == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_leader", [False, True])
+async def test_a_different_value_raises_the_alarm_after_the_next_compaction_although_no_hash_is_due(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, is_leader: bool
+) -> None:
+    compactions = Compactions(cluster, monkeypatch)
+    await compactions.compact()
+    assert await compactions.is_hashed()
+    await compactions.compact()
+    wrong = cluster.leader if is_leader else cluster.follower
+    for member in cluster.group.members.values():
+        value = b"wrong" if member is wrong else b"right"
+        member.replica.applying.in_batch(lambda store, value=value: store.put(b"b", value))
+    assert await compactions.is_hashed()
+    assert cluster.alarmed == [wrong]
+
+
+@pytest.mark.slow
+async def test_a_wrong_digest_of_the_right_keys_costs_one_hash_for_each_compaction_and_raises_no_alarm(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    compactions = Compactions(cluster, monkeypatch)
+    cluster.follower.store.digest.add(1)
+    for _ in range(2):
+        await compactions.compact()
+        assert await compactions.is_hashed()
+        assert not await compactions.is_hashed()
+    assert cluster.alarmed == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("check", ["check", "check_compaction"])
+async def test_the_peers_hash_while_the_leader_does(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, check: str
+) -> None:
+    """Otherwise the next compaction could come between them each time, and leave nothing to compare."""
+    is_peer_asked, maintenance = trio.Event(), cluster.leader.maintenance
+    hash_by_revision = maintenance.hash_by_revision
+
+    async def slow_hash(revision: int) -> object:
+        with trio.fail_after(30):
+            await is_peer_asked.wait()
+        return await hash_by_revision(revision)
+
+    monkeypatch.setattr(maintenance, "hash_by_revision", slow_hash)
+    checks = cluster.checks_of(cluster.leader)
+    await Compactions(cluster, monkeypatch).compact()
+    cluster.peers.tampered[cluster.follower] = lambda found: is_peer_asked.set() or corrupt_hash(found)
+    await getattr(checks, check)()
+    assert cluster.alarmed == [cluster.follower]
+
+
 async def test_a_member_whose_hash_differs_from_its_reachable_peers_does_not_start(cluster: Cluster) -> None:
     others = set(cluster.group.members.values()) - {cluster.follower}
     cluster.peers.tampered = dict.fromkeys(others, corrupt_hash)
