@@ -244,7 +244,8 @@ class RocksDbEngine:
         self.flushing.check_for_flush()
         self.flushing.note_flush()
         try:
-            cutoff = automatic_blob_cutoff(self._directory)
+            blob_bytes = self._database.property_int_value("rocksdb.total-blob-file-size")
+            cutoff = automatic_blob_cutoff(self._directory, blob_bytes)
             if cutoff != self._blob_cutoff:
                 set_blob_cutoff(self._database.records, cutoff)
                 self._blob_cutoff = cutoff

@@ -127,8 +127,13 @@ def _affordable_blob_cutoff(directory: Path) -> float:
     return 1.0
 
 
-def automatic_blob_cutoff(directory: Path) -> float:
-    """Return the share of the blob files whose live values an automatic compaction may rewrite now."""
+def automatic_blob_cutoff(directory: Path, blob_bytes: int | None = None) -> float:
+    """Return the share of the blob files whose live values an automatic compaction may rewrite now.
+
+    `blob_bytes` is their total size, if it is known. That usually saves a system call for each of thousands of files.
+    """
+    if blob_bytes is not None and blob_bytes <= disk_space.free_bytes(platform.disk_status(directory)) // 2:
+        return _BLOB_AGE_CUTOFF
     return min(_BLOB_AGE_CUTOFF, _affordable_blob_cutoff(directory))
 
 

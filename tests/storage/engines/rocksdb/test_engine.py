@@ -152,6 +152,18 @@ def test_values_of_every_size_are_compressed(backend: Backend, value_bytes: int)
     )
 
 
+def test_a_flush_does_not_list_the_blob_files_while_space_is_ample(
+    backend: Backend, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A large store has thousands, and its thread would wait for the GIL after each."""
+    put_rows(backend, {b"R1": bytes(20_000)})
+    backend.flush()
+    listed: list[str] = []
+    monkeypatch.setattr(Path, "glob", lambda _, pattern: listed.append(pattern) or [])
+    backend.flush()
+    assert listed == []
+
+
 def test_compacting_reclaims_blob_files_that_hold_one_live_value(backend: Backend) -> None:
     for number in range(8):
         put_rows(backend, {b"R%d-live" % number: os.urandom(20_000), b"R%d-dead" % number: os.urandom(500_000)})
