@@ -8,6 +8,8 @@ BENCHMARKS: Final = {
     "real-networks": ("networks.latency", "Latency with slow disks and delayed links"),
     "engines": ("engines", "Costs of SQLite compared with RocksDB"),
     "large-store": ("large_store", "Costs of a Kubernetes-shaped store of gigabytes"),
+    "steady-load": ("steady_load", "CPU and disk writes of three members under the load of Kubernetes"),
+    "capacity": ("capacity", "Whether a store of a given size is served, copied to a new member and restored"),
     "sustained-writes": ("sustained_writes", "Whether compaction keeps up with writes at full speed"),
     "failover": ("reference.failover", "Time until writes resume after the leader is killed or frozen"),
     "proxy": ("reference.proxy", "CPU per call of the gRPC proxy"),

@@ -1,18 +1,19 @@
-"""A Kubernetes-shaped data set: /registry/ keys with incompressible values of 1 to 10 KiB."""
+"""A Kubernetes-shaped data set: /registry/ keys whose values are pods, or incompressible as the worst case."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import ssl
+from collections.abc import Callable, Sequence
+from functools import partial
 from random import Random
-from typing import Final
+from typing import Final, NamedTuple
 
+from benchmarks import pods
 from benchmarks.load.session import READY, Script, Session
 from dualmode.api import etcdserverpb as pb
 
 MB: Final = 1_000_000
 PREFIX, END = b"/registry/", b"/registry0"
-#: The mean size of `make_value`'s results with 1% of outliers.
-MEAN_VALUE_BYTES: Final = 6600
 _KINDS: Final = ["pods"] * 4 + ["events"] * 2 + ["configmaps", "secrets", "replicasets", "services/endpoints"]
 _NOISE: Final = Random(0).randbytes(32 * MB)
 _WRITERS, _PUTS_PER_TXN = 8, 25
@@ -34,17 +35,38 @@ def make_value(rng: Random, size: int = 0, outliers: float = 0.0) -> bytes:
     return _NOISE[start : start + size]
 
 
-def write_all(address: str, keys: Sequence[bytes]) -> None:
-    """Put every key once, in concurrent transactions. Raises `LoadFailedError` if one fails."""
+class Values(NamedTuple):
+    """A kind of values."""
+
+    make: Callable[[Random], bytes]
+    mean_bytes: int
+
+
+#: Incompressible values of 1 to 10 KiB.
+SMALL_NOISE: Final = Values(make_value, 5632)
+#: The choices of `--values`. One in a hundred values of "noise" has 100 KiB.
+VALUES: Final = {
+    "noise": Values(partial(make_value, outliers=0.01), 6600),
+    "pods": Values(pods.make_pod, pods.MEAN_BYTES),
+}
+
+
+def write_all(
+    address: str, keys: Sequence[bytes], values: Values = SMALL_NOISE, context: ssl.SSLContext | None = None
+) -> dict[bytes, int]:
+    """Put every key once, in concurrent transactions, and return their revisions. Raises `LoadFailedError`."""
+    revisions: dict[bytes, int] = {}
     rng, starts = Random(2), iter(range(0, len(keys), _PUTS_PER_TXN))
 
     def script() -> Script:
         for start in starts:
             yield READY
-            request = pb.TxnRequest()
-            for key in keys[start : start + _PUTS_PER_TXN]:
-                request.success.add(request_put=pb.PutRequest(key=key, value=make_value(rng)))
-            yield "KV/Txn", request
+            request, batch = pb.TxnRequest(), keys[start : start + _PUTS_PER_TXN]
+            for key in batch:
+                request.success.add(request_put=pb.PutRequest(key=key, value=values.make(rng)))
+            response = pb.TxnResponse.FromString((yield "KV/Txn", request))
+            revisions.update(dict.fromkeys(batch, response.header.revision))
 
-    with Session([address], script, _WRITERS) as session:
+    with Session([address], script, _WRITERS, context=context) as session:
         session.run(lambda: False)
+    return revisions

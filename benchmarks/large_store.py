@@ -1,8 +1,8 @@
 """What a Kubernetes-shaped store of a given size costs.
 
-The programs run one after another, on loopback, with default options except for the quota. One value in a hundred has
-100 KiB. Costs are the server's CPU time, including the background work that a step causes, so a busy machine matters
-little. A run needs about six times the store's size on disk. etcd needs `etcdutl` in its directory.
+The programs run one after another, on loopback, with default options except for the quota. Costs are the server's CPU
+time, including the background work that a step causes, so a busy machine matters little. A run needs about six times
+the store's size on disk. etcd needs `etcdutl` in its directory.
 """
 
 from __future__ import annotations
@@ -22,8 +22,9 @@ from typing import Any, Final
 
 import click
 
-from benchmarks.dataset import MB, MEAN_VALUE_BYTES, PREFIX, make_keys, make_value
-from benchmarks.options import programs_options
+from benchmarks.dataset import MB, PREFIX, VALUES, Values, make_keys
+from benchmarks.measure import settled_cpu_seconds
+from benchmarks.options import programs_options, values_option
 from benchmarks.publishing import Measured, published
 from benchmarks.tables import Rows, comparison, transposed
 from dualmode import Client, EtcdError, Get, Key, Put
@@ -37,13 +38,7 @@ _OPERATIONS, _CLIENTS, _PAGE_KEYS, _PUTS_PER_TXN, _ATTEMPTS = 3000, 8, 500, 25, 
 _CATCH_UP_PUTS_PER_SECOND: Final = 100
 _TIMEOUT_SECONDS: Final = 1800
 _STOP_SECONDS: Final = 60
-#: A member has finished its background work once it uses less CPU time than this in a second.
-_IDLE_CPU_SECONDS: Final = 0.02
 _MB_PER_MIB: Final = 2**20 / MB
-
-
-def _value(rng: Random) -> bytes:
-    return make_value(rng, outliers=0.01)
 
 
 def _connect(member: ClusterMember) -> Client:
@@ -66,14 +61,7 @@ def _cpu_seconds(member: ClusterMember) -> float:
 
 
 def _settled_cpu_seconds(member: ClusterMember) -> float:
-    """Return the member's CPU time once its background work has finished."""
-    used = _cpu_seconds(member)
-    for _ in range(_TIMEOUT_SECONDS):
-        time.sleep(1)
-        before, used = used, _cpu_seconds(member)
-        if used - before < _IDLE_CPU_SECONDS:
-            break
-    return used
+    return settled_cpu_seconds(member.running.pid)
 
 
 def _in_parallel(member: ClusterMember, items: Sequence[Any], request: Callable[[Client, Random, Any], object]) -> None:
@@ -96,13 +84,15 @@ def _in_parallel(member: ClusterMember, items: Sequence[Any], request: Callable[
         list(pool.map(run_client, range(_CLIENTS)))
 
 
-def _write_all(member: ClusterMember, keys: list[bytes]) -> None:
+def _write_all(member: ClusterMember, keys: list[bytes], values: Values) -> None:
     batches = [keys[start : start + _PUTS_PER_TXN] for start in range(0, len(keys), _PUTS_PER_TXN)]
-    _in_parallel(member, batches, lambda client, rng, batch: client.transact(then=[Put(k, _value(rng)) for k in batch]))
+    _in_parallel(
+        member, batches, lambda client, rng, batch: client.transact(then=[Put(k, values.make(rng)) for k in batch])
+    )
 
 
-def _compare_and_swap(client: Client, rng: Random, key: bytes) -> None:
-    client.transact([Key(key).version < 100], [Put(key, _value(rng))], [Get(key)])  # The comparison is always true.
+def _compare_and_swap(client: Client, key: bytes, value: bytes) -> None:
+    client.transact([Key(key).version < 100], [Put(key, value)], [Get(key)])  # The comparison is always true.
 
 
 def _compact(client: Client) -> None:
@@ -111,7 +101,7 @@ def _compact(client: Client) -> None:
 
 
 @contextlib.contextmanager
-def _steady_writes(member: ClusterMember, keys: list[bytes]) -> Iterator[list[float]]:
+def _steady_writes(member: ClusterMember, keys: list[bytes], values: Values) -> Iterator[list[float]]:
     """Write in the background, and yield the growing list of the writes' durations in seconds."""
     durations: list[float] = []
     is_done = threading.Event()
@@ -122,7 +112,7 @@ def _steady_writes(member: ClusterMember, keys: list[bytes]) -> Iterator[list[fl
             while not is_done.is_set():
                 began = time.monotonic()
                 try:
-                    client.put(rng.choice(keys), _value(rng))
+                    client.put(rng.choice(keys), values.make(rng))
                 except EtcdError as error:
                     click.echo(f"  a write failed: {error}", err=True)
                 durations.append(time.monotonic() - began)
@@ -140,10 +130,10 @@ def _steady_writes(member: ClusterMember, keys: list[bytes]) -> Iterator[list[fl
 class _Run:
     """The measurements of one program."""
 
-    def __init__(self, program: str, cluster: Cluster, megabytes: int, flags: Sequence[str]) -> None:
-        self._program, self._cluster, self._flags = program, cluster, flags
+    def __init__(self, program: str, cluster: Cluster, megabytes: int, flags: Sequence[str], values: Values) -> None:
+        self._program, self._cluster, self._flags, self._values = program, cluster, flags, values
         self._member = cluster.prepare("first", member_command(program))
-        self._keys, self._rng = make_keys(megabytes * MB // MEAN_VALUE_BYTES), Random(2)
+        self._keys, self._rng = make_keys(megabytes * MB // values.mean_bytes), Random(2)
         self._figures: dict[str, float] = {}
 
     def measure(self, has_maintenance: bool) -> dict[str, float]:
@@ -178,13 +168,13 @@ class _Run:
     def _fill(self, client: Client) -> None:
         member, keys = self._member, self._keys
         with self._cost("Fill, CPU µs per key", 1e6 / len(keys)):
-            _write_all(member, keys)
+            _write_all(member, keys, self._values)
         rewritten = self._rng.sample(keys, len(keys) // 4)
         before = costs.written_bytes(member.running.pid)
         with self._cost("Rewrite a quarter, CPU µs per key", 1e6 / len(rewritten)):
-            _write_all(member, rewritten)
+            _write_all(member, rewritten, self._values)
         written = costs.written_bytes(member.running.pid) - before
-        self._record("Rewrite a quarter, disk writes per byte", written / len(rewritten) / MEAN_VALUE_BYTES)
+        self._record("Rewrite a quarter, disk writes per byte", written / len(rewritten) / self._values.mean_bytes)
         with self._cost("Compact the rewritten quarter, CPU s"):
             began = time.monotonic()
             _compact(client)
@@ -195,10 +185,11 @@ class _Run:
             with self._cost(name, 1e6 / _OPERATIONS):
                 _in_parallel(self._member, self._rng.sample(self._keys, _OPERATIONS), request)
 
+        make = self._values.make
         for_random_keys("Get, CPU µs", lambda client, _, key: client.get(key))
         first_revision = client.status().revision + 1
-        for_random_keys("Put, CPU µs", lambda client, rng, key: client.put(key, _value(rng)))
-        for_random_keys("Compare-and-swap, CPU µs", _compare_and_swap)
+        for_random_keys("Put, CPU µs", lambda client, rng, key: client.put(key, make(rng)))
+        for_random_keys("Compare-and-swap, CPU µs", lambda client, rng, key: _compare_and_swap(client, key, make(rng)))
         with self._cost("Count pods, first time, CPU ms", 1e3):
             counted = client.count(_PODS)
         with self._cost("Count pods again, CPU ms", 1e3 / 10):
@@ -238,7 +229,7 @@ class _Run:
 
     def _add_learner(self) -> ClusterMember:
         leader, learner = self._member, self._cluster.prepare("second", member_command(self._program))
-        with _connect(leader) as client, _steady_writes(leader, self._keys) as durations:
+        with _connect(leader) as client, _steady_writes(leader, self._keys, self._values) as durations:
             client.add_member(learner.peer_url, learner=True)
             began, before = time.monotonic(), _cpu_seconds(leader)
             self._cluster.launch(learner, self._cluster.initial_cluster())
@@ -262,7 +253,9 @@ class _Run:
         self._record("Restart in a cluster, peer's CPU s", _cpu_seconds(peer) - before)
 
 
-def measure(program: str, megabytes: int, has_maintenance: bool, flags: Sequence[str] = ()) -> dict[str, float]:
+def measure(
+    program: str, megabytes: int, has_maintenance: bool, flags: Sequence[str] = (), values: str = "noise"
+) -> dict[str, float]:
     """Return the figures of one program by row name. Its members and its `snapshot restore` get `flags`."""
     click.echo(" ".join([label(program), *flags]), err=True)
     processes.STOP_TIMEOUT_SECONDS = _STOP_SECONDS
@@ -270,26 +263,27 @@ def measure(program: str, megabytes: int, has_maintenance: bool, flags: Sequence
         tempfile.TemporaryDirectory(prefix="bench-") as root,
         Cluster(Path(root), (f"--quota-backend-bytes={32 << 30}", *flags), has_relays=False) as cluster,
     ):
-        return _Run(program, cluster, megabytes, flags).measure(has_maintenance)
+        return _Run(program, cluster, megabytes, flags, VALUES[values]).measure(has_maintenance)
 
 
 @click.command()
 @programs_options
 @published
-@click.option("--megabytes", type=click.IntRange(20), default=1000, help="Total size of the live values.")
+@values_option("noise")
+@click.option("--megabytes", type=click.IntRange(50), default=1000, help="Total size of the live values.")
 @click.option(
     "--maintenance/--no-maintenance",
     "has_maintenance",
     default=True,
     help="Measure a small compaction, HashKV, a snapshot's save and restore, and defragmentation.",
 )
-def main(programs: list[str], megabytes: int, has_maintenance: bool) -> Measured:
+def main(programs: list[str], values: str, megabytes: int, has_maintenance: bool) -> Measured:
     """Measure requests, maintenance and restarts with a large Kubernetes-shaped store."""
     for program in programs:
         if has_maintenance and not shutil.which(tool := snapshot_tool(program)[0]):
             raise click.UsageError(f"{tool} is missing; it is needed to measure a snapshot restore")
-    columns = {label(program): measure(program, megabytes, has_maintenance) for program in programs}
-    return transposed(columns), f"{megabytes:,} MB of values; one run"
+    columns = {label(program): measure(program, megabytes, has_maintenance, values=values) for program in programs}
+    return transposed(columns), f"{megabytes:,} MB of {values}; one run"
 
 
 def render(rows: Rows) -> str:

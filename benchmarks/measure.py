@@ -9,12 +9,27 @@ from typing import Final
 
 from benchmarks.load.result import LoadFailedError, Result
 from benchmarks.tables import Row
+from tests.harness import costs
 
 #: A function that runs a load for the given seconds, and returns the CPU microseconds per operation.
 Sampler = Callable[[float], float]
 
 #: After the last response, followers still apply entries, and that cost belongs to the run.
 _SETTLE_SECONDS: Final = 0.03
+#: A member has finished its background work once it uses less CPU time than this in a second.
+_IDLE_CPU_SECONDS: Final = 0.02
+_MAX_BACKGROUND_SECONDS: Final = 1800
+
+
+def settled_cpu_seconds(pid: int) -> float:
+    """Return a member's CPU time once its background work has finished."""
+    used = costs.cpu_seconds(pid)
+    for _ in range(_MAX_BACKGROUND_SECONDS):
+        time.sleep(1)
+        before, used = used, costs.cpu_seconds(pid)
+        if used - before < _IDLE_CPU_SECONDS:
+            break
+    return used
 
 
 def cpu_microseconds(cpu_seconds: Callable[[], float], run: Callable[[], Result]) -> float:

@@ -19,6 +19,12 @@ ONLY_OPTION: Final = click.option(
 )
 
 
+def values_option(default: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+    """Return the option that chooses a key of `dataset.VALUES`."""
+    text = "Generated pods of 11 to 51 kB, or incompressible values of mostly 1 to 10 KiB."
+    return click.option("--values", type=click.Choice(["pods", "noise"]), default=default, help=text)
+
+
 def programs_options(function: Callable[..., Any]) -> Callable[..., Any]:
     """Add the options that choose the programs, and pass `function` their list as `programs`."""
 

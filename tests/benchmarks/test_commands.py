@@ -115,6 +115,18 @@ def test_the_scale_benchmark_prints_its_six_rows_for_connections_and_leases() ->
     assert len(row_names(run("scale", "--program=plain", "--connections=20", "--leases=300", "--seconds=0"))) == 6
 
 
+@pytest.mark.full
+def test_the_steady_load_is_measured_at_each_member() -> None:
+    output = run("steady-load", "--program=plain", "--megabytes=2", "--turnovers=2", "--per-second=0")
+    assert sum("CPU µs per update" in name for name in row_names(output)) == 3
+
+
+@pytest.mark.full
+def test_the_capacity_scenario_ends_with_a_restored_member() -> None:
+    output = run("capacity", "--build=plain", "--megabytes=4", "--per-second=50")
+    assert row_names(output)[-1] == "Peak resident memory of the restored member, MiB"
+
+
 @pytest.mark.slow
 def test_sustained_writes_reports_each_third_of_the_run(tmp_path: Path) -> None:
     size = ("--keys=100", "--minutes=3", "--interval-seconds=0.1")
