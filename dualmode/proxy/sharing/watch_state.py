@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Protocol
 
 from dualmode.api import etcdserverpb
@@ -61,31 +61,20 @@ class ClientWatch:
     is_silent: bool = False
 
 
+@dataclass(slots=True, eq=False)
 class DownstreamWatches:
     """One client's stream and its watches."""
 
-    __slots__ = (
-        "client",
-        "ends_with_member",
-        "is_gone",
-        "is_progress_deferred",
-        "next_id",
-        "paused",
-        "progress_requests",
-        "watches",
-    )
-
-    def __init__(self, client: WatchClient) -> None:
-        self.client = client
-        #: Whether the stream ends when the member is lost, because its client must know about any delay of events.
-        self.ends_with_member = False
-        self.is_gone = False
-        self.watches: dict[int, ClientWatch] = {}
-        self.paused: dict[ClientWatch, None] = {}
-        self.next_id = 0
-        #: The numbers of its progress requests in flight, and whether one is deferred until the client reads again.
-        self.progress_requests: deque[int] = deque()
-        self.is_progress_deferred = False
+    client: WatchClient
+    #: Whether the stream ends when the member is lost, because its client must know about any delay of events.
+    ends_with_member: bool = False
+    is_gone: bool = False
+    watches: dict[int, ClientWatch] = field(default_factory=dict)
+    paused: dict[ClientWatch, None] = field(default_factory=dict)
+    next_id: int = 0
+    #: The numbers of its progress requests in flight, and whether one is deferred until the client reads again.
+    progress_requests: deque[int] = field(default_factory=deque)
+    is_progress_deferred: bool = False
 
     @property
     def awaits_watches(self) -> bool:
