@@ -31,6 +31,9 @@ CALL_TIMEOUT_SECONDS: Final = 3.0
 #: The size of the largest request on a stream that clients share. A member ends a stream whose request exceeds its
 #: limit, which is never below `GRPC_OVERHEAD_BYTES`.
 SHARED_REQUEST_BYTES: Final = 16 * 1024
+#: Recreated watches share their missed events only if they start within one span of this many revisions. etcd sends
+#: that many at a time, so no watch waits for more than one batch that it does not need.
+SHARED_REVISIONS: Final = 1000
 #: The number of client requests that may be queued or unanswered on a shared stream.
 QUEUED_REQUESTS: Final = 1024
 #: The number of registered proxies that are listed, which keeps MemberList below gRPC's default limit of 4 MiB.

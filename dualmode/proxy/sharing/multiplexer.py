@@ -10,7 +10,7 @@ and replayed to the joining watch.
 A watch that starts at an older revision stays separate until it has reached the same revision as the group or as
 another separate watch. Both have then delivered everything up to that revision and can merge. Clients often resume
 together, and a copy of the older events for each would delay the whole stream. So while an equal watch is being
-created, a new one is only authorized, and then recreated. Watches that are recreated together share an upstream watch.
+created, a new one is only authorized, and then recreated. Those that start near each other share an upstream watch.
 
 A watch that is behind, or starts at a future revision, blocks progress responses for its whole upstream stream. A
 client that is kept waiting by this, or that creates such a future watch (`on_future`), is moved to a private stream

@@ -131,6 +131,18 @@ def test_clients_that_resume_together_share_one_copy_of_what_they_missed(leaver)
     assert len(sim.member.watches) == 1
 
 
+def test_a_client_that_missed_little_does_not_share_the_history_of_one_that_missed_much() -> None:
+    sim = Simulation()
+    sim.member.revision = 12_000
+    for start in (12_000, 2, 11_999, 3, 11_999):
+        sim.shared.create(sim.client()[1], create(start_revision=start))
+    for _ in sim.clients:
+        sim.deliver(sim.member.control)
+    upstreams = [stream.watches[0].upstream for _, stream in sim.clients]
+    assert [upstream.start_revision for upstream in upstreams] == [12_000, 1, 11_998, 1, 11_998]
+    assert len(set(upstreams)) == 3
+
+
 def test_a_compaction_cancels_only_those_resuming_clients_that_it_overtakes() -> None:
     sim = Simulation()
     sim.member.compacted = 7
