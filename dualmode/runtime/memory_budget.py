@@ -66,6 +66,7 @@ from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final
 
+from dualmode.limits import WATCH_STREAM_UNSENT_BYTES
 from dualmode.runtime.fair_queue import FairQueue, Party
 from dualmode.runtime.size_classes import ALL, LIGHT, LIGHT_CLASS, UNLIMITED, SizeClass, size_classes
 
@@ -76,7 +77,7 @@ SMALL_RESPONSE_BYTES: Final = 4 * 1024
 #: Larger output is queued instead of framed immediately, so that many streams can share it.
 SHARED_BYTES: Final = 16 * 1024
 #: The memory that a pinned byte string takes in addition to its bytes.
-_BUFFER_BYTES: Final = 192
+BUFFER_BYTES: Final = 192
 #: How long stalled connections may keep other connections waiting, and how long only themselves.
 STALL_SECONDS: Final = 10.0
 OWN_STALL_SECONDS: Final = 60.0
@@ -308,7 +309,7 @@ class Share:
 
     def pin(self, data: bytes) -> None:
         """Charge a byte string until `unpin`. The pool counts it once, however often it is pinned."""
-        buffer, size_bytes = self.pool.buffers.get(id(data)), len(data) + _BUFFER_BYTES
+        buffer, size_bytes = self.pool.buffers.get(id(data)), len(data) + BUFFER_BYTES
         if buffer is None:
             self.pool.buffers[id(data)] = _Buffer(self)
             self.change(size_bytes)
@@ -324,7 +325,7 @@ class Share:
     def unpin(self, data: bytes) -> None:
         """Undo one `pin`."""
         pool = self.pool
-        buffer, size_bytes = pool.buffers[id(data)], len(data) + _BUFFER_BYTES
+        buffer, size_bytes = pool.buffers[id(data)], len(data) + BUFFER_BYTES
         buffer.references -= 1
         if buffer.references:
             return
@@ -500,7 +501,16 @@ class MemoryBudget:
     def spare_bytes(self) -> int:
         """How much more unread output `standing` may take. Whatever `responses` holds beyond its limit is deducted."""
         pool = self.responses
-        return _SPARE_FACTOR * pool.limit_bytes - self.standing.used_bytes - max(pool.used_bytes - pool.limit_bytes, 0)
+        # Without a limit, nothing says that the machine has as much memory as the pools assume.
+        idle_bytes = _SPARE_FACTOR * pool.limit_bytes // (1 if self.limit_bytes else 2)
+        return idle_bytes - self.standing.used_bytes - max(pool.used_bytes - pool.limit_bytes, 0)
+
+    @property
+    def unread_bytes_per_client(self) -> int:
+        """How much a proxy may hold for one watch client: the spare memory, or else a little of `responses`."""
+        pool = self.responses
+        is_short = pool.used_bytes >= pool.limit_bytes * 3 // 2  # Output on its way can fill the pool to its limit.
+        return max(self.spare_bytes, pool.allowance_bytes if is_short else WATCH_STREAM_UNSENT_BYTES)
 
     def pools(self) -> dict[str, BudgetPool]:
         """Return the pools by the names that the metrics use."""

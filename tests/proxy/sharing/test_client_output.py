@@ -26,10 +26,8 @@ with_any_event = pytest.mark.parametrize(
 )
 
 
-def stalled_output(budget):
-    stream = SimpleNamespace(
-        is_open=True, unsent_bytes=MIB, on_drained=lambda _: None, send_frames=pytest.fail, send_shared=pytest.fail
-    )
+def stalled_output(budget, unsent_bytes=MIB):
+    stream = SimpleNamespace(is_open=True, unsent_bytes=unsent_bytes, on_drained=lambda _: None)
     return ClientOutput(stream, budget, start_task=lambda _: None, on_drained=lambda: None)
 
 
@@ -56,6 +54,24 @@ def test_a_backlog_does_not_lengthen_the_garbage_collections_that_stop_all_clien
         send(output)
     gc.collect()
     assert len(gc.get_objects()) - before < EVENTS // 2
+
+
+@pytest.mark.parametrize("event_bytes", [90, 400, 5000])
+def test_many_stalled_clients_are_paused_within_the_budget(event_bytes):
+    """Others have taken all but 1 MiB of the memory for unread events. Each event is a client's own copy."""
+    budget = MemoryBudget(128 * MIB)
+    Account(budget, "other:1").standing.take(budget.spare_bytes)
+    Account(budget, "other:2").responses.take(budget.responses.limit_bytes * 3 // 2 - MIB)
+    outputs = [stalled_output(budget, unsent_bytes=1) for _ in range(20)]
+    tracemalloc.start()
+    try:
+        while reading := [output for output in outputs if output.capacity_bytes >= 0]:
+            for output in reading:
+                output.send_frames(frame(bytes(event_bytes)), 1)
+        taken_bytes, _ = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert MIB // 2 < taken_bytes < MIB * 1.1
 
 
 class UnreadStream(FakeStream):

@@ -314,7 +314,7 @@ async def test_a_stalled_client_leaves_half_of_the_spare_memory_and_resumes_afte
         sink, output = await watch(proxy)
         proxy.link.unsent, proxy.link.blocked = 300_000, {1}
         await feed(proxy.member, framed(*(response(events([one], 50_000)) for one in range(6, 46))), 50_000)
-        assert proxy.budget.spare_bytes == pytest.approx(1 << 20, abs=100_000)
+        assert proxy.budget.spare_bytes == pytest.approx(held_bytes(proxy) + proxy.link.unsent, abs=100_000)
         proxy.link.unsent = 0
         await read_again(proxy, sink)
         resumed_after = (await confirm(proxy.member, revision=50)).start_revision
@@ -331,6 +331,18 @@ async def test_without_a_file_a_stalled_client_delays_no_other_while_memory_is_s
         assert (received(other), received(stalled)) == (expected, [])
         await read_again(proxy, sink)
         assert received(stalled) == expected
+
+
+async def test_without_a_file_a_stalled_client_is_paused_before_its_responses_use_up_the_spare_memory():
+    batches = [events([revision] * 6, 100_000) for revision in range(6, 12)]
+    async with limited_proxy() as proxy:
+        proxy.budget.resize(16 << 20, 0)
+        (sink, stalled), (_, other) = await watch(proxy), await watch(proxy)
+        proxy.link.blocked.add(1)
+        await feed(proxy.member, framed(*map(response, batches)), 100_000)
+        assert len(other.messages) == len(batches)
+        await read_again(proxy, sink)
+        assert (await confirm(proxy.member, revision=50)).start_revision == 5 + len(stalled.messages) < 11
 
 
 async def test_without_a_file_a_response_takes_no_more_than_the_spare_memory():
@@ -355,10 +367,10 @@ async def test_a_client_with_too_many_unread_responses_is_paused_and_resumes_aft
         assert (await confirm(proxy.member, revision=50)).start_revision == 21
 
 
-@pytest.mark.parametrize(("count", "value_bytes"), [(1000, 0), (24, 10_000)])
+@pytest.mark.parametrize(("count", "value_bytes"), [(800, 250), (24, 10_000)])
 @without_spare_memory
 async def test_slow_clients_are_paused_when_the_output_behind_a_large_response_fills_the_memory(count, value_bytes):
-    """Small events take far more memory than their bytes. Neither case reaches the limit for one stream."""
+    """Neither case reaches the limit for one stream."""
     async with limited_proxy(file_bytes=AMPLE_BYTES) as proxy:
         sink, output = await watch(proxy)
         proxy.link.blocked.add(1)
