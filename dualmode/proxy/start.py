@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 import secrets
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
@@ -61,6 +61,7 @@ from dualmode.runtime import log
 from dualmode.serving import Serving, until_cancelled
 from dualmode.status.metrics import Bindings
 from dualmode.throttling.guard import refusal_bindings
+from dualmode.urls import Url
 
 #: How much a member may send before it learns that memory is short. It is credited on receipt, so a slow client does
 #: not hold back the others.
@@ -84,58 +85,21 @@ async def run(
     before `ready`. Raises StartError, with nothing left open, if the proxy cannot start, and
     later any error of a listener.
     """
-    own = settings.serving
     flusher, mark = Flusher(), secrets.token_hex(8).encode() if worker is None else worker.mark
-    rule = EndpointRule(follows_new_cluster=settings.follows_new_cluster)
     peer_tls = EndpointTls(settings.peer_tls or settings.upstream_tls, ("http/1.1",), is_nameless=False)
     peers = PeerClient(peer_tls)
-    cluster_file = ClusterFile(
-        settings.proxy_dir, is_enabled=settings.keeps_cluster_file, is_writable=worker is None or worker.is_first
-    )
-    discovery = MemberDiscovery(settings, cluster_file, peers, rule=rule, mark=mark)
-    connector = EndpointConnector(
-        rule,
-        settings.upstream_tls,
-        client_engine(settings),
-        flusher,
-        settings.dial_timeout_seconds,
-        settings.write_timeout_seconds,
-        mark,
-        None if worker is None else worker.cluster,
-        on_cluster=discovery.remember,
-    )
+    discovery = _discovery(settings, peers, mark, worker)
+    connector = _connector(settings, discovery, flusher, mark, worker)
     if any(url.is_tls for url in settings.member_peer_urls):
         peer_tls.load()
     targets = await discovery.start()
-    await refuse_loops(rule.named, own.client_urls + own.client_http_urls + own.metrics_urls)
+    own = settings.serving
+    await refuse_loops(discovery.rule.named, own.client_urls + own.client_http_urls + own.metrics_urls)
     if any(url.is_tls for url in targets):
         connector.tls.load()
-    serving = Serving(
-        settings.serving,
-        settings.data_dir,
-        flusher,
-        upstream_tls=settings.upstream_tls,
-        processes=settings.workers,
-    )
-    try:
-        if settings.keeps_cluster_file:
-            claim(settings.data_dir, Mode.PROXY)
-    except BaseException:
-        serving.abandon()
-        raise
+    serving = _listen(settings, flusher)
     discovery.remember()  # the data directory exists only now
-    wait_seconds, balancer = settings.failure_wait_seconds, None
-    if settings.endpoint_policy != "stay":
-        balancer = LoadBalancer(POLICIES[settings.endpoint_policy], wait_seconds)
-    upstreams = Upstreams(
-        targets,
-        connector.open,
-        flusher,
-        balancer,
-        failure_wait_seconds=wait_seconds,
-        on_change=discovery.refresh_now,
-        on_all_failed=connector.adopt_new_cluster,
-    )
+    upstreams = _upstreams(settings, targets, discovery, connector, flusher)
     connector.rounds = SharedRounds(serving.polling, flusher)
     if worker is not None:
         worker.cluster.follow(partial(_follow_cluster, discovery, upstreams))
@@ -148,12 +112,72 @@ async def run(
 
     try:
         await until_cancelled(
-            lambda stopping: _serve_until_stopped(
-                settings, serving, upstreams, discovery, connector, worker, announce, stopping
-            )
+            partial(_serve_until_stopped, settings, serving, upstreams, discovery, connector, worker, announce)
         )
     finally:
         await peers.close()
+
+
+def _discovery(settings: ProxySettings, peers: PeerClient, mark: bytes, worker: Worker | None) -> MemberDiscovery:
+    """Create the source of the endpoints, and the rule that they must pass."""
+    cluster_file = ClusterFile(
+        settings.proxy_dir, is_enabled=settings.keeps_cluster_file, is_writable=worker is None or worker.is_first
+    )
+    rule = EndpointRule(follows_new_cluster=settings.follows_new_cluster)
+    return MemberDiscovery(settings, cluster_file, peers, rule=rule, mark=mark)
+
+
+def _connector(
+    settings: ProxySettings, discovery: MemberDiscovery, flusher: Flusher, mark: bytes, worker: Worker | None
+) -> EndpointConnector:
+    """Create the component that dials and probes endpoints."""
+    return EndpointConnector(
+        discovery.rule,
+        settings.upstream_tls,
+        client_engine(settings),
+        flusher,
+        settings.dial_timeout_seconds,
+        settings.write_timeout_seconds,
+        mark,
+        None if worker is None else worker.cluster,
+        on_cluster=discovery.remember,
+    )
+
+
+def _listen(settings: ProxySettings, flusher: Flusher) -> Serving:
+    """Bind the listeners and claim the data directory. Raises StartError, with nothing left open."""
+    serving = Serving(
+        settings.serving, settings.data_dir, flusher, upstream_tls=settings.upstream_tls, processes=settings.workers
+    )
+    try:
+        if settings.keeps_cluster_file:
+            claim(settings.data_dir, Mode.PROXY)
+    except BaseException:
+        serving.abandon()
+        raise
+    return serving
+
+
+def _upstreams(
+    settings: ProxySettings,
+    targets: Sequence[Url],
+    discovery: MemberDiscovery,
+    connector: EndpointConnector,
+    flusher: Flusher,
+) -> Upstreams:
+    """Create the owner of the connections to `targets`, without starting it."""
+    wait_seconds, balancer = settings.failure_wait_seconds, None
+    if settings.endpoint_policy != "stay":
+        balancer = LoadBalancer(POLICIES[settings.endpoint_policy], wait_seconds)
+    return Upstreams(
+        targets,
+        connector.open,
+        flusher,
+        balancer,
+        failure_wait_seconds=wait_seconds,
+        on_change=discovery.refresh_now,
+        on_all_failed=connector.adopt_new_cluster,
+    )
 
 
 def _follow_cluster(discovery: MemberDiscovery, upstreams: Upstreams, cluster_id: int) -> None:
