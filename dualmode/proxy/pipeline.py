@@ -41,7 +41,8 @@ def client_stages(settings: ProxySettings, parts: Parts, limit_bytes: int) -> li
         stages.append(parts.client_limits)
     stages.append(LoopGuard(parts.mark))
     if parts.logins is not None:
-        stages.append(IdentityGuard(parts.logins, rules, lets_unknown_pass=settings.allows_unknown_users))
+        lets_pass = settings.allows_unknown_users
+        stages.append(IdentityGuard(parts.logins, rules, parts.upstreams, lets_unknown_pass=lets_pass))
     if settings.is_readonly:
         stages.append(ReadOnlyGuard(limit_bytes))
     if not settings.serving.has_json_gateway:

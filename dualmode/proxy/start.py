@@ -1,7 +1,7 @@
 """The start-up and graceful shutdown of `dualmode proxy`.
 
-The proxy is ready as soon as it accepts clients, even if no endpoint is reachable. Until one is, calls fail with
-UNAVAILABLE or status 503.
+The proxy is ready as soon as it accepts clients, even if no endpoint is reachable. Until one is, calls are held
+(see `forwarding/retry_rule.py`), or fail with UNAVAILABLE or status 503.
 """
 
 from __future__ import annotations
@@ -58,6 +58,7 @@ from dualmode.rpc.departed_clients import DepartedClients
 from dualmode.rpc.long_lived_streams import LongLivedStreams
 from dualmode.rpc.timeouts import Deadlines
 from dualmode.runtime import log
+from dualmode.runtime.memory_budget import MemoryBudget
 from dualmode.serving import Serving, until_cancelled
 from dualmode.status.metrics import Bindings
 from dualmode.throttling.guard import refusal_bindings
@@ -99,7 +100,7 @@ async def run(
         connector.tls.load()
     serving = _listen(settings, flusher)
     discovery.remember()  # the data directory exists only now
-    upstreams = _upstreams(settings, targets, discovery, connector, flusher)
+    upstreams = _upstreams(settings, targets, discovery, connector, flusher, serving.budget)
     connector.rounds = SharedRounds(serving.polling, flusher)
     if worker is not None:
         worker.cluster.follow(partial(_follow_cluster, discovery, upstreams))
@@ -164,6 +165,7 @@ def _upstreams(
     discovery: MemberDiscovery,
     connector: EndpointConnector,
     flusher: Flusher,
+    budget: MemoryBudget,
 ) -> Upstreams:
     """Create the owner of the connections to `targets`, without starting it."""
     wait_seconds, balancer = settings.failure_wait_seconds, None
@@ -177,6 +179,7 @@ def _upstreams(
         failure_wait_seconds=wait_seconds,
         on_change=discovery.refresh_now,
         on_all_failed=connector.adopt_new_cluster,
+        budget=budget,
     )
 
 

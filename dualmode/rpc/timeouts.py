@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Final, Protocol
 
+import trio
+
 from dualmode import errors
 from dualmode.api.methods import READING
 from dualmode.errors import RpcError
@@ -37,6 +39,13 @@ class Parked(Protocol):
 
     def expire(self) -> None:
         """Fail the call because its deadline has passed."""
+
+
+def time_left(call: Parked) -> float | None:
+    """Return the seconds until a call's deadline, or None if it has none. `Deadlines` must use trio's clock."""
+    if call.deadline_seconds > 0:
+        return call.deadline_seconds - trio.current_time()
+    return -call.deadline_seconds or None
 
 
 class Deadlines:

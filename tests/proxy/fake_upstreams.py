@@ -104,8 +104,11 @@ class FakeUpstreams:
     def count(self, attempt: int) -> None:
         self.attempts.append(attempt)
 
-    def when_ready(self, call: Callable[[Any], None]) -> None:
+    def when_ready(self, call: Callable[[Any], None], hold_seconds: float | None = None) -> None:
         self.waiting.append(call)
+
+    def stop_waiting(self, call: Callable[[Any], None]) -> None:
+        self.waiting = [one for one in self.waiting if one != call]
 
     def finish_round(self) -> None:
         """End a connection round and notify the waiting calls."""

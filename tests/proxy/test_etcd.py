@@ -200,7 +200,7 @@ def test_calls_fail_over_until_no_endpoint_is_left(cluster: list[Server], tmp_pa
         for server in cluster:
             if server is not first:
                 server.process.kill()
-        assert "no endpoint is available" in ctl(proxy, "--command-timeout=3s", "get", "a", check=False)
+        assert "no endpoint is available" in ctl(proxy, "--command-timeout=3s", "alarm", "disarm", check=False)
         status, _, error = http_json(f"{proxy.url}/v3/kv/range", {"key": "YQ=="})
         assert (status, error["code"]) == (503, 14)
         assert "no endpoint is available" in error["message"]

@@ -17,6 +17,7 @@ gateway has its own failover, in `proxy/tcp/`.
 
     Upstreams           failover.py           the order of the endpoints, the current connection and the generation
       ConnectionPool    pool.py               every gRPC connection, with the result of its last probe
+      WaitingCalls      waiting_calls.py      the calls that wait for a connection, also through an outage
       LoadBalancer      load_balancing.py     the other endpoints that a policy uses
       SilenceDetector   silence_detector.py   the checks of connections that only finish their calls
     HealthChecker       health_checks.py      the periodic probes, and the decision to leave a connection

@@ -5,9 +5,9 @@ time by reaching members at different revisions. A fleet of proxies spreads its 
 `--endpoint-policy` adds a `LoadBalancer`; watches and the proxy's own calls still use the current endpoint.
 
 A round tries every endpoint, those that failed recently (`--proxy-failure-wait`) last. It takes the first healthy one,
-or an unhealthy one if there is no other. Calls that find no connection wait for the end of a round and fail with the
-reason if the round does. `fail_over` leaves the current endpoint only for a healthy one; the last endpoint is dropped
-only after a long silence (see `health_checks.py`) and then retried indefinitely.
+or an unhealthy one if there is no other. Calls that find no connection wait for one (see `waiting_calls.py`).
+`fail_over` leaves the current endpoint only for a healthy one; the last endpoint is dropped only after a long silence
+(see `health_checks.py`) and then retried indefinitely.
 """
 
 from __future__ import annotations
@@ -30,16 +30,16 @@ from dualmode.proxy.endpoints.load_balancing import LoadBalancer
 from dualmode.proxy.endpoints.pool import ConnectionPool
 from dualmode.proxy.endpoints.probing import OtherClusterError
 from dualmode.proxy.endpoints.silence_detector import SilenceDetector
+from dualmode.proxy.endpoints.waiting_calls import WaitingCalls, WhenReady
 from dualmode.proxy.limits import DIAL_AHEAD_SECONDS, RETRY_SECONDS, ROUND_PAUSE_SECONDS
 from dualmode.proxy.observability.containment import contained
 from dualmode.runtime import log
+from dualmode.runtime.memory_budget import MemoryBudget
 from dualmode.runtime.waking import Signal, WakeUp
 from dualmode.urls import Url
 
 _log = log.get("proxy")
 
-#: Called with a connection, or with None if no endpoint is reachable (`Upstreams.problem` gives the reason).
-WhenReady = Callable[[UpstreamConnection | None], None]
 #: Opens a connection and starts its tasks with the given function. Raises PeerError.
 Open = Callable[[Url, Callable[..., None]], Awaitable[ProbedConnection]]
 
@@ -107,6 +107,7 @@ class Upstreams:
         *,
         on_change: Callable[[], None] = lambda: None,
         on_all_failed: Callable[[], bool] = lambda: False,
+        budget: MemoryBudget | None = None,
     ) -> None:
         self._order = EndpointOrder(targets, failure_wait_seconds)
         self._open = open_
@@ -120,7 +121,7 @@ class Upstreams:
         self.pool = ConnectionPool(self._connect_again)
         self.silence_detector = SilenceDetector(self._connect, self.connections)
         self.finds_leader = LeaderSearch(self.order, self.probe).finds_leader
-        self._waiting: list[WhenReady] = []
+        self._waiting = WaitingCalls(budget or MemoryBudget())
         self._wanted = WakeUp()
         #: Called after every change of the current endpoint and after every failed round.
         self._on_change = on_change
@@ -208,10 +209,18 @@ class Upstreams:
         """Call `call` once, when the endpoint of `full` may have capacity again or the connection has closed."""
         self.pool.when_capacity(full, call)
 
-    def when_ready(self, call: WhenReady) -> None:
-        """Call `call` once at the end of the next round, with the connection or with None if the round failed."""
-        self._waiting.append(call)
+    def when_ready(self, call: WhenReady, hold_seconds: float | None = None) -> None:
+        """Call `call` once at the end of the next round, with the connection or with None if the round failed.
+
+        With `hold_seconds`, wait that long for a round that succeeds, memory permitting. After that time, `call` gets
+        None even if there is a connection.
+        """
+        self._waiting.add(call, None if hold_seconds is None else trio.current_time() + hold_seconds)
         self._wanted.set()
+
+    def stop_waiting(self, call: WhenReady) -> None:
+        """Undo `when_ready` if `call` is still waiting."""
+        self._waiting.discard(call)
 
     async def run(self) -> None:
         """Maintain a connection to an endpoint until cancelled."""
@@ -226,7 +235,7 @@ class Upstreams:
                     self.leave_cluster()
                     self._current = await self._round()
                 self._update_balancer()
-                self._notify()
+                self._notify(*self._waiting.end_round(trio.current_time(), is_connected=self.ready is not None))
                 self._on_change()
                 if self._current is not None:
                     await self._current.leaving.wait()
@@ -234,13 +243,15 @@ class Upstreams:
                     continue
                 self.rounds_failed += 1
                 await trio.sleep(self._round_pause_seconds)
-                with trio.move_on_after(RETRY_SECONDS):
-                    await self._wanted.wait()
+                if not self._waiting:
+                    with trio.move_on_after(RETRY_SECONDS):
+                        await self._wanted.wait()
 
     def leave_cluster(self) -> None:
         """Fail every call in flight. A write that the previous cluster acknowledged from now on would be lost."""
         self.cluster_generation += 1
         self.pool.abort_all("the proxy has switched to another cluster")
+        self._notify([], self._waiting.take_held())
         self._switched.set()
         for call in self._on_switch:
             call()
@@ -402,9 +413,11 @@ class Upstreams:
         self.problem, self.degradation, self.has_tls_problem = "", problem, False
         return opened.connection
 
-    def _notify(self) -> None:
-        waiting, self._waiting = self._waiting, []
+    def _notify(self, continuing: list[WhenReady], failing: list[WhenReady]) -> None:
         with self._flusher:
-            for call in waiting:
+            for call in failing:
+                with contained():
+                    call(None)
+            for call in continuing:
                 with contained():
                     call(self.ready)

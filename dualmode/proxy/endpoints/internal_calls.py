@@ -11,11 +11,10 @@ from functools import partial
 
 import trio
 
-from dualmode.client.status import CallError
 from dualmode.client.upstream.calls import ConnectionCalls
 from dualmode.client.upstream.connection import UpstreamConnection
-from dualmode.errors import Code
 from dualmode.proxy.endpoints.failover import Upstreams
+from dualmode.proxy.endpoints.waiting_calls import no_endpoint
 
 
 class EndpointCalls(ConnectionCalls):
@@ -25,16 +24,18 @@ class EndpointCalls(ConnectionCalls):
         super().__init__(partial(ready_connection, upstreams))
 
 
-async def ready_connection(upstreams: Upstreams, path: bytes = b"", client: object = None) -> UpstreamConnection:
+async def ready_connection(
+    upstreams: Upstreams, path: bytes = b"", client: object = None, *, hold_seconds: float | None = None
+) -> UpstreamConnection:
     """Wait for a connection that can open a stream, selected by the policy if `path` is given.
 
     If `client` is given, connections that other clients have reserved are avoided. Raises CallError (UNAVAILABLE) if no
-    endpoint is reachable.
+    endpoint is reachable, either in the next round or within `hold_seconds`.
     """
     while True:  # After each wait, select again: the endpoint may have changed.
         connection = upstreams.for_call(path) if path else upstreams.ready
         if connection is None:
-            await _found(upstreams)
+            await _found(upstreams, hold_seconds)
             continue
         if connection.can_open_stream and (client is None or connection.reserved_for is None):
             return connection
@@ -50,8 +51,8 @@ async def ready_connection(upstreams: Upstreams, path: bytes = b"", client: obje
         await capacity.wait()
 
 
-async def _found(upstreams: Upstreams) -> None:
-    """Wait for the next round of connection attempts. Raises CallError (UNAVAILABLE) if it reaches no endpoint."""
+async def _found(upstreams: Upstreams, hold_seconds: float | None) -> None:
+    """Wait as `Upstreams.when_ready` does. Raises CallError (UNAVAILABLE) if no endpoint is reached."""
     found = trio.Event()
     outcome: list[UpstreamConnection | None] = []
 
@@ -59,7 +60,10 @@ async def _found(upstreams: Upstreams) -> None:
         outcome.append(connection)
         found.set()
 
-    upstreams.when_ready(notify)
-    await found.wait()
+    upstreams.when_ready(notify, hold_seconds)
+    try:
+        await found.wait()
+    finally:
+        upstreams.stop_waiting(notify)
     if outcome[0] is None:
-        raise CallError(Code.UNAVAILABLE, f"no endpoint is available: {upstreams.problem}", may_have_left=False)
+        raise no_endpoint(upstreams.problem)

@@ -19,7 +19,7 @@ from dualmode.proxy.endpoints.internal_calls import ready_connection
 from dualmode.proxy.endpoints.probing import request_head
 from dualmode.proxy.forwarding import headers
 from dualmode.proxy.forwarding.response_credit import ResponseCredit
-from dualmode.proxy.forwarding.retry_rule import call_reads, may_send_again
+from dualmode.proxy.forwarding.retry_rule import call_reads, hold_time, may_send_again
 from dualmode.proxy.limits import CACHED_HEADS
 from dualmode.proxy.observability.observed_calls import note_endpoint
 from dualmode.rpc.calls import Metadata, UnaryCall
@@ -104,11 +104,14 @@ class MessageForward:
         on_endpoint: Callable[[Url | None], None] = note_endpoint,
         *,
         lends_certificate: bool = False,
+        holds_calls: bool = False,
     ) -> None:
         """`on_endpoint` receives each call's endpoint for the access log, and None if that endpoint is lost.
 
         With `lends_certificate`, JSON calls are not marked as such, so members take the certificate for the caller's.
+        With `holds_calls`, calls wait through an outage as `retry_rule.py` says. Their tasks must enforce the deadline.
         """
+        self._holds_calls = holds_calls
         self._lends_certificate = lends_certificate
         self.upstreams = upstreams
         self._on_endpoint = on_endpoint
@@ -120,9 +123,9 @@ class MessageForward:
 
         With `gathered`, the response stays at the member until the memory budget has room for it.
         """
-        attempts = 0
+        attempts, client = 0, None if gathered is None else gathered.client
         while True:
-            connection = await ready_connection(self.upstreams, path, None if gathered is None else gathered.client)
+            connection = await ready_connection(self.upstreams, path, client, hold_seconds=self._hold(path, metadata))
             attempts += 1
             self.upstreams.count(attempts)
             self._on_endpoint(connection.target)
@@ -144,12 +147,15 @@ class MessageForward:
 
     async def stream(self, path: bytes, metadata: Metadata) -> ClientStream:
         """Open a streaming call and return it. Raises UNAVAILABLE if no endpoint is reachable."""
-        connection = await ready_connection(self.upstreams)
+        connection = await ready_connection(self.upstreams, hold_seconds=self._hold(path, metadata))
         self.upstreams.count(1)
         self._on_endpoint(connection.target)
         call = ClientStream(connection)
         call.start(self._head(connection, path, metadata))
         return call
+
+    def _hold(self, path: bytes, metadata: Metadata) -> float | None:
+        return hold_time(path, metadata.timeout_seconds, is_json=metadata.is_gateway) if self._holds_calls else None
 
     def _head(self, connection: UpstreamConnection, path: bytes, metadata: Metadata) -> Fields:
         return _head_of(connection.target, path, metadata.pairs, metadata.is_gateway and not self._lends_certificate)

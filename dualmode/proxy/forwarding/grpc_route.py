@@ -10,8 +10,8 @@ A `BufferedCall` joins two HTTP/2 streams: the client's (`_link`, `_stream_id`) 
 2. `on_response` relays a complete response. `on_head` hands an incomplete one over to a `StreamedCall`. After
    `on_reset`, it returns to step 1 if `retry_rule.py` allows that.
 
-The client can leave (`cancel`) and the deadline can pass (`expire`) at any step. A waiting call is not removed from its
-queue, so each callback that ends a wait checks `is_over`.
+The client can leave (`cancel`) and the deadline can pass (`expire`) at any step. A call that waits for capacity stays
+in its queue, so each callback that ends a wait checks `is_over`.
 """
 
 from __future__ import annotations
@@ -22,13 +22,14 @@ from dualmode.errors import Code, RpcError
 from dualmode.http.interface import WHOLE_OR_STREAMED, ErrorCode, Pairs, RequestHead
 from dualmode.http.routing import Link, Sink
 from dualmode.proxy.endpoints.failover import Upstreams
+from dualmode.proxy.endpoints.waiting_calls import no_endpoint
 from dualmode.proxy.forwarding import headers
 from dualmode.proxy.forwarding.grpc_streamed_call import StreamedCall
 from dualmode.proxy.forwarding.headers import ForwardedHead
 from dualmode.proxy.forwarding.response_credit import narrow_if_short
-from dualmode.proxy.forwarding.retry_rule import call_reads, may_send_again
+from dualmode.proxy.forwarding.retry_rule import call_reads, hold_time, may_send_again
 from dualmode.rpc.grpc.status import error_only
-from dualmode.rpc.timeouts import Deadlines, error_when_late
+from dualmode.rpc.timeouts import Deadlines, error_when_late, time_left
 from dualmode.runtime.memory_budget import (
     SMALL_RESPONSE_BYTES,
 )
@@ -98,7 +99,7 @@ class BufferedCall:
         """Open the upstream stream, now or as soon as a connection has capacity."""
         chosen = self._upstreams.for_call(self._head.path)
         if chosen is None:
-            self._upstreams.when_ready(self._on_ready)
+            self._upstreams.when_ready(self._on_ready, hold_time(self._head.path, time_left(self)))
         elif chosen.can_open_stream and chosen.reserved_for is None:
             self._open(chosen)
         elif (other := self._upstreams.for_client(chosen, self._link.peer, is_bulk=False)) is not None:
@@ -122,7 +123,7 @@ class BufferedCall:
         if connection is not None:
             self.begin()
         else:
-            self._fail(RpcError(Code.UNAVAILABLE, f"no endpoint is available: {self._upstreams.problem}"))
+            self._fail(no_endpoint(self._upstreams.problem))
 
     def cancel(self) -> None:
         """Cancel the upstream call, because the client has left."""
@@ -197,6 +198,8 @@ class BufferedCall:
     def _end(self) -> None:
         self.is_over = True
         self._body = b""  # a queue of waiting calls may still refer to this one
+        if self.connection is None:
+            self._upstreams.stop_waiting(self._on_ready)
         if self.deadline_seconds:
             self._deadlines.forget(self)
 

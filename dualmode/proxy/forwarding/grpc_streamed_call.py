@@ -23,13 +23,14 @@ from dualmode.http.interface import ErrorCode, Fields, Pairs
 from dualmode.http.routing import Link
 from dualmode.limits import RECEIVE_BYTES
 from dualmode.proxy.endpoints.failover import Upstreams
+from dualmode.proxy.endpoints.waiting_calls import no_endpoint
 from dualmode.proxy.forwarding import headers
 from dualmode.proxy.forwarding.headers import ForwardedHead
 from dualmode.proxy.forwarding.response_credit import ResponseCredit, narrow_if_short
-from dualmode.proxy.forwarding.retry_rule import call_reads, may_send_again
+from dualmode.proxy.forwarding.retry_rule import call_reads, hold_time, may_send_again
 from dualmode.proxy.limits import RETAINED_BYTES, UNSENT_BYTES
 from dualmode.rpc.grpc.status import error_only, error_trailers
-from dualmode.rpc.timeouts import Deadlines, error_when_late
+from dualmode.rpc.timeouts import Deadlines, error_when_late, time_left
 from dualmode.runtime.memory_budget import (
     SMALL_RESPONSE_BYTES,
 )
@@ -123,7 +124,7 @@ class StreamedCall:
         """Open the upstream stream after the current read, which may complete the request, or once connected."""
         chosen = self._chosen = self._upstreams.for_call(self.head.path)
         if chosen is None:
-            self._upstreams.when_ready(self._on_ready)
+            self._upstreams.when_ready(self._on_ready, hold_time(self.head.path, time_left(self)))
         else:
             chosen.at_flush(self._try_to_open)
 
@@ -185,10 +186,12 @@ class StreamedCall:
             self._resume()
 
     def _on_ready(self, connection: UpstreamConnection | None) -> None:
+        if self._is_finished:
+            return
         if connection is not None:
             self.begin()
-        elif not self._is_finished:
-            self._fail(RpcError(Code.UNAVAILABLE, f"no endpoint is available: {self._upstreams.problem}"))
+        else:
+            self._fail(no_endpoint(self._upstreams.problem))
 
     def _open(self, connection: UpstreamConnection) -> None:
         self.connection = connection
@@ -332,6 +335,8 @@ class StreamedCall:
     def _end(self) -> None:
         self._is_finished = True
         self._request.drop()  # a queue of waiting calls may still refer to this one
+        if self.connection is None:
+            self._upstreams.stop_waiting(self._on_ready)
         self._release()
         if self.deadline_seconds:
             self._deadlines.forget(self)

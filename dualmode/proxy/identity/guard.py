@@ -5,36 +5,57 @@ logs in with the password from `--user-credentials`, and sends the token with th
 token is left alone. A name that is not in the file is refused, unless `--unknown-users anonymous` is set.
 
 If a member refuses the token, for example after a restart or a change of users, the proxy logs in again and repeats the
-call once. That is safe because the refused call had no effect.
+call once. That is safe because the refused call had no effect. A call whose login finds no endpoint is held like any
+other call (see `retry_rule.py`).
 """
 
 from __future__ import annotations
 
 from typing import Final
 
+import trio
+
+from dualmode.client.upstream.connection import UpstreamConnection
 from dualmode.edge.mux import is_grpc
 from dualmode.errors import Code, RpcError
 from dualmode.http.interface import Fields, Pairs, RequestHead
 from dualmode.http.routing import Link, LinkAround, PeerIdentity, Route, RouteAround, Sink
+from dualmode.proxy.endpoints.failover import Upstreams
+from dualmode.proxy.endpoints.waiting_calls import no_endpoint
+from dualmode.proxy.forwarding.headers import timeout_of
 from dualmode.proxy.forwarding.refusals import refuse
-from dualmode.proxy.forwarding.retry_rule import is_stale_token
+from dualmode.proxy.forwarding.retry_rule import hold_time, is_stale_token
 from dualmode.proxy.identity.logins import Login, Logins
 from dualmode.proxy.limits import RETAINED_BYTES
 from dualmode.rpc.gateway.json_paths import GATEWAY_PREFIXES
 from dualmode.rpc.gateway.websocket_handshake import as_post, wants_websocket
 from dualmode.rpc.http_access import AccessRules
 from dualmode.rpc.resolved_paths import resolved
+from dualmode.rpc.timeouts import error_when_late
 
 _AUTHENTICATED_PATHS: Final = (*GATEWAY_PREFIXES, b"/status/")
 _TOKEN_HEADERS: Final = (b"token", b"authorization", b"grpc-metadata-token", b"grpc-metadata-authorization")
 #: An error response is held back up to this size, to see whether it refuses the token.
 _HELD_ERROR_BYTES: Final = 4096
+#: A shorter wait is not deducted from a call's timeout, so that equal heads stay equal and are encoded once.
+_BRIEF_SECONDS: Final = 0.01
+#: The largest number in a `grpc-timeout`.
+_MOST_MILLISECONDS: Final = 99_999_999
 
 
 class IdentityGuard:
     """An `edge.mux.Guard` that authenticates certificate users."""
 
-    def __init__(self, logins: Logins, rules: AccessRules | None = None, *, lets_unknown_pass: bool) -> None:
+    def __init__(
+        self,
+        logins: Logins,
+        rules: AccessRules | None = None,
+        upstreams: Upstreams | None = None,
+        *,
+        lets_unknown_pass: bool,
+    ) -> None:
+        """With `upstreams`, calls whose login finds no endpoint are held."""
+        self._upstreams = upstreams
         self._logins = logins
         self._rules = rules or AccessRules((), ())
         self._lets_unknown_pass = lets_unknown_pass
@@ -45,7 +66,8 @@ class IdentityGuard:
         if not user or not _needs_user(head) or _has_token(head):
             return route
         # A browser presents its certificate for the pages of any site, as it does a cookie.
-        known = route if self._rules.is_untrusted_page(head) else LoggedInRoute(route, user, self._logins)
+        is_untrusted = self._rules.is_untrusted_page(head)
+        known = route if is_untrusted else LoggedInRoute(route, user, self._logins, self._upstreams)
         return NamedRoute(route, known, user, self._logins, lets_unknown_pass=self._lets_unknown_pass)
 
 
@@ -80,13 +102,16 @@ class NamedRoute(RouteAround):
 class LoggedInRoute(RouteAround):
     """A route that adds a user's token to the calls of another route."""
 
-    def __init__(self, route: Route, user: str, logins: Logins) -> None:
+    def __init__(self, route: Route, user: str, logins: Logins, upstreams: Upstreams | None = None) -> None:
         super().__init__(route)
+        self._upstreams = upstreams
         self._user = user
         self._logins = logins
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
         call = LoggedInCall(self.inner, self._user, self._logins, link, stream_id, head, body)
+        if self._upstreams is not None and is_grpc(head):
+            call.hold_through_outage(self._upstreams)
         call.begin()
         # The connection removes a sink when its response ends, so it would keep that of a finished call forever.
         return None if call.is_finished else call
@@ -96,6 +121,7 @@ class LoggedInCall(LinkAround):
     """One call of a certificate user. It is the `Sink` of the client's connection and the `Link` of the inner route."""
 
     __slots__ = (
+        "_began_at",
         "_body",
         "_has_responded",
         "_head",
@@ -110,6 +136,7 @@ class LoggedInCall(LinkAround):
         "_stream_id",
         "_token",
         "_untaken_bytes",
+        "_upstreams",
         "_user",
         "is_finished",
     )
@@ -135,11 +162,18 @@ class LoggedInCall(LinkAround):
         self._held_head: Fields | None = None
         self._held_body = b""
         self._is_ended = self._has_responded = self.is_finished = False
+        #: Set by `hold_through_outage`.
+        self._upstreams: Upstreams | None = None
+        self._began_at = 0.0
 
     @property
     def endpoint(self) -> object:
         """The endpoint that the call was sent to, for the access log."""
         return getattr(self._sink, "endpoint", None)
+
+    def hold_through_outage(self, upstreams: Upstreams) -> None:
+        """Make a login that finds no endpoint wait for one of `upstreams`. The call's timeout counts from now."""
+        self._upstreams, self._began_at = upstreams, trio.current_time()
 
     def begin(self) -> None:
         """Obtain a token and then start the inner call."""
@@ -158,12 +192,17 @@ class LoggedInCall(LinkAround):
     def _start_call(self, login: Login) -> None:
         if self.is_finished:
             return
+        if login.is_unsent and self._hold():
+            return
         if login.error is not None:
-            self.is_finished = True
-            refuse(self._link, self._stream_id, self._head, login.error)
+            self._fail(login.error)
+            return
+        left_seconds = self._time_left()
+        if left_seconds is not None and left_seconds <= 0:
+            self._fail(error_when_late(self._head.path))
             return
         self._token = login.token
-        sink = self._sink = self._route.serve(self, self._stream_id, self._with_token(), self._body)
+        sink = self._sink = self._route.serve(self, self._stream_id, self._with_token(left_seconds), self._body)
         if sink is None or self._retained is None:
             return
         flow_bytes, self._untaken_bytes = self._untaken_bytes, 0
@@ -172,12 +211,49 @@ class LoggedInCall(LinkAround):
         if self._is_ended:
             sink.on_end(())
 
-    def _with_token(self) -> RequestHead:
-        head = self._head
-        if not self._token:
+    def _fail(self, error: RpcError) -> None:
+        self.is_finished = True
+        refuse(self._link, self._stream_id, self._head, error)
+
+    def _time_left(self) -> float | None:
+        """Return the seconds until the deadline if the call has one, and has waited more than briefly."""
+        if self._upstreams is None or (waited_seconds := trio.current_time() - self._began_at) < _BRIEF_SECONDS:
+            return None
+        timeout_seconds = timeout_of(self._head)
+        return None if timeout_seconds is None else timeout_seconds - waited_seconds
+
+    def _hold(self) -> bool:
+        """Log in again once there is an endpoint. Return False if the call must fail instead."""
+        upstreams, hold_seconds = self._upstreams, hold_time(self._head.path, timeout_of(self._head))
+        if upstreams is None or hold_seconds is None:
+            return False
+        if (left_seconds := self._began_at + hold_seconds - trio.current_time()) <= 0:
+            return False
+        if upstreams.ready is None:
+            upstreams.when_ready(self._on_ready, left_seconds)
+        else:
+            self._on_ready(upstreams.ready)
+        return True
+
+    def _on_ready(self, connection: UpstreamConnection | None) -> None:
+        assert self._upstreams is not None, "the call was held"
+        if self.is_finished:
+            return
+        if connection is None:
+            self._fail(no_endpoint(self._upstreams.problem))
+        else:
+            self._logins.forget(self._user, "")  # The failure is cached.
+            self.begin()
+
+    def _with_token(self, left_seconds: float | None) -> RequestHead:
+        head, fields = self._head, self._head.fields
+        if left_seconds is not None:
+            timeout = b"%dm" % min(left_seconds * 1000 + 1, _MOST_MILLISECONDS)
+            fields = tuple((name, timeout if name == b"grpc-timeout" else value) for name, value in fields)
+        if self._token:
+            fields = (*fields, (b"token" if is_grpc(head) else b"authorization", self._token.encode()))
+        if fields is head.fields:
             return head
-        name = b"token" if is_grpc(head) else b"authorization"
-        fields = (*head.fields, (name, self._token.encode()))
         return RequestHead(head.method, head.scheme, head.authority, head.path, fields, head.version)
 
     # --- As the connection's Sink -----------------------------------------------------------------------------
@@ -201,6 +277,8 @@ class LoggedInCall(LinkAround):
         self.is_finished = True
         if self._sink is not None:
             self._sink.on_reset(error_code)
+        elif self._upstreams is not None:
+            self._upstreams.stop_waiting(self._on_ready)
 
     def on_drained(self) -> None:
         if self._sink is not None:

@@ -65,6 +65,8 @@ class Login:
 
     token: str = ""
     error: RpcError | None = None
+    #: Whether the login failed because no endpoint was reachable.
+    is_unsent: bool = False
 
 
 WhenLoggedIn = Callable[[Login], None]
@@ -195,7 +197,8 @@ class Logins:
             if error.code is Code.RESOURCE_EXHAUSTED:
                 return Login(error=client_error(error))
             code = Code.PERMISSION_DENIED if is_wrong_password(error) else Code.UNAVAILABLE
-            return Login(error=RpcError(code, f"dualmode: cannot log in as {user!r}: {error.message}"))
+            failure = RpcError(code, f"dualmode: cannot log in as {user!r}: {error.message}")
+            return Login(error=failure, is_unsent=not error.may_have_left)
         except ValueError as error:
             return Login(error=RpcError(Code.INTERNAL, f"dualmode: the login response is malformed: {error}"))
         if token:

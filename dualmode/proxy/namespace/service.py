@@ -148,7 +148,8 @@ class NamespaceRoutes:
         departed_clients: DepartedClients,
     ) -> None:
         """`own` are methods that the proxy implements itself; they replace the forwarding handlers."""
-        service = NamespaceService(space, MessageForward(upstreams), departed_clients, receive_limit_bytes)
+        forward = MessageForward(upstreams, holds_calls=True)
+        service = NamespaceService(space, forward, departed_clients, receive_limit_bytes)
         methods = {method.path: method for method in service.methods()}
         methods |= {method.path: method for method in own}
         self._own = {method.path for method in own}

@@ -25,7 +25,7 @@ from dualmode.proxy.sharing.token_users import probe_token
 from dualmode.proxy.sharing.watch_state import DownstreamWatches
 from dualmode.runtime.waking import Signal
 
-_PATH: Final = b"/etcdserverpb.Watch/Watch"
+PATH: Final = b"/etcdserverpb.Watch/Watch"
 #: The interval between progress requests while a move waits for them.
 _PROGRESS_SECONDS: Final = 1.0
 #: How long a move waits. Progress takes this long only while another watch on the stream is catching up.
@@ -61,7 +61,7 @@ class UpstreamStream:
         self.watches = WatchMultiplexer(self._send, hooks)
         self.call = ResumableCall(
             upstreams,
-            _PATH,
+            PATH,
             metadata_of(identity),
             connection,
             self,

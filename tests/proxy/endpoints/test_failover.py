@@ -105,6 +105,25 @@ async def test_a_healthy_endpoint_is_preferred_to_an_unhealthy_one() -> None:
         assert not cluster.connections[0].is_open
 
 
+@pytest.mark.parametrize("has_switched", [False, True])
+async def test_a_held_call_continues_once_its_own_cluster_is_back(has_switched, autojump_clock) -> None:
+    async with running(a=REFUSED, b=REFUSED, c=REFUSED) as cluster:
+        held, short, unheld = [], [], []
+        cluster.upstreams.when_ready(lambda found: held.append(found), hold_seconds=60)
+        cluster.upstreams.when_ready(lambda found: short.append(found), hold_seconds=20)
+        cluster.upstreams.when_ready(lambda found: unheld.append(found))
+        await trio.sleep(19)
+        assert (held, short, unheld) == ([], [], [None])
+        await trio.sleep(2)
+        assert (held, short) == ([], [None])
+        if has_switched:
+            cluster.upstreams.leave_cluster()
+        cluster.problems.clear()
+        await trio.sleep(0.11)
+        assert held == [None if has_switched else cluster.active]
+        assert has_switched or cluster.active is not None
+
+
 async def test_an_unhealthy_endpoint_is_used_if_none_is_healthy() -> None:
     """Endpoint a refuses connections, and b and c report health problems, so the first that connects is used."""
     async with running(a=REFUSED, b="it is a learner", c="it has no leader") as cluster:

@@ -39,8 +39,11 @@ class FakeUpstreams:
         self.ready: Any = None
         self._waiting: list[Any] = []
 
-    def when_ready(self, call: Any) -> None:
+    def when_ready(self, call: Any, hold_seconds: float | None) -> None:
         self._waiting.append(call)
+
+    def stop_waiting(self, call: Any) -> None:
+        self._waiting = [one for one in self._waiting if one is not call]
 
     def with_capacity(self, full: Any) -> None:
         """Return None; there is no other connection."""

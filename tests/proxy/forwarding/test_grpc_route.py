@@ -264,10 +264,8 @@ async def test_calls_fail_clearly_without_an_endpoint_and_succeed_once_one_is_up
         await member.server.close(0)
         await until(lambda: upstreams.ready is None)
         with pytest.raises(CallError, match=f"no endpoint is available: {member.url}: ") as raised:
-            await channel.unary(RANGE, b"")
+            await channel.unary("/etcdserverpb.Maintenance/Status", b"")
         assert raised.value.code is Code.UNAVAILABLE
-        with pytest.raises(CallError, match="no endpoint is available"):
-            await channel.unary(PUT, b"")
         assert upstreams.ready is None
         restarted = Member(b"again")
         async with serving(restarted.mux(), member.url) as (restarted.server, _):

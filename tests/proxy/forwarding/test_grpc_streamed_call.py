@@ -69,8 +69,11 @@ class FakeMember:
     def when_capacity(self, full: FakeMember, call: Callable[[], None]) -> None:
         self._calls.append(call)
 
-    def when_ready(self, call: Callable[[Any], None]) -> None:
+    def when_ready(self, call: Callable[[Any], None], hold_seconds: float | None) -> None:
         self._calls.append(lambda: call(self.ready))
+
+    def stop_waiting(self, call: Callable[[Any], None]) -> None:
+        """Do nothing: a round may have taken the call already."""
 
     def run_callbacks(self) -> None:
         """Run the pending callbacks, as after a read, a flush or any other awaited event."""

@@ -1,0 +1,83 @@
+"""The calls that wait for a connection to an endpoint, and the bounds on holding them through an outage.
+
+Every call waits for the end of the current round of connection attempts. If that round fails, a call with a *hold time*
+is *held* for further rounds, and any other fails. `forwarding/retry_rule.py` decides which calls have a hold time.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from typing import Final
+
+from dualmode.client.status import CallError
+from dualmode.client.upstream.connection import UpstreamConnection
+from dualmode.errors import Code
+from dualmode.runtime.memory_budget import Account, MemoryBudget
+
+#: Called with a connection, or with None if no endpoint is reachable (`Upstreams.problem` gives the reason).
+WhenReady = Callable[[UpstreamConnection | None], None]
+
+#: The charge for a held call, which may have a task. A body of over 2 KiB is charged by its connection.
+HELD_CALL_BYTES: Final = 16 * 1024
+#: The most calls that are held, because all of them continue in one event-loop iteration.
+HELD_CALLS: Final = 10_000
+
+
+def no_endpoint(problem: str) -> CallError:
+    """Return the error of a call whose wait has ended without a connection. `problem` is empty if one came too late."""
+    message = f"no endpoint is available: {problem or 'none was reached in time'}"
+    return CallError(Code.UNAVAILABLE, message, may_have_left=False)
+
+
+class WaitingCalls:
+    """The waiting calls, in their order of arrival. Times are seconds on any one clock."""
+
+    def __init__(self, budget: MemoryBudget) -> None:
+        self._share = Account(budget, "upstream:held").standing
+        #: The calls that have yet to see a round fail, and the held ones, each with the end of its hold time.
+        self._new: dict[WhenReady, float | None] = {}
+        self._held: dict[WhenReady, float] = {}
+
+    def __bool__(self) -> bool:
+        return bool(self._new or self._held)
+
+    def add(self, call: WhenReady, until: float | None) -> None:
+        """Add a call that may be held until the time `until`, or not at all if that is None."""
+        self._new[call] = until
+
+    def discard(self, call: WhenReady) -> None:
+        """Forget a call if it is waiting."""
+        self._new.pop(call, None)
+        if self._held.pop(call, None) is not None:
+            self._share.change(-HELD_CALL_BYTES)
+
+    def take_held(self, expired_by: float = math.inf) -> list[WhenReady]:
+        """Remove and return the held calls, or only those whose hold time has ended by `expired_by`."""
+        calls = [call for call, until in self._held.items() if until <= expired_by]
+        for call in calls:
+            self.discard(call)
+        return calls
+
+    def end_round(self, now: float, *, is_connected: bool) -> tuple[list[WhenReady], list[WhenReady]]:
+        """Remove and return the calls that continue and those that fail. An expired call never continues."""
+        failing = self.take_held(expired_by=now)
+        continuing = self.take_held() if is_connected else []
+        new, self._new = self._new, {}
+        for call, until in new.items():
+            if is_connected and (until is None or now < until):
+                continuing.append(call)
+            elif until is not None and now < until and self._charge():
+                self._held[call] = until
+            else:
+                failing.append(call)
+        return continuing, failing
+
+    def _charge(self) -> bool:
+        """Take the memory for one more held call, or return False. Half of the pool is left to the clients' streams."""
+        pool = self._share.pool
+        if len(self._held) >= HELD_CALLS or self._share.held_bytes >= pool.limit_bytes // 2 or pool.is_full:
+            pool.refusals += 1
+            return False
+        self._share.change(HELD_CALL_BYTES)
+        return True
