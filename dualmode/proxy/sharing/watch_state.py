@@ -101,64 +101,43 @@ class WatchBatch:
         self.ids = by_length(id_field(watch.watch_id) for watch in watches)
 
 
+@dataclass(slots=True, eq=False)
 class UpstreamWatch:
     """One watch at the member. `members` are the client watches that subscribe to it."""
 
-    __slots__ = (
-        "_batches",
-        "canceled_for",
-        "earlier_progress_requests",
-        "fragment_bytes",
-        "fragments",
-        "head_for",
-        "id",
-        "is_created",
-        "is_resumed",
-        "kind",
-        "made_at",
-        "members",
-        "noted_position",
-        "on_head",
-        "position",
-        "progress",
-        "recent",
-        "request",
-        "resumed_after",
-        "start_revision",
-    )
-
-    def __init__(self, number: int, kind: Kind, request: etcdserverpb.WatchCreateRequest, start_revision: int) -> None:
-        self.id, self.kind, self.start_revision = number, kind, start_revision
-        #: A WatchCreateRequest of this kind.
-        self.request = request
-        #: Whether it replaces a watch at a lost member.
-        self.is_resumed = False
-        #: For a resumed watch, the revision up to which its subscribers already have all events.
-        self.resumed_after = 0
-        #: The creation revision. A progress response at or before it may not cover this watch.
-        self.made_at = 0
-        #: The number of progress requests that were sent on its stream before it was confirmed.
-        self.earlier_progress_requests = 0
-        #: The revisions of the second-latest and the latest progress response.
-        self.progress = (0, 0)
-        #: The value of `position` when `progress` was last updated; -1 before that.
-        self.noted_position = -1
-        #: For a watch created only to obtain the current header: the function that receives it.
-        self.on_head: Callable[[bytes], None] | None = None
-        #: The client that waits for that header.
-        self.head_for: DownstreamWatches | None = None
-        #: The client and watch ID whose cancellation ends this watch. That client receives the member's response.
-        self.canceled_for: tuple[DownstreamWatches, int] | None = None
-        self.members: dict[ClientWatch, None] = {}
-        self._batches: list[WatchBatch] | None = None
-        self.is_created = False
-        #: The revision up to which all events are known to have arrived.
-        self.position = 0
-        #: The fragments of an incomplete response. They are held until its last one arrives.
-        self.fragments: list[ParsedResponse] = []
-        self.fragment_bytes = 0
-        #: A group's responses, buffered while another watch may be about to join.
-        self.recent: list[ParsedResponse] = []
+    id: int
+    kind: Kind
+    #: A WatchCreateRequest of this kind.
+    request: etcdserverpb.WatchCreateRequest
+    start_revision: int
+    #: Whether it replaces a watch at a lost member.
+    is_resumed: bool = False
+    #: For a resumed watch, the revision up to which its subscribers already have all events.
+    resumed_after: int = 0
+    #: The creation revision. A progress response at or before it may not cover this watch.
+    made_at: int = 0
+    #: The number of progress requests that were sent on its stream before it was confirmed.
+    earlier_progress_requests: int = 0
+    #: The revisions of the second-latest and the latest progress response.
+    progress: tuple[int, int] = (0, 0)
+    #: The value of `position` when `progress` was last updated; -1 before that.
+    noted_position: int = -1
+    #: For a watch created only to obtain the current header: the function that receives it.
+    on_head: Callable[[bytes], None] | None = None
+    #: The client that waits for that header.
+    head_for: DownstreamWatches | None = None
+    #: The client and watch ID whose cancellation ends this watch. That client receives the member's response.
+    canceled_for: tuple[DownstreamWatches, int] | None = None
+    members: dict[ClientWatch, None] = field(default_factory=dict)
+    _batches: list[WatchBatch] | None = None
+    is_created: bool = False
+    #: The revision up to which all events are known to have arrived.
+    position: int = 0
+    #: The fragments of an incomplete response. They are held until its last one arrives.
+    fragments: list[ParsedResponse] = field(default_factory=list)
+    fragment_bytes: int = 0
+    #: A group's responses, buffered while another watch may be about to join.
+    recent: list[ParsedResponse] = field(default_factory=list)
 
     def take(self, watch: ClientWatch) -> None:
         """Subscribe `watch`."""
