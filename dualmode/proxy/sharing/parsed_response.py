@@ -12,11 +12,13 @@ from dualmode.api import etcdserverpb
 from dualmode.rpc.grpc.framing import SharedMessage
 from dualmode.runtime.memory_budget import SHARED_BYTES
 from dualmode.runtime.varints import varint
+from dualmode.runtime.wire_format import field_at
 
 #: The tags of a WatchResponse.
 _HEADER: Final = b"\x0a"
 _WATCH_ID: Final = b"\x10"
 _CANCEL_REASON: Final = b"\x32"
+_FRAGMENT: Final = b"\x38\x01"
 
 CREATED: Final = b"\x18\x01"
 CANCELED: Final = b"\x20\x01"
@@ -68,11 +70,15 @@ class ParsedResponse:
         return [part._above(watch_id, floor) for part in (*self.fragments, self) if part.newest > floor]
 
     def _above(self, watch_id: int, floor: int) -> bytes:
-        if floor < self.oldest:
-            return self.addressed(watch_id)
-        kept = etcdserverpb.WatchResponse.FromString(self.addressed(watch_id))
-        del kept.events[: sum(event.kv.mod_revision <= floor for event in kept.events)]
-        return bytes(kept.SerializeToString())
+        tail = self.shared.tail  # It is sliced, because parsing it again would take three more copies.
+        first = start = len(_FRAGMENT) if tail.startswith(_FRAGMENT) else 0
+        while floor >= self.oldest and _revision_of(tail[start : (end := field_at(tail, start)[2])]) <= floor:
+            start = end
+        return b"".join((self.head, id_field(watch_id), tail[:first], memoryview(tail)[start:]))
+
+
+def _revision_of(event_field: bytes) -> int:
+    return etcdserverpb.WatchResponse.FromString(event_field).events[0].kv.mod_revision
 
 
 def id_field(watch_id: int) -> bytes:
