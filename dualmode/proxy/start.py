@@ -35,6 +35,7 @@ from dualmode.proxy.endpoints.member_discovery import MemberDiscovery
 from dualmode.proxy.endpoints.same_address import refuse_loops
 from dualmode.proxy.endpoints.tls import EndpointTls
 from dualmode.proxy.forwarding.read_timeout import ReadTimeouts
+from dualmode.proxy.freed_memory import return_freed_memory
 from dualmode.proxy.identity.limit_keys import known_user
 from dualmode.proxy.identity.logins import Logins
 from dualmode.proxy.identity.proxy_user import ProxyUser
@@ -59,6 +60,7 @@ from dualmode.rpc.long_lived_streams import LongLivedStreams
 from dualmode.rpc.timeouts import Deadlines
 from dualmode.runtime import log
 from dualmode.runtime.memory_budget import MemoryBudget
+from dualmode.runtime.platform import trim_heap
 from dualmode.serving import Serving, until_cancelled
 from dualmode.status.metrics import Bindings
 from dualmode.throttling.guard import refusal_bindings
@@ -219,6 +221,7 @@ async def _serve_until_stopped(
             nursery.start_soon(discovery.run, upstreams, proxy_user)
         nursery.start_soon(serving.certificates.run)
         nursery.start_soon(_expire_deadlines, parts.deadlines)
+        nursery.start_soon(return_freed_memory, serving.budget.standing, trim_heap)
         nursery.start_soon(parts.departed_clients.run)
         for part in (parts.watches, parts.logins, parts.keep_alives):
             if part is not None:

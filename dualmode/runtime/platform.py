@@ -226,6 +226,14 @@ def private_copy(content: bytes) -> str:
     return path
 
 
+def trim_heap() -> None:
+    """Return the C library's free pages to the operating system. Only glibc keeps them, and has this call."""
+    with suppress(ImportError, OSError, AttributeError):
+        import ctypes
+
+        ctypes.CDLL(None).malloc_trim(0)
+
+
 def parent_death_signal() -> Callable[[int], object] | None:
     """Return a function that makes the kernel send a signal to its caller when the caller's parent dies.
 

@@ -56,7 +56,7 @@ def test_a_backlog_does_not_lengthen_the_garbage_collections_that_stop_all_clien
     assert len(gc.get_objects()) - before < EVENTS // 2
 
 
-@pytest.mark.parametrize("event_bytes", [90, 400, 5000])
+@pytest.mark.parametrize("event_bytes", [pytest.param(90, marks=pytest.mark.slow), 400, 5000])
 def test_many_stalled_clients_are_paused_within_the_budget(event_bytes):
     """Others have taken all but 1 MiB of the memory for unread events. Each event is a client's own copy."""
     budget = MemoryBudget(128 * MIB)
