@@ -28,7 +28,8 @@ The sizes are proportional to the memory limit, but the first three limits stop 
 connection. Below 1 GiB, a member's range caches and the Raft log in its memory shrink too (`cache_scale`).
 
 A proxy keeps the events that its watchers have yet to read in *spare* memory, which is up to half of `standing`.
-Nothing waits for that pool, so those events delay no other client. Watches are paused or paced only beyond it.
+Nothing waits for that pool, so those events delay no other client. Watches are paused or paced only beyond it. The
+calls that a proxy holds while it has no endpoint may take another half (`proxy/endpoints/waiting_calls.py`).
 
 Work waits for memory in these places:
 

@@ -124,8 +124,9 @@ class MessageForward:
         With `gathered`, the response stays at the member until the memory budget has room for it.
         """
         attempts, client = 0, None if gathered is None else gathered.client
+        hold_seconds = self._hold(path, metadata)
         while True:
-            connection = await ready_connection(self.upstreams, path, client, hold_seconds=self._hold(path, metadata))
+            connection = await ready_connection(self.upstreams, path, client, hold_seconds=hold_seconds)
             attempts += 1
             self.upstreams.count(attempts)
             self._on_endpoint(connection.target)
@@ -144,6 +145,7 @@ class MessageForward:
                 reads, may_have_left = call_reads(path), error.may_have_left
                 if not may_send_again(reads=reads, attempts=attempts, may_have_left=may_have_left):
                     raise RpcError(error.code, f"the endpoint was lost: {error.message}") from None
+                hold_seconds = None if may_have_left else hold_seconds
 
     async def stream(self, path: bytes, metadata: Metadata) -> ClientStream:
         """Open a streaming call and return it. Raises UNAVAILABLE if no endpoint is reachable."""

@@ -68,6 +68,7 @@ class BufferedCall:
         "_deadlines",
         "_head",
         "_link",
+        "_may_have_left",
         "_rest",
         "_stream_id",
         "_upstreams",
@@ -89,6 +90,7 @@ class BufferedCall:
         self._head = head
         self._body = body
         self._attempts = 0
+        self._may_have_left = False
         #: Takes over if the response arrives in several reads.
         self._rest: StreamedCall | None = None
         self.connection: UpstreamConnection | None = None
@@ -99,7 +101,8 @@ class BufferedCall:
         """Open the upstream stream, now or as soon as a connection has capacity."""
         chosen = self._upstreams.for_call(self._head.path)
         if chosen is None:
-            self._upstreams.when_ready(self._on_ready, hold_time(self._head.path, time_left(self)))
+            hold_seconds = None if self._may_have_left else hold_time(self._head.path, time_left(self))
+            self._upstreams.when_ready(self._on_ready, hold_seconds)
         elif chosen.can_open_stream and chosen.reserved_for is None:
             self._open(chosen)
         elif (other := self._upstreams.for_client(chosen, self._link.peer, is_bulk=False)) is not None:
@@ -173,6 +176,7 @@ class BufferedCall:
             self._rest.on_server_reset(error_code, may_have_left, reason)
             return
         self.connection = None
+        self._may_have_left |= may_have_left
         if may_send_again(reads=call_reads(self._head.path), attempts=self._attempts, may_have_left=may_have_left):
             self.begin()
         elif reason:

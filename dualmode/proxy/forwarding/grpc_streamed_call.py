@@ -57,6 +57,7 @@ class StreamedCall:
         "_head",
         "_is_client_done",
         "_is_finished",
+        "_may_have_left",
         "_request",
         "_reserved",
         "_unacknowledged_client_bytes",
@@ -95,6 +96,7 @@ class StreamedCall:
         self._is_client_done = False
         self._has_responded = False
         self._is_finished = False
+        self._may_have_left = False
         #: The response head and data from the current read. Usually that is the whole response, which is sent in one
         #: piece.
         self._head: Fields | None = None
@@ -124,7 +126,8 @@ class StreamedCall:
         """Open the upstream stream after the current read, which may complete the request, or once connected."""
         chosen = self._chosen = self._upstreams.for_call(self.head.path)
         if chosen is None:
-            self._upstreams.when_ready(self._on_ready, hold_time(self.head.path, time_left(self)))
+            hold_seconds = None if self._may_have_left else hold_time(self.head.path, time_left(self))
+            self._upstreams.when_ready(self._on_ready, hold_seconds)
         else:
             chosen.at_flush(self._try_to_open)
 
@@ -296,6 +299,7 @@ class StreamedCall:
         self._pass_on()
         self._release()
         self.connection = None
+        self._may_have_left |= may_have_left
         if self._request.may_retry(may_have_left):
             self.begin()
         elif reason:

@@ -5,10 +5,10 @@ writes breaks etcd's guarantees (see Jepsen's 2024 analysis of jetcd 0.8.2), and
 clients. A member's error is a response and is passed on. Only resumable streams continue after an error, and only if it
 means that the member is going away.
 
-etcd's client waits for a member that is down, but does not repeat a write that a proxy has failed. So a call is held
-while no endpoint is reachable. That keeps its client from any other endpoint, and therefore applies only to the calls
-that etcd's gRPC proxy holds too. Health checks, Maintenance, Auth, locks, elections and JSON fail immediately. So do
-keep-alives, whose lease could expire meanwhile, and whose clients reopen the stream.
+etcd's client waits for a member that is down, but does not repeat a write that a proxy has failed. So a call that has
+not been sent is held while no endpoint is reachable. That keeps its client from any other endpoint, and therefore
+applies only to calls that etcd's gRPC proxy holds too. Health checks, Maintenance, Auth, locks, elections and JSON fail
+immediately. So do keep-alives, whose lease could expire meanwhile, and whose clients reopen the stream.
 """
 
 from __future__ import annotations

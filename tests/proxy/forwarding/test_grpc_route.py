@@ -289,7 +289,7 @@ async def test_calls_that_wait_for_an_unresponsive_endpoint_time_out_and_keep_th
             await channel.unary(PUT, b"", timeout=0.05)
         assert raised.value.code is Code.DEADLINE_EXCEEDED
         with pytest.raises(CallError, match=r"no \w+ within 0\.3 s"):
-            await channel.unary(PUT, b"")
+            await channel.unary("/etcdserverpb.Maintenance/Status", b"")
         assert len(proxy.connections) == 1
         for listener in listeners:
             await listener.aclose()

@@ -241,7 +241,7 @@ def test_a_call_fails_at_its_deadline_whether_its_request_is_streamed_or_complet
 
 
 @pytest.mark.parametrize("body", [b"", b"question"])
-def test_a_retry_gets_only_the_remaining_time(body: bytes) -> None:
+async def test_a_retry_gets_only_the_remaining_time(body: bytes) -> None:
     """The call starts at time 1000 with a timeout of 5 s, and loses its member at 1004."""
     case = call_with_deadline(body)
     case.deadlines.tick(1004.0)

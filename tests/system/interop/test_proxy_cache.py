@@ -10,7 +10,7 @@ import grpc
 import httpx
 import pytest
 
-from dualmode.api import authpb
+from dualmode.api import authpb, etcdserverpb
 from tests.harness.grpc_client import Client, error_of
 from tests.harness.servers import Server, start_dualmode, start_etcd, start_proxy
 from tests.harness.waiting import eventually
@@ -71,8 +71,8 @@ def test_losing_the_endpoint_clears_the_cache(member: Server, proxy: Server) -> 
         member.stop()
         eventually(lambda: metric(proxy, "etcd_grpc_proxy_cache_keys_total") == 0, "the cache is empty")
         with pytest.raises(grpc.RpcError) as raised:
-            client.Range(key=b"a", serializable=True)
-        assert raised.value.code() is grpc.StatusCode.UNAVAILABLE
+            client.call("Range", etcdserverpb.RangeRequest(key=b"a", serializable=True), timeout_seconds=1)
+        assert raised.value.code() in (grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.UNAVAILABLE)
 
 
 def test_cached_responses_are_not_shared_between_users(member: Server, proxy: Server) -> None:
