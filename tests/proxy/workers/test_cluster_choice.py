@@ -68,6 +68,7 @@ async def test_workers_never_use_two_clusters_whatever_the_order_of_messages_and
 def cluster_of(client):
     """Return the ID of the cluster that acknowledges a write, or None if the write fails."""
     with suppress(grpc.RpcError):
+        client.Status()  # This fails immediately without an endpoint, where the write would wait.
         return client.Put(key=b"k").header.cluster_id
     return None
 
