@@ -33,7 +33,7 @@ start_job() {
     job=$!
 }
 end() { kill -$1 $2; wait $2 || true; }
-prometheus --web.listen-address=127.0.0.1:9090 2>prometheus.log &
+prometheus --config.file=prometheus.yml --web.listen-address=127.0.0.1:9090 2>prometheus.log &
 """
 MOVE_LEADER = """
 dualmode ctl move-leader $(dualmode ctl endpoint status | awk -F ', ' '$5 == "false" {id = $2} END {print id}'); healthy
