@@ -19,8 +19,8 @@ from dualmode.ctl.invocation.global_flags import GLOBAL_FLAGS
 if TYPE_CHECKING:
     from dualmode.config.settings import ProxySettings
     from dualmode.ctl.invocation.call import Call
+    from dualmode.ctl.invocation.concurrent_session import ConcurrentSession
     from dualmode.ctl.invocation.global_flags import GlobalOptions
-    from dualmode.ctl.invocation.session import Session
 
 _OUTPUT_FLAGS: Final = ("write-out", "print-as", "hex")
 
@@ -35,14 +35,16 @@ def _serve(call: Call, words: tuple[str, ...], port: int, allow_writes: bool) ->
     platform.require_posix("serve the status page")
     import secrets
 
+    import trio
+
     from dualmode import lifecycle
-    from dualmode.client.core.link import finish
-    from dualmode.ctl.invocation.session import Session
+    from dualmode.ctl.invocation.concurrent_session import ConcurrentSession
     from dualmode.proxy.start import run
     from dualmode.runtime import log
 
-    session, secret = Session(call.options), secrets.token_hex(16)
-    finish(_check_connection(session))
+    session, secret = ConcurrentSession(call.options), secrets.token_hex(16)
+    session.credentials()  # prompts for the password before any timeout runs
+    trio.run(_check_connection, session)
 
     def print_url(address: str) -> None:
         print(f"http://{address}/?secret={secret}", flush=True)
@@ -54,22 +56,30 @@ def _serve(call: Call, words: tuple[str, ...], port: int, allow_writes: bool) ->
     return lifecycle.run(partial(run, settings, on_listening=print_url), stops_on_hangup=True)
 
 
-async def _check_connection(session: Session) -> None:
+async def _check_connection(session: ConcurrentSession) -> None:
     """Raise the error that `ctl` would report for a wrong endpoint, certificate or password."""
+    from dualmode.ctl.diagnosis.survey import Survey
+
     try:
         async with session.client() as etcd:
             await etcd.status()
     except errors.RpcError as error:
         # The page asks for a password if there is no user, and works without the status if only root may read it.
-        if not any(known.message in error.message for known in (errors.USER_EMPTY, errors.PERMISSION_DENIED)):
+        if any(known.message in error.message for known in (errors.USER_EMPTY, errors.PERMISSION_DENIED)):
+            return
+        # A login needs a quorum, and a member that waits to start serves no calls. The page can show both states.
+        is_outage = error.code in (errors.Code.UNAVAILABLE, errors.Code.DEADLINE_EXCEEDED)
+        if not is_outage or all(one["fault"] for one in (await Survey(session).report())["urls"]):
             raise
+        session.warn(f"warning: the cluster does not serve calls now: {error.message}")
 
 
-def _settings(session: Session, secret: str, port: int, allow_writes: bool) -> ProxySettings:
+def _settings(session: ConcurrentSession, secret: str, port: int, allow_writes: bool) -> ProxySettings:
     """Return the settings of the proxy. The variables of a member or of another proxy have no effect on them."""
     from dualmode.config.load import load
     from dualmode.config.resolve import proxy_settings
     from dualmode.config.settings import OperatorSettings, UpstreamTls
+    from dualmode.ctl.diagnosis.survey import Survey
     from dualmode.urls import parse_address
 
     options = session.options
@@ -78,7 +88,11 @@ def _settings(session: Session, secret: str, port: int, allow_writes: bool) -> P
     return replace(
         defaults,
         operator=OperatorSettings(
-            secret, user or _implied_user(options), password if user else "", options.auth_jwt_token
+            secret,
+            user or _implied_user(options),
+            password if user else "",
+            options.auth_jwt_token,
+            Survey(session).report,
         ),
         endpoints=tuple(parse_address(session.url_of(one)) for one in session.endpoints),
         has_named_endpoints=True,
@@ -87,7 +101,7 @@ def _settings(session: Session, secret: str, port: int, allow_writes: bool) -> P
         ),
         is_readonly=not allow_writes,
         dial_timeout_seconds=options.dial_timeout if options.dial_timeout > 0 else options.command_timeout,
-        refresh_seconds=0,  # As with `ctl`, the credentials go only to the given endpoints.
+        refresh_seconds=0,  # As with `ctl`, calls for keys go only to the given endpoints.
         keeps_cluster_file=False,
     )
 
@@ -111,7 +125,8 @@ STATUS_PAGE: Final = Command(
     _serve,
     help="""Serve the status page of a dualmode or etcd cluster on 127.0.0.1, and print its URL.
 
-It connects and logs in like `dualmode ctl`, with the same flags and ETCDCTL_* variables.
+It connects and logs in like `dualmode ctl`, with the same flags and ETCDCTL_* variables. Like \
+`dualmode ctl diagnose`, it also queries the members that the endpoints list.
 
 The URL contains a secret that grants your access to the keys until the command exits.
 

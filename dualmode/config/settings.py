@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import field
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from dualmode import limits
 from dualmode.runtime.frozen import frozen
@@ -314,8 +314,10 @@ class OperatorSettings:
 
     secret: str  #: required with every request
     user: str  #: whether a password, the token or the certificate authenticates it
-    password: str
-    token: str
+    password: str = field(repr=False)
+    token: str = field(repr=False)
+    #: Returns what `ctl diagnose` observes, as JSON. It takes the page's token, or "" for these credentials.
+    survey: Callable[[str], Awaitable[dict[str, Any]]]
 
 
 @frozen

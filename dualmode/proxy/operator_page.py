@@ -10,14 +10,16 @@ JSON calls are forwarded as gRPC, because etcd's JSON gateway refuses a certific
 from __future__ import annotations
 
 import hmac
+import json
 from typing import Final
 
 from dualmode import limits
 from dualmode.api.methods import ROWS
 from dualmode.config.settings import OperatorSettings, ProxySettings
 from dualmode.edge.mux import NOT_FOUND, Guard, MuxBuilder, text_route
+from dualmode.errors import DualmodeError
 from dualmode.http.interface import RequestHead
-from dualmode.http.routing import Link, Mux, PeerIdentity, Route, RouteAround, Sink
+from dualmode.http.routing import BodylessRoute, Link, Mux, PeerIdentity, Route, RouteAround, Sink
 from dualmode.proxy import pipeline
 from dualmode.proxy.forwarding.grpc_messages import MessageForward
 from dualmode.proxy.forwarding.grpc_methods import ForwardedMethod
@@ -31,7 +33,8 @@ from dualmode.rpc.gateway.websocket_handshake import is_cross_origin
 from dualmode.rpc.http_access import host_of
 from dualmode.rpc.method_table import MethodTable, Shared
 from dualmode.status.browser_page import BrowserPageRoute
-from dualmode.status.routes import PageRoute
+from dualmode.status.responses import JSON, HttpResponse, Query, http_error
+from dualmode.status.routes import AwaitedPageRoute, PageRoute
 
 #: The paths of the JSON API that the page calls.
 PAGE_CALLS: Final = frozenset(
@@ -80,11 +83,31 @@ def operator_mux(settings: ProxySettings, operator: OperatorSettings, parts: Par
     for path, route in routes.items():
         builder.path(path, route if parts.logins is None else LoggedInRoute(route, operator.user, parts.logins))
     builder.path(b"/proxy/endpoints", PageRoute(lambda: endpoints(parts.upstreams)))
+    builder.path(b"/status/survey", _SurveyRoute(operator))
     builder.path(b"/", BrowserPageRoute("proxy", not settings.is_readonly, NOT_FOUND, operator.user))
     stages: list[Guard] = [_SecretGuard(operator)]
     if settings.is_readonly:
         stages.append(ReadOnlyGuard(limit_bytes))
     return pipeline.build(builder, stages)
+
+
+class _SurveyRoute(BodylessRoute):
+    """The route that queries every member directly, and so needs neither a working endpoint nor a quorum."""
+
+    body_limit = 0
+
+    def __init__(self, operator: OperatorSettings) -> None:
+        self._survey = operator.survey
+
+    def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
+        async def page(query: Query) -> HttpResponse:
+            try:
+                report = await self._survey((head.get(b"authorization") or b"").decode("latin-1"))
+            except DualmodeError as error:
+                return http_error(503, str(error))
+            return HttpResponse(200, json.dumps(report).encode(), JSON)
+
+        return AwaitedPageRoute(page).serve(link, stream_id, head, body)
 
 
 class _SecretGuard:

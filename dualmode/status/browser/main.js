@@ -14,30 +14,42 @@ const rest = () => new Promise(done => {
   resting.add(wake);
   setTimeout(wake, EVERY_MILLISECONDS);
 });
-document.addEventListener("visibilitychange", () => { for (const wake of resting) wake(); });
+document.addEventListener("visibilitychange", () => {
+  if (document.hidden && byId("sign-in").hidden) showNothingChecked({ word: "not checked while this tab was hidden", isUnknown: true }, "paused: ");
+  for (const wake of resting) wake();
+});
+
+const isPolling = () => !document.hidden && byId("sign-in").hidden;
 
 // Run `round` repeatedly, never concurrently with itself.
 async function repeat(round, onError) {
   for (;;) {
-    if (!document.hidden && byId("sign-in").hidden) {
+    if (isPolling()) {
       const { token } = session;
-      await round().catch(error => { if (token === session.token) needsSignIn(error) ? showSignIn() : onError(error); });
+      await round().catch(error => { if (token === session.token) needsSignIn(error) ? showSignIn(error) : onError(error); });
     }
     await rest();
   }
 }
 
-function nameServer(name, isGood) {
+function nameServer(name, mark) {
   byId("name").textContent = name;
-  document.title = `${isGood ? "" : "⚠ "}${name} | dualmode`;
+  document.title = `${mark}${name} | dualmode`;
+}
+
+function showNothingChecked(health, mark) {
+  nameServer(byId("name").textContent || "this server", mark);
+  showHealth(health);
+  showUnchecked();
+  charts.interrupt();
 }
 
 async function roundOfCluster() {
   if (isProxy) await showEndpoints();
   const cluster = await fetchCluster(), health = healthOf(cluster), own = cluster.members.find(member => member.id === cluster.member_id);
-  document.body.classList.remove("stale");
+  if (!isPolling()) return;
   session.isSerializable = health.isStuck || own?.role === "learner";
-  nameServer(secret ? "status-page" : isProxy ? "proxy" : own?.name ?? "", health.isGood);
+  nameServer(secret ? "status-page" : isProxy ? "proxy" : own?.name ?? "", health.isGood ? "" : "⚠ ");
   showMembers(cluster, health);
   showHealth(health);
   charts.add(cluster);
@@ -45,16 +57,15 @@ async function roundOfCluster() {
 
 function onClusterError(error) {
   const name = byId("name").textContent || "this server", isSilent = error instanceof NoResponse;
-  document.body.classList.add("stale");
-  nameServer(name, false);
   const silent = `${capital(name)} is not responding at ${location.host}. Check that it is running and reachable.`;
   const note = isSilent ? silent : isProxy && !secret ? `No member behind this proxy is responding: ${error.message}.` : `${capital(error.message)}.`;
-  showHealth({ word: isSilent ? `no response from ${name}` : "no response from a member", notes: [`${note} The data shown may be out of date. Retrying automatically.`] });
+  showNothingChecked({ word: isSilent ? `no response from ${name}` : "no response from a member", notes: [`${note} The data shown may be out of date. Retrying automatically.`] }, "⚠ ");
 }
 
 async function roundOfKeys() {
+  if ((!tree.root || performance.now() >= access.learnAgainAt) && await learnAccess()) tree.root = null;
   if (!tree.root) {
-    await learnAccess();
+    byId("empty").textContent = live.revision = "";
     await tree.begin();
     await readAddress();
   }
@@ -62,6 +73,18 @@ async function roundOfKeys() {
   await followNow();
   charts.latency.add(performance.now() - began);
   showEmptiness();
+  showUnread("");
+}
+
+function onKeysError(error) {
+  charts.latency.add(null);
+  byId("empty").hidden = true;
+  showUnread(`Cannot read the keys: ${error.message}.${tree.root ? " Those shown may be out of date." : ""}`);
+}
+
+function showUnread(text) {
+  byId("keys").classList.toggle("stale", Boolean(text));
+  if (byId("unread").textContent !== text) byId("unread").textContent = text;
 }
 
 function showEmptiness() {
@@ -73,10 +96,12 @@ function showEmptiness() {
 
 // --- Signing in ---------------------------------------------------------------------------------------------------
 
-function showSignIn() {
+function showSignIn(error) {
+  byId("sign-in").querySelector("[role=alert]").textContent = isDenied(error) ? "Permission denied without a user and password." : "";
   byId("sign-in").hidden = false;
   byId("main").hidden = true;
-  byId("health").textContent = "sign in to see the keys";
+  showHealth({ word: "sign in to see the keys", isUnknown: true });
+  showUnchecked();
 }
 
 byId("sign-in").querySelector("form").onsubmit = async event => {
@@ -92,10 +117,9 @@ byId("sign-in").querySelector("form").onsubmit = async event => {
     byId("main").hidden = false;
     byId("who").replaceChildren(name + " ", button("Sign out", () => location.reload(), { className: "small" }));
     tree.root = null;
-    byId("empty").textContent = live.revision = "";
   } catch (error) { alert.textContent = capital(error.message); }
 };
 
 byId("who").textContent = session.user;
 repeat(roundOfCluster, onClusterError);
-repeat(roundOfKeys, () => {}); // the cluster loop reports errors
+repeat(roundOfKeys, onKeysError);

@@ -87,8 +87,9 @@ def test_the_page_works_through_a_restricted_proxy(
         client.put("inner/a", "v")
         with start_proxy(tmp_path, ",".join(cluster.endpoints), flags=flags, probe="/proxy/health") as proxy:
             browser.open(proxy.url)
-            browser.wait_for_text("#health", "healthy")
-            browser.wait_for_text("#members", "m1", "leader")
+            # A namespace hides /status/members, so the page can check only the member in use.
+            browser.wait_for_text("#health", "not checked" if "inner" in flags[0] else "healthy")
+            browser.wait_for_text("#members", "m1", "m2", "m3")
             browser.press("a", "#tree") if "inner" in flags[0] else browser.press("inner/", "#tree")
             browser.press("a", "#tree")
             browser.wait_for_text("#value pre", "v")

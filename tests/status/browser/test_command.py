@@ -69,8 +69,7 @@ def test_it_shows_the_keys_of_an_etcd_that_the_certificate_may_read(browser, tmp
             browser.wait_for_text("#alarms", "NOSPACE")
 
             browser.run(REFUSE_STATUS)
-            browser.wait_for_text("#members", "voter", without="leader")
-            browser.wait_for_text("header", "healthy")
+            browser.wait_for_text("header", "only partly checked")
             browser.wait_for_text("#alarms", "root role")
             client.put("hers", "third")
             browser.wait_for_text("#value pre", "third")

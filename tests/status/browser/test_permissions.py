@@ -77,3 +77,17 @@ def test_root_sees_watchers_and_accounts(screen: Screen, member: dualmode.Member
     screen.wait_for_text(
         "#accounts", "Authentication is enabled", "readers", "read open/*", "read apple to cz", "everything"
     )
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@pytest.mark.usefixtures("with_users")
+def test_the_tree_follows_a_change_of_permissions(screen: Screen, member: dualmode.Member) -> None:
+    sign_in(screen, member.url, "reader")
+    screen.press("solo", "#tree")
+    screen.wait_for_text("#value pre", "v")
+    with Client(member.url, user="root", password="p") as root:
+        root.users.revoke_permission("readers", "solo")
+        root.users.grant_permission("readers", "secret/", access="read", prefix=True)
+    screen.wait_for_text("#tree", "secret/", without="solo")
+    screen.wait_for_text("#value", "Permission denied")

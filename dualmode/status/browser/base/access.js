@@ -1,7 +1,10 @@
 "use strict";
 // The key ranges that the signed-in user may read.
 
-const access = { intervals: [["", ENDLESS]] };
+const access = { intervals: [["", ENDLESS]], learnAgainAt: 0 };
+
+// A change of permissions does not raise the revision, so they are read again at this interval.
+const ACCESS_MILLISECONDS = 10_000;
 
 // Return the readable parts of a range, in order.
 const readable = (from, to) => access.intervals
@@ -26,11 +29,19 @@ const ownRoles = () => call("auth/user/get", { name: session.user }).then(user =
   return [];
 });
 
+// Read the user's permissions, and return whether they have changed.
 async function learnAccess() {
+  const before = JSON.stringify(access.intervals);
+  access.intervals = await readableIntervals();
+  access.learnAgainAt = performance.now() + ACCESS_MILLISECONDS;
+  return JSON.stringify(access.intervals) !== before;
+}
+
+async function readableIntervals() {
   const roles = await isLimitedByRoles() ? await ownRoles() : ["root"];
-  if (roles.includes("root")) { access.intervals = [["", ENDLESS]]; return; }
+  if (roles.includes("root")) return [["", ENDLESS]];
   const permissions = (await Promise.all(roles.map(role => call("auth/role/get", { role })))).flatMap(role => role.perm || []);
-  access.intervals = merged(permissions.filter(it => it.permType !== "WRITE").map(permissionInterval));
+  return merged(permissions.filter(it => it.permType !== "WRITE").map(permissionInterval));
 }
 
 function permissionInterval(permission) {

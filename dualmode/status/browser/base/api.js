@@ -40,7 +40,11 @@ const call = async (method, request = {}, seconds = session.timeoutSeconds) =>
 
 const statusPage = async (path, seconds = session.timeoutSeconds) => read(await send(path, {}, seconds));
 
-const needsSignIn = error => error instanceof ServerError && /user name is empty|invalid auth token|revision (in header|of auth store) is old/.test(error.message);
+const isDenied = error => /permission denied/.test(error.message);
+
+// etcd denies a certificate without a common name, instead of asking for a user.
+const needsSignIn = error => error instanceof ServerError &&
+  (/user name is empty|invalid auth token|revision (in header|of auth store) is old/.test(error.message) || (!session.user && isDenied(error)));
 
 // Decode a KeyValue. Revisions stay strings, because they can exceed JavaScript's integer precision.
 const pair = kv => ({ ...kv, key: decoded(kv.key), value: decoded(kv.value), lease: kv.lease || "" });

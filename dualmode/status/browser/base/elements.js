@@ -17,6 +17,10 @@ function element(name, properties = {}, ...children) {
 const button = (text, onclick, properties = {}) => element("button", { type: "button", onclick, ...properties }, text);
 const quiet = (...children) => element("p", { className: "quiet" }, ...children);
 const counted = (count, one, many = one + "s") => `${count.toLocaleString("en")} ${count === 1 ? one : many}`;
+const timeNow = () => new Date().toLocaleTimeString("en-GB");
+
+// Create the line that dates a listing which is not kept up to date.
+const readNow = readAgain => quiet(`Read at ${timeNow()}. `, button("Refresh", readAgain, { className: "small" }));
 
 // Set the children of `place`, leaving those already in position untouched to preserve focus and scrolling.
 function arrange(place, children) {

@@ -1,10 +1,10 @@
 "use strict";
 // Live updates: when the store's revision changes, one request reloads everything visible. A query is a range request
-// with a callback: {range, onResult(result)}.
+// with callbacks: {range, onResult(result), onDenied()}. The second is optional.
 
 // `generation` counts the times the store may have been replaced, for example by a restore. Cached data is then
-// reloaded.
-const live = { queries: [], revision: "", generation: 0, most: 100, areTransactionsServed: true, nextAt: 0 };
+// reloaded. At `repeatAt`, the queries run even if the revision has not changed.
+const live = { queries: [], revision: "", generation: 0, most: 100, areTransactionsServed: true, nextAt: 0, repeatAt: Infinity };
 
 // The refresh interval when each query needs its own request.
 const REST_MILLISECONDS = 5000;
@@ -25,11 +25,14 @@ async function revisionNow(seconds) {
 async function followStore() {
   const revision = await revisionNow(3).catch(error => { invalidate(); throw error; });
   if (live.revision && BigInt(revision) < BigInt(live.revision)) invalidate();
-  if (revision === live.revision || performance.now() < live.nextAt) return;
-  await runQueries(live.queries.flatMap(queries => queries()));
+  if ((revision === live.revision && performance.now() < live.repeatAt) || performance.now() < live.nextAt) return;
+  live.repeatAt = Infinity;
+  await runQueries(live.queries.flatMap(queries => queries())).catch(error => { repeatQueriesAt(0); throw error; });
   live.revision = revision;
   if (!live.areTransactionsServed) live.nextAt = performance.now() + REST_MILLISECONDS;
 }
+
+function repeatQueriesAt(time) { live.repeatAt = Math.min(live.repeatAt, time); }
 
 function invalidate() { live.generation += 1; live.revision = ""; }
 
@@ -43,7 +46,7 @@ async function runQueries(queries) {
     const results = await runBatch(some);
     if (!results) continue; // retry with a smaller batch
     queries = queries.slice(some.length);
-    for (const [index, query] of some.entries()) if (results[index]) await query.onResult(results[index]);
+    for (const [index, query] of some.entries()) await (results[index] ? query.onResult(results[index]) : query.onDenied?.());
   }
 }
 
@@ -56,7 +59,7 @@ async function runBatch(queries) {
     } catch (error) {
       if (!(error instanceof ServerError) || needsSignIn(error)) throw error;
       if (/too many operations/.test(error.message) && live.most > 1) { live.most = Math.ceil(live.most / 2); return null; }
-      if (/permission denied/.test(error.message) && queries.length > 1) live.nextAt = performance.now() + REST_MILLISECONDS;
+      if (isDenied(error) && queries.length > 1) live.nextAt = performance.now() + REST_MILLISECONDS;
       else if (error.status === 501 || /not supported for learner/.test(error.message)) live.areTransactionsServed = false;
       else throw error;
     }
@@ -68,6 +71,6 @@ async function runBatch(queries) {
 
 // Ignore a forbidden range, so that the other results are still shown.
 function unlessDenied(error) {
-  if (!/permission denied/.test(error.message)) throw error;
+  if (!isDenied(error)) throw error;
   return null;
 }

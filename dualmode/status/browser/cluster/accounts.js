@@ -11,7 +11,8 @@ async function showAccounts() {
     const people = await sequentially(users.slice(0, ACCOUNTS), async name => [name, listed((await call("auth/user/get", { name })).roles ?? [])]);
     const permissions = await sequentially(roles.slice(0, ACCOUNTS), async role => [role, role === "root" ? "everything" : (await call("auth/role/get", { role })).perm?.map(permissionText).join("\n") ?? ""]);
     place.replaceChildren(quiet(enabled ? "Authentication is enabled." : "Authentication is disabled: every client has full access."),
-      ...accountTable(people, "User", "Roles"), ...accountTable(permissions, "Role", "Permissions"));
+      ...accountTable(people, "User", "Roles"), ...accountTable(permissions, "Role", "Permissions"),
+      ...(Math.max(users.length, roles.length) > ACCOUNTS ? [quiet(`Only the first ${ACCOUNTS} users and roles are shown.`)] : []), readNow(showAccounts));
   } catch (error) { place.replaceChildren(quiet(capital(error.message) + ".")); }
 }
 

@@ -1,12 +1,12 @@
 "use strict";
 // Charts of the last two minutes: request rate, WAL sync time and this server's response time.
 
-const SAMPLES = 120; // one per second
+const CHART_MILLISECONDS = 120_000;
 
 class Chart {
   constructor(title, unit) {
     this.unit = unit;
-    this.values = [];
+    this.samples = [];
     this.now = element("b", {}, "–");
     this.highest = element("span");
     this.path = document.createElementNS("http://www.w3.org/2000/svg", "path");
@@ -20,16 +20,17 @@ class Chart {
       element("small", {}, element("span", {}, "2 minutes ago"), this.highest, element("span", {}, "now"))));
   }
 
+  // Add the current value, or null if it is unknown.
   add(value) {
-    this.values.push(value);
-    if (this.values.length > SAMPLES) this.values.shift();
-    const known = this.values.filter(it => it !== null);
+    const now = performance.now();
+    this.samples = [...this.samples.filter(({ at }) => at > now - CHART_MILLISECONDS), { at: now, value }];
+    const known = this.samples.map(it => it.value).filter(it => it !== null);
     const highest = Math.max(...known, 0) || 1;
     this.now.textContent = value === null ? "–" : short(value) + " " + this.unit;
     this.highest.textContent = known.length ? "highest " + short(Math.max(...known)) + " " + this.unit : "";
     let line = "", isDrawn = false;
-    this.values.forEach((it, index) => {
-      const x = 100 - (this.values.length - 1 - index) * 100 / (SAMPLES - 1);
+    this.samples.forEach(({ at, value: it }) => {
+      const x = 100 - (now - at) * 100 / CHART_MILLISECONDS;
       if (it !== null) line += (isDrawn ? "L" : "M") + x.toFixed(2) + " " + (96 - 92 * it / highest).toFixed(2);
       isDrawn = it !== null;
     });
@@ -50,9 +51,15 @@ const charts = {
     const now = { at: performance.now(), ...cluster }, { before } = this;
     this.before = now;
     byId("charts").hidden = cluster.calls === undefined;
-    if (before?.calls === undefined || cluster.calls === undefined) return;
-    this.requests.add(Math.max(0, now.calls - before.calls) / (now.at - before.at) * 1000);
+    // The counters of another member, or of another run, cannot be compared.
+    if (!(now.calls >= before?.calls) || now.member_id !== before.member_id) { this.requests.add(null); this.sync.add(null); return; }
+    this.requests.add((now.calls - before.calls) / (now.at - before.at) * 1000);
     const syncs = now.syncs - before.syncs;
     this.sync.add(syncs > 0 ? 1000 * (now.sync_seconds - before.sync_seconds) / syncs : null);
+  },
+
+  interrupt() {
+    this.before = null;
+    for (const chart of [this.requests, this.latency, this.sync]) chart.add(null);
   },
 };

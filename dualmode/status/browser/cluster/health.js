@@ -1,19 +1,24 @@
 "use strict";
 // Shows the cluster's health in a word, and the findings of the member that serves this page.
 
-// Return {word, isGood, isStuck, findings, notes}. The texts have commands between backticks.
-function healthOf({ members, leader, fault, alarms, findings, isPartial }) {
+// Return {word, isGood, isUnknown, isStuck, findings, notes}. The texts have commands between backticks.
+function healthOf({ members, leader, fault, alarms, findings = [], isPartial, failure }) {
   const voters = members.filter(member => member.role !== "learner"), needed = Math.floor(voters.length / 2) + 1;
-  const silent = members.filter(member => member.fault && member.name);
-  const isStuck = !leader || Boolean(fault) || voters.filter(member => !member.fault).length < needed;
-  const word = isStuck ? `${leader ? "no quorum" : "no leader"}: writes are unavailable here`
-    : silent.length ? `no response from ${listed(silent.map(member => member.name))}` : alarms.length ? "alarm" : findings?.find(needsAction)?.summary ?? "healthy";
+  const names = some => listed(some.map(member => member.name || member.id).sort());
+  const silent = members.filter(member => member.fault && member.name), unknown = members.filter(member => member.isUnchecked);
+  const hasLostQuorum = members.some(member => member.id) && voters.filter(member => !member.fault).length < needed;
+  const isStuck = !leader || Boolean(fault) || hasLostQuorum, urgent = findings.find(needsAction);
+  const problems = [isStuck && `${leader ? "no quorum" : "no leader"}: writes are unavailable here`, silent.length && `no response from ${names(silent)}`];
+  const problem = problems.filter(Boolean).join("; ") || (alarms.length ? "alarm" : urgent?.summary);
+  const gap = unknown.length ? `${names(unknown)} not checked` : isPartial || failure ? "only partly checked" : "";
+  const notes = [];
   // etcd members and earlier releases report no findings.
-  const notes = findings || word === "healthy" ? []
-    : [`${capitalized([word, ...alarms.map(it => it.alarm)].join(" "))}. For the cause and the remedy, run \`dualmode ctl diagnose\`.`];
+  if (problem && !urgent) notes.push(`${capitalized([problem, ...alarms.map(it => it.alarm)].join(" "))}. For the cause and the remedy, run \`dualmode ctl diagnose\`.`);
+  if (failure) notes.push(`The member in use did not report its status: ${failure.message}.`);
+  if (unknown.length) notes.push(`This page has not checked ${names(unknown)}. Before you stop a member, run \`dualmode ctl diagnose\` with every member's endpoint.`);
   if (isPartial) notes.push("This cluster reports its status only to users with the root role, so alarms may be missing here.");
   if (isStuck) notes.push("The data shown may be out of date.");
-  return { word, isGood: word === "healthy", isStuck, findings, notes };
+  return { word: problem || gap || "healthy", isGood: !problem && !gap, isUnknown: !problem, isStuck, findings, notes };
 }
 
 const needsAction = finding => finding.severity !== "note";
@@ -22,8 +27,9 @@ const capitalized = text => text[0].toUpperCase() + text.slice(1);
 
 const listed = names => names.length < 2 ? names.join("") : `${names.slice(0, -1).join(", ")} and ${names[names.length - 1]}`;
 
-function showHealth({ word, isGood, findings = [], notes }) {
-  byId("health").className = isGood ? "good" : "bad";
+function showHealth({ word, isGood, isUnknown, findings = [], notes = [] }) {
+  byId("health").className = isGood ? "good" : isUnknown ? "warning" : "bad";
+  byId("alarms").classList.toggle("unknown", Boolean(isUnknown));
   if (byId("health").textContent !== word) byId("health").textContent = word;
   const text = JSON.stringify([findings, notes]), place = byId("alarms");
   const urgent = findings.filter(needsAction), harmless = findings.filter(finding => !needsAction(finding));

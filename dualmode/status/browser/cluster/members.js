@@ -6,31 +6,30 @@ const STATUS_TIMEOUT_SECONDS = 2;
 // Return {member_id, leader, fault, alarms, members, calls, syncs, sync_seconds} from /status/members.
 async function fetchCluster() {
   try {
-    return await statusPage("/status/members", STATUS_TIMEOUT_SECONDS);
+    const cluster = await statusPage("/status/members", STATUS_TIMEOUT_SECONDS);
+    lastListed = cluster.members;
+    return cluster;
   } catch (error) {
-    if (error instanceof ServerError && error.status === 404) return fetchEtcdCluster();
+    const isEtcd = error instanceof ServerError && error.status === 404;
+    if (secret && !needsSignIn(error)) return fetchSurveyedCluster(isEtcd ? null : error);
+    if (isEtcd) return fetchOwnView();
     throw error;
   }
 }
 
-// The fallback for a proxy in front of etcd members, which report only their own status.
-async function fetchEtcdCluster() {
-  const [status, list, health] = await Promise.all([memberStatus(STATUS_TIMEOUT_SECONDS), call("cluster/member/list", {}, STATUS_TIMEOUT_SECONDS),
-    statusPage("/health", STATUS_TIMEOUT_SECONDS).catch(error => ({ reason: error.message }))]);
-  const hex = id => id && id !== "0" ? BigInt(id).toString(16) : "", own = hex((status ?? list).header.member_id);
-  const leader = status ? hex(status.leader) : "unknown";
-  const size = status && { version: status.version, size_bytes: status.dbSize, in_use_bytes: status.dbSizeInUse, quota_bytes: status.dbSizeQuota };
-  const members = (list.members || []).map(it => ({
-    id: hex(it.ID), name: it.name || "", role: it.isLearner ? "learner" : !status ? "voter" : hex(it.ID) === leader ? "leader" : "follower",
-    client_urls: it.clientURLs || [], fault: "", ...(hex(it.ID) === own && size),
-  }));
-  const alarms = (status?.errors || []).map(text => /(?:memberID:(\d+)\s+)?alarm:(\w+)/.exec(text)).filter(Boolean).map(([, id, alarm]) => ({ id: hex(id), alarm }));
-  if (!status && health.reason?.startsWith("ALARM ")) alarms.push({ id: "", alarm: health.reason.slice("ALARM ".length) });
-  return { member_id: own, leader, fault: alarms.length ? "" : health.reason || "", alarms, members, isPartial: !status };
+// Return a member without the figures and the state, which are no longer known to be current.
+const unchecked = ({ id, name, role, client_urls }) => ({ id, name, role: role === "learner" ? role : "voter", client_urls, fault: "", isUnchecked: true });
+
+let shownMembers = [];
+
+// Keep the names of the members, but show none of their states.
+function showUnchecked() {
+  showMembers({ members: shownMembers.map(unchecked) }, {});
 }
 
 // Without a quorum, the lag is unknown: the missing members may have later entries.
 function showMembers({ members, member_id: own }, { isStuck }) {
+  shownMembers = members;
   const byName = [...members].sort((a, b) => a.name < b.name ? -1 : 1);
   renewRows(byId("members").tBodies[0], byName.map(member => memberRow(isStuck ? { ...member, behind: undefined } : member, member.id === own)));
 }
@@ -49,17 +48,19 @@ function memberRow(member, isOwn) {
 }
 
 function stateOf(member) {
-  if (!member.fault) return { text: member.role, className: member.role === "leader" ? "good" : "" };
+  if (member.isUnchecked) return { text: "not checked", className: "warning" };
+  const text = member.state ?? member.role;
+  if (!member.fault) return { text, className: { leader: "good", "no leader": "bad", "waiting to start": "warning" }[text] ?? "" };
   return member.name ? { text: "no response", className: "bad" } : { text: "not started yet", className: "warning" };
 }
 
-// Show a proxy's endpoints. One that is unused only because another is in use is a healthy standby.
+// Show a proxy's endpoints. The proxy does not probe one that is unused only because another is in use.
 async function showEndpoints() {
-  const { endpoints } = await statusPage("/proxy/endpoints", STATUS_TIMEOUT_SECONDS);
+  const { endpoints } = await statusPage("/proxy/endpoints", STATUS_TIMEOUT_SECONDS).catch(error => { byId("endpoints").hidden = true; throw error; });
   byId("endpoints").hidden = false;
   renewRows(byId("endpoints").querySelector("tbody"), endpoints.map(({ endpoint, up, reason }) => {
     const isStandby = !up && reason === "another one is in use";
     return element("tr", {}, element("td", {}, endpoint), element("td", { className: up ? "good" : isStandby ? "" : "bad" }, up ? "in use" : isStandby ? "standby" : "unavailable"),
-      element("td", {}, isStandby ? "" : reason));
+      element("td", {}, isStandby ? "not checked while another one is in use" : reason));
   }));
 }

@@ -1,6 +1,8 @@
 "use strict";
 // The watches on each member: all of them, or those that cover one key.
 
+const WATCH_ROWS = 1000;
+
 const watches = {
   place: byId("watches"), key: null,
 
@@ -20,7 +22,8 @@ const watches = {
       const rows = members.flatMap(member => (member.watches ?? []).filter(it => key === null || covers(it, key)).map(it => watchRow(member, it)));
       const silent = members.filter(member => !member.watches).map(member => member.name || member.id);
       place.replaceChildren(rows.length ? element("table", {}, head("Keys", "Client", "User", "Member", ""), element("tbody", {}, ...rows)) : quiet("No watches."),
-        ...(silent.length ? [quiet(`${listed(silent)} ${silent.length > 1 ? "do" : "does"} not report watches.`)] : []));
+        ...(silent.length ? [quiet(`${listed(silent)} ${silent.length > 1 ? "do" : "does"} not report watches.`)] : []),
+        ...(members.some(member => member.watches?.length >= WATCH_ROWS) ? [quiet(`A member reports only its first ${counted(WATCH_ROWS, "row")}.`)] : []), readNow(() => this.show()));
     } catch (error) { place.replaceChildren(quiet(error.status === 404 ? "The members behind this proxy do not report watches." : capital(error.message) + ".")); }
   },
 };

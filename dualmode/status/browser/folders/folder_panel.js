@@ -19,12 +19,22 @@ class FolderPanel {
   leave() { /* nothing to stop */ }
 
   queries() {
-    if (performance.now() < this.countAgainAt) return [];
+    if (performance.now() < this.countAgainAt) {
+      repeatQueriesAt(this.countAgainAt);
+      if (this.countedAt) this.facts.textContent = `${counted(this.count, "key")} at ${this.countedAt}`;
+      return [];
+    }
     this.countAgainAt = performance.now() + COUNT_REST_MILLISECONDS;
-    this.count = 0;
-    return readable(this.key, endOf(this.key)).map(([low, high]) => ({
+    const intervals = readable(this.key, endOf(this.key));
+    let sum = 0;
+    if (!intervals.length) this.facts.textContent = "Your roles do not grant access to these keys.";
+    return intervals.map(([low, high]) => ({
       range: rangeOf(low, high, { count_only: true }),
-      onResult: ({ count }) => { this.count += count; this.facts.textContent = counted(this.count, "key"); },
+      onResult: ({ count }) => {
+        Object.assign(this, { count: sum += count, countedAt: timeNow() });
+        this.facts.textContent = counted(this.count, "key");
+      },
+      onDenied: () => { this.facts.textContent = "Permission denied."; },
     }));
   }
 }

@@ -11,6 +11,7 @@ class KeyPanel {
     // the historical version being viewed.
     Object.assign(this, { key, kv: undefined, last: null, old: null, lease: null, isOver: false });
     this.facts = element("p", { className: "quiet" });
+    this.refusal = element("p", { className: "bad" });
     this.leasePlace = element("div");
     this.note = element("div", { role: "status" });
     this.bar = element("div", { className: "row" });
@@ -20,7 +21,7 @@ class KeyPanel {
     const name = copyButton("Copy name", () => keyText(key)), link = copyButton("Copy link", () => location.href);
     const value = copyButton("Copy value", () => asText(this.shown.value) ?? this.text.textContent);
     const watchers = button("Watchers", () => watches.open(key));
-    this.place = element("article", {}, element("h3", { className: "key" }, keyText(key)), this.facts, this.leasePlace,
+    this.place = element("article", {}, element("h3", { className: "key" }, keyText(key)), this.facts, this.refusal, this.leasePlace,
       element("div", { className: "row small" }, name, value, link, watchers), this.note, this.value, this.versions.place);
   }
 
@@ -35,9 +36,11 @@ class KeyPanel {
     const range = rangeOf(this.key, "", isKnown ? { min_mod_revision: String(BigInt(this.kv.mod_revision) + 1n) } : {});
     const onResult = ({ kvs, count, revision }) => {
       this.generation = generation;
+      this.refusal.textContent = "";
       if ((kvs.length || !count) && !isSame(kvs[0], this.kv)) this.update(kvs[0] ?? null, revision);
     };
-    return [{ range, onResult }];
+    const onDenied = () => { this.refusal.textContent = `Permission denied.${this.shown ? " The value shown may be out of date." : ""}`; };
+    return [{ range, onResult, onDenied }];
   }
 
   update(kv, revision) {

@@ -73,7 +73,7 @@ class FolderRows {
 
   queryRange(queries, from, to, limit, onResult) {
     for (const [low, high] of readable(from, to)) {
-      queries.push({ range: rangeOf(low, high, { limit, keys_only: true }), onResult: result => onResult(result, low, high) });
+      queries.push({ range: rangeOf(low, high, { limit, keys_only: true }), onResult: result => onResult(result, low, high), onDenied: () => { access.learnAgainAt = 0; } });
     }
   }
 

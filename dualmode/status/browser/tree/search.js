@@ -24,7 +24,7 @@ const search = {
     this.list = element("div", { className: "rows" });
     this.state = element("p", { role: "status", className: "quiet" });
     this.seen = new Set();
-    this.place.replaceChildren(element("div", { className: "row" }, this.state, button("Back to the tree", () => this.end(), { className: "small" })), this.list);
+    this.place.replaceChildren(element("div", { className: "row" }, this.state, button("Back to the tree", () => this.end(), { className: "small" })), this.list, readNow(() => this.begin(text)));
     this.place.hidden = false;
     byId("tree").hidden = true;
     const typed = fromText(text), beginning = typed.startsWith(this.folder) ? typed : this.folder + typed;

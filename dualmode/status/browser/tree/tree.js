@@ -51,6 +51,7 @@ class OpenFolder {
   }
 
   queries() {
+    if (this.content.pendingLoad) repeatQueriesAt(0); // its rows may be from before the change
     if (!this.content.isKnown) { this.more().catch(() => {}); return []; } // the first load failed
     const opened = [...this.items.values()].flatMap(({ open }) => open ? open.queries() : []);
     return [...this.content.queries(() => this.show(true)), ...opened];
