@@ -63,7 +63,8 @@ function onClusterError(error) {
 }
 
 async function roundOfKeys() {
-  if ((!tree.root || performance.now() >= access.learnAgainAt) && await learnAccess()) tree.root = null;
+  const isAccessDue = performance.now() >= access.learnAgainAt && !session.isSerializable; // reading roles needs a quorum
+  if ((!tree.root || isAccessDue) && await learnAccess()) tree.root = null;
   if (!tree.root) {
     byId("empty").textContent = live.revision = "";
     await tree.begin();
