@@ -45,7 +45,7 @@ function showHealth({ word, isGood, isUnknown, findings = [], notes = [] }) {
 function findingList({ summary, evidence, remedy, page }) {
   const help = `dualmode help ${page.replace(/^.*\/|\.md$/g, "")}`;
   const parts = { Cause: [element("strong", {}, capitalized(summary))], Evidence: [evidence], Remedy: withCode(remedy), Manual: [element("code", {}, help)] };
-  return element("dl", {}, ...Object.entries(parts).flatMap(([label, content]) => [element("dt", {}, label), element("dd", {}, ...content)]));
+  return element("dl", {}, ...Object.entries(parts).filter(([, content]) => content.some(Boolean)).flatMap(([label, content]) => [element("dt", {}, label), element("dd", {}, ...content)]));
 }
 
 const withCode = text => text.split("`").map((part, index) => index % 2 ? element("code", {}, part) : part);
