@@ -309,6 +309,8 @@ async def _serve_until_stopped(
             nursery.start_soon(WatchRevoker(member.watch_hub, member.access).run)
         await nursery.start(peering.run)
         await nursery.start(serving.run_peers, peer_mux)
+        if member.replica.applier.missing_checks.checks:  # It has had etcd peers.
+            await peering.etcd_members.identify()
         if member.settings.initial_corrupt_check:
             await peering.checks.check_at_start()
         await nursery.start(member.run)

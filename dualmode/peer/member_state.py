@@ -36,6 +36,8 @@ class MemberState:
     has_space: bool = False
     #: Equal on members that accept each other's tokens. Empty without authentication, and from releases up to 0.6.0.
     token_fingerprint: str = ""
+    #: Whether its peers have yet to confirm how it has applied etcd's entries. Releases up to 0.8.0 never doubt that.
+    has_doubts: bool = False
 
     def to_json(self) -> dict[str, Any]:
         """Return the JSON form that the peer endpoint serves."""
@@ -50,6 +52,7 @@ class MemberState:
             "conditions": [asdict(one) for one in self.conditions],
             "has_space": self.has_space,
             "token_fingerprint": self.token_fingerprint,
+            "has_doubts": self.has_doubts,
         }
 
     @classmethod
@@ -64,7 +67,8 @@ class MemberState:
         )
         has_space = fields.get("has_space") is True
         version, tokens = str(fields["version"]), str(fields.get("token_fingerprint", ""))
-        return cls(version, index, size, in_use, quota, auth_revision, release, conditions, has_space, tokens)
+        doubts = fields.get("has_doubts") is True
+        return cls(version, index, size, in_use, quota, auth_revision, release, conditions, has_space, tokens, doubts)
 
 
 @frozen

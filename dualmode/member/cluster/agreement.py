@@ -5,8 +5,9 @@ acknowledges it. So the auth revisions are compared whenever the users change in
 and the member lists are compared only if an entry has put them in doubt (`state.doubts`), because that reads every
 member's whole store.
 
-The majority of all members is taken to be right. A starting member that it does not confirm keeps voting, so that the
-cluster can still remove it, but serves no client. Later, a difference raises the CORRUPT alarm.
+The majority of this member and the voters without doubts is taken to be right. A starting member that it does not
+confirm keeps voting, so that the cluster can still remove it, but serves no client. Later, a difference raises the
+CORRUPT alarm.
 """
 
 from __future__ import annotations
@@ -98,12 +99,13 @@ class Agreement:
         if self._doubts.is_catching_up:
             await self._replica.applying.until_writable()
             self._replica.applying.in_batch(lambda _: self._doubts.set_catching_up(False))
-        backoff, reason = Backoff(CHECK_INTERVAL_SECONDS, _LONGEST_PAUSE_SECONDS), ""
+        backoff, reason, has_differed = Backoff(CHECK_INTERVAL_SECONDS, _LONGEST_PAUSE_SECONDS), "", False
         while self._is_due:
             began, verdict = trio.current_time(), Verdict(False)
-            with trio.move_on_after(math.inf if self._is_in_doubt or reason else START_SECONDS):
+            with trio.move_on_after(math.inf if self._doubts.is_unconfirmed or has_differed else START_SECONDS):
                 verdict = await self._compare()
-            if verdict.is_confirmed or not (verdict.outvoted or self._is_in_doubt or reason):
+            has_differed = not verdict.is_confirmed and (has_differed or bool(verdict.outvoted))
+            if not (has_differed or (self._doubts.is_unconfirmed and not verdict.is_confirmed)):
                 self._confirmed = None if verdict.outvoted else self._confirmed  # `run` raises the alarm.
                 break
             if verdict.reason != reason:
@@ -134,10 +136,6 @@ class Agreement:
             await trio.sleep(_pause_seconds(backoff, began))
 
     @property
-    def _is_in_doubt(self) -> bool:
-        return self._doubts.about_data or self._doubts.about_users
-
-    @property
     def _occasion(self) -> tuple[int, int]:
         return self._accounts.revision, self._doubts.count
 
@@ -148,38 +146,46 @@ class Agreement:
 
     @property
     def _is_due(self) -> bool:
-        return self._is_in_doubt or (self._compares_users and self._occasion != self._confirmed)
+        return self._doubts.is_unconfirmed or (self._compares_users and self._occasion != self._confirmed)
 
     async def _compare(self) -> Verdict:
-        """Compare the users and, if it is in doubt, the other data. A confirmation resolves the doubts."""
-        occasion, verdict = self._occasion, Verdict(True)
+        """Compare the users and, if it is in doubt, the other data. Resolve the doubts if all are confirmed."""
+        occasion, witnesses = self._occasion, await self._witnesses()
         try:
-            if self._compares_users:
-                verdict = await self._compare_users()
-            if self._doubts.about_data and verdict.is_confirmed:
-                on_data = await self._compare_data()
-                verdict = on_data if on_data.outvoted or not on_data.is_confirmed else verdict
+            on_users = await self._compare_users(witnesses) if self._compares_users else Verdict(True)
+            if not on_users.is_confirmed and (on_users.outvoted or self._doubts.about_users):
+                return on_users
+            on_data = await self._compare_data(witnesses) if self._doubts.about_data else Verdict(True)
         except RpcError as error:
             return Verdict(False, reason=error.message)
-        if verdict.is_confirmed and self._is_in_doubt:
+        if on_data.is_confirmed and self._doubts.is_unconfirmed:
             await self._replica.applying.until_writable()
-        if verdict.is_confirmed and occasion == self._occasion:
-            self._confirmed = occasion
-            if self._is_in_doubt:
+            if occasion[1] == self._doubts.count:
                 self._replica.applying.in_batch(lambda _: self._doubts.resolve())
                 _log.info("the peers have confirmed how this member applied the log")
-        return verdict
+        if on_users.is_confirmed:
+            self._confirmed = occasion
+        return on_data if on_data.outvoted or not on_data.is_confirmed else on_users
 
-    async def _compare_users(self) -> Verdict:
-        found = await read_auth_revisions(self._replica, self._client)
+    async def _witnesses(self) -> list[Member]:
+        """Return the other voters, without those that have doubts themselves, and may have made the same mistake."""
+        replica = self._replica
+        voters = [one for one in replica.applier.membership.members() if not one.is_learner]
+        peers = [one for one in voters if one.id != replica.node.id]
+        states, _ = await query_peers(peers, lambda peer: from_any(peer.peer_urls, self._client.state))
+        doubting = {member_id for member_id, state in states.items() if state is not None and state.has_doubts}
+        certain = [peer for peer in peers if peer.id not in doubting]
+        return certain if certain or not self._doubts.is_unconfirmed else peers
+
+    async def _compare_users(self, peers: list[Member]) -> Verdict:
+        found = await read_auth_revisions(self._replica, self._client, peers)
         if found is None:
             return Verdict(False, reason="the users changed during the comparison")
         revisions, failures = found
         return verdict_on(self._replica.node.id, revisions, failures, describe_difference(revisions))
 
-    async def _compare_data(self) -> Verdict:
+    async def _compare_data(self, peers: list[Member]) -> Verdict:
         own_id = self._replica.node.id
-        peers = [member for member in self._replica.applier.membership.members() if member.id != own_id]
         are_same, failures = await query_peers(peers, self._has_same_data)
         differing = ", ".join(f"{member_id:x}" for member_id, is_same in sorted(are_same.items()) if not is_same)
         difference = f"the keys of {own_id:x} differ from those of {differing}"

@@ -22,15 +22,16 @@ _CATCH_UP_ATTEMPTS: Final = 10
 _CATCH_UP_POLL_SECONDS: Final = 0.2
 
 
-async def read_auth_revisions(replica: Replica, client: PeerClient) -> tuple[dict[int, int], dict[int, str]] | None:
-    """Return the auth revisions, including this member's, and the errors of the other members, by member ID.
+async def read_auth_revisions(
+    replica: Replica, client: PeerClient, peers: list[Member]
+) -> tuple[dict[int, int], dict[int, str]] | None:
+    """Return the auth revisions of this member and of `peers`, and the errors of the peers without one, by ID.
 
     Return None if the users changed meanwhile, because the peers may have responded before or after that. Raises
     `RpcError` without a quorum.
     """
     accounts, own_id = replica.applier.accounts, replica.node.id
     own, index = accounts.revision, replica.store.applied_index
-    peers = [member for member in replica.applier.membership.members() if member.id != own_id]
     revisions, failures = await query_peers(peers, lambda member: _auth_revision_of(client, member, index))
     await replica.pending.wait_until_readable()
     return (revisions | {own_id: own}, failures) if accounts.revision == own else None

@@ -308,7 +308,7 @@ class CorruptionChecks:
         A member drops a write that was authorized at a lower auth revision than its own, so members with different
         revisions diverge. That cannot happen while authentication is disabled, so then the difference is only logged.
         """
-        found = await read_auth_revisions(self._replica, self._client)
+        found = await read_auth_revisions(self._replica, self._client, self._others())
         if found is None:
             return
         revisions, failures = found

@@ -150,13 +150,29 @@ class EtcdMembers:
         if member_id == self._replica.node.id or self._peers.runs_dualmode(member_id):
             return True
         known = self._known.get(member_id)
-        if known is None or known[0] != self._peers.server_version(member_id):
+        if known is None or self._peers.server_version(member_id) not in (known[0], None):
             return False
         recorded = self._replica.applier.missing_checks.checks
         return known[1] is None or (recorded == self._missing and not missing_in(known[1]) & ~recorded)
 
     def _others(self) -> list[Member]:
         return [peer for peer in self._replica.applier.membership.members() if peer.id != self._replica.node.id]
+
+    async def identify(self) -> None:
+        """Ask the peers that may run etcd for their releases, so that the entries of a start cast no needless doubt."""
+
+        async def query(member: Member) -> None:
+            if releases := await query_releases(self._client, [member]):
+                self._known[member.id] = releases[0], releases[0]
+                _warn_if_outdated(member, releases[0])
+
+        with trio.move_on_after(SETTLE_SECONDS):
+            async with trio.open_nursery() as nursery:
+                for member in self._others():
+                    if not self._peers.runs_dualmode(member.id):
+                        nursery.start_soon(query, member)
+        is_complete = all(one.id in self._known or self._peers.runs_dualmode(one.id) for one in self._others())
+        self._missing = self._find_missing(is_complete)
 
     async def settle(self) -> None:
         """Wait, for at most `SETTLE_SECONDS`, until the log reflects the releases of the connected peers."""
@@ -172,11 +188,8 @@ class EtcdMembers:
         self._known = {peer.id: self._known[peer.id] for peer in others if peer.id in self._known}
         waiting = {peer.id for peer in others if not self._is_recorded(peer.id)}
         self._held_since = {member_id: at for member_id, at in self._held_since.items() if member_id in waiting}
-        missing = missing_in_any(release for _, release in self._known.values() if release is not None)
+        missing = self._missing = self._find_missing(is_complete)
         recorded = self._replica.applier.missing_checks
-        if not is_complete:
-            missing |= recorded.checks  # An unreachable peer may be the reason for the recorded omissions.
-        self._missing = missing
         if missing == recorded.checks and (recorded.is_kept or not missing):
             self._had_fewer = False
             return True
@@ -186,6 +199,11 @@ class EtcdMembers:
             await self._propose(missing)
         self._had_fewer = has_fewer
         return missing == recorded.checks
+
+    def _find_missing(self, is_complete: bool) -> int:
+        """Return the checks to record. Unless all peers are known, one may be the reason for the recorded omissions."""
+        missing = missing_in_any(release for _, release in self._known.values() if release is not None)
+        return missing if is_complete else missing | self._replica.applier.missing_checks.checks
 
     async def _is_known(self, member: Member) -> bool:
         reported = self._peers.server_version(member.id)

@@ -65,7 +65,7 @@ class MemberPeerService:
         store = self._replica.store
         sizes = store.total_size, store.in_use_size, self._quota_bytes
         auth_revision = self._replica.applier.accounts.revision
-        has_space = self._replica.free_space.has_space
+        has_space, doubts = self._replica.free_space.has_space, self._replica.applier.doubts
         return MemberState(
             ETCD_VERSION,
             store.applied_index,
@@ -75,6 +75,7 @@ class MemberPeerService:
             conditions.current(),
             has_space,
             self._token_fingerprint(),
+            doubts.is_unconfirmed or doubts.is_catching_up,
         )
 
     def is_downgrade_enabled(self) -> bool:

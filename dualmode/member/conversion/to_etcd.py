@@ -16,6 +16,7 @@ from google_crc32c import value as crc32c
 
 from dualmode import limits
 from dualmode.api import snappb
+from dualmode.errors import StartError
 from dualmode.member.cluster.legacy_entries import set_version
 from dualmode.member.conversion.exchange import Exchange
 from dualmode.member.conversion.records import Returned, write_returned
@@ -29,6 +30,7 @@ from dualmode.member.offline.exporting import write_database
 from dualmode.member.offline.restoring import ProgressCallback
 from dualmode.member.snapshots import v2_store
 from dualmode.member.state.cluster.membership import Membership
+from dualmode.member.state.doubts import Doubts
 from dualmode.peer.codec import encode_snapshot
 from dualmode.peer.identity_headers import release_of
 from dualmode.peer.member import Member
@@ -51,6 +53,7 @@ def convert_to_etcd(member_dir: Path, wal_dir: Path, progress: ProgressCallback)
         exchange.check_space(_needed_bytes(member_dir, wal_dir), 2 * limits.WAL_SEGMENT_BYTES)
         copy = exchange.staging_dir / "copy"
         with closing(open_copy(member_dir, wal_dir, copy, copy / "wal", progress)) as opened:
+            _refuse_unconfirmed(member_dir, opened)
             index = opened.store.applied_index
             base = LogSnapshot(index, opened.raft_storage.term(index), opened.conf_state)
             _write_snap_dir(exchange.new_member_dir / "snap", opened, base, progress)
@@ -59,6 +62,15 @@ def convert_to_etcd(member_dir: Path, wal_dir: Path, progress: ProgressCallback)
             write_returned(exchange.new_member_dir, _describe(opened, record.own.id if record else ""))
         shutil.rmtree(copy)
     return exchange.kept_directories(kept)
+
+
+def _refuse_unconfirmed(member_dir: Path, opened: OpenMember) -> None:
+    if Doubts(opened.store).is_unconfirmed:
+        raise StartError(
+            f"cannot convert {member_dir.parent}: its users or keys may differ from the other members', and etcd would "
+            "serve them. Nothing was changed. Start the member, and repeat this once it serves clients. If it never "
+            f"does, run `dualmode ctl member remove {opened.member_id:x}`, and add etcd as a new member"
+        )
 
 
 def _needed_bytes(member_dir: Path, wal_dir: Path) -> int:

@@ -270,7 +270,7 @@ class Applier:
         return self._header_field() + response
 
     def _role_grant_permission(self, request: etcdserverpb.AuthRoleGrantPermissionRequest) -> bytes:
-        if is_empty_grant(request):
+        if is_empty_grant(request) and not self._is_since_3_6():
             self.doubts.note_dependent_entry(USERS)
         elif depends_on_order(self.accounts.role(request.name), request.perm):
             self.doubts.note_dependent_entry(USERS)

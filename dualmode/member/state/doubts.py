@@ -53,6 +53,11 @@ class Doubts:
         return self._flags & DATA != 0
 
     @property
+    def is_unconfirmed(self) -> bool:
+        """Whether anything is in doubt."""
+        return self._flags & (DATA | USERS) != 0
+
+    @property
     def is_catching_up(self) -> bool:
         """Whether the member has not caught up since it joined or was converted."""
         return self._flags & _CATCHING_UP != 0

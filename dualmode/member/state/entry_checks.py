@@ -53,7 +53,7 @@ class EntryChecks:
 
 
 def is_empty_grant(request: Request) -> bool:
-    """Return whether a request grants a permission for no key at all, which only older releases accept."""
+    """Return whether a request grants a permission for no key at all, which only some releases before 3.6 accept."""
     if not isinstance(request, etcdserverpb.AuthRoleGrantPermissionRequest):
         return False
     return request.HasField("perm") and not is_permission_range(request.perm.key, request.perm.range_end)

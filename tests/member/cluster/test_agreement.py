@@ -145,6 +145,37 @@ async def test_a_member_that_has_rejected_a_learner_which_the_others_accept_does
 
 
 @pytest.mark.slow
+async def test_the_keys_are_confirmed_without_etcds_metrics(cluster):
+    cluster.catch_up_with(ALL_CHECKS)
+    await cluster.submit(cluster.leader, NESTED_PUT, "app")
+    cluster.peers.load_balanced_to = cluster.follower
+    assert await cluster.refusal() is None
+    assert not cluster.doubts.is_unconfirmed
+
+
+@pytest.mark.slow
+async def test_two_members_that_have_made_the_same_mistake_do_not_confirm_each_other(cluster):
+    [twin] = [member for member in cluster.others if member is not cluster.leader]
+    cluster.peers.etcd_members.remove(twin)
+    cluster.catch_up_with(0)
+    twin.replica.applier.missing_checks.checks = 0
+    twin.replica.applying.in_batch(lambda _: twin.replica.applier.doubts.set_catching_up(True))
+    await cluster.submit(cluster.leader, EMPTY_GRANT)
+    assert "the auth revisions differ" in (await cluster.refusal())["error"]
+
+
+@pytest.mark.slow
+async def test_a_quorum_of_the_voters_confirms_a_member_whatever_the_learners(cluster):
+    cluster.catch_up_with(ALL_CHECKS)
+    reply = AwaitableReply()
+    cluster.leader.replica.pending.propose_change(add_change(1, Member(7, ("http://seven:1",), is_learner=True)), reply)
+    await reply.result()
+    await cluster.submit(cluster.leader, EMPTY_GRANT)
+    cluster.peers.unreachable = set(cluster.others) - {cluster.leader}
+    assert await cluster.refusal() is None
+
+
+@pytest.mark.slow
 async def test_a_member_without_doubts_serves_although_it_cannot_compare(cluster):
     cluster.catch_up_with(0)
     cluster.peers.unreachable = set(cluster.others)

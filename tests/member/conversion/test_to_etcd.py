@@ -1,15 +1,19 @@
 """The way back writes each of etcd's copies of the members alike, because its releases read different ones."""
 
 import json
+from contextlib import closing
 
 import pytest
 
+from dualmode.errors import StartError
 from dualmode.member.conversion.to_etcd import convert_to_etcd
+from dualmode.member.directory.open_member import Bootstrap, open_member
 from dualmode.member.offline.etcd_data import open_etcd_data
 from dualmode.member.offline.importing import import_data_dir
 from dualmode.member.snapshots import v2_store
 from dualmode.member.snapshots.conf_state import decode_conf_state
 from dualmode.member.state.cluster.conf_changes import add_change, remove_change, update_change
+from dualmode.member.state.doubts import USERS, Doubts
 from dualmode.peer.member import Member
 from dualmode.raft import ConfState
 from tests.member.snapshots.etcd_dir import MEMBER, EtcdDir
@@ -34,3 +38,16 @@ def test_the_database_the_v2_store_and_raft_agree_on_the_members(tmp_path):
         assert tuple(int(key, 16) for key, _ in items(b"members_removed")) == state.removed == (7,)
         assert dict(items(b"cluster"))[b"clusterVersion"].decode() == state.version
         assert decode_conf_state(data.meta.conf_state) == data.base.conf_state == ConfState((MEMBER.id,), (8,))
+
+
+def test_a_member_that_its_peers_have_not_confirmed_is_not_given_to_etcd(tmp_path):
+    etcd, member_dir = EtcdDir(tmp_path / "etcd"), tmp_path / "data" / "member"
+    etcd.write(10, 10, 10)
+    import_data_dir(etcd.path, member_dir.parent)
+    with closing(open_member(member_dir, member_dir / "wal", Bootstrap("", {}, ""))) as opened:
+        opened.store.begin_batch()
+        Doubts(opened.store).note_dependent_entry(USERS)
+        opened.store.end_batch(10, 2)
+    with pytest.raises(StartError, match=f"may differ .* member remove {MEMBER.id:x}"):
+        convert_to_etcd(member_dir, member_dir / "wal", lambda *_: None)
+    assert not (member_dir / "snap" / "db").is_file()

@@ -3,6 +3,7 @@
 import pytest
 
 from dualmode.api import etcdserverpb as pb
+from dualmode.api import membershippb
 from dualmode.member.offline.dependent_entries import first_dependent_entry
 from dualmode.member.state import requests
 from dualmode.member.state.alarms import NOSPACE
@@ -121,3 +122,13 @@ def test_an_update_of_a_learner_depends_on_the_release(harness, is_learner):
     ]
     entries = [Entry(EntryType.CONF_CHANGE, 1, index, one.encode()) for index, one in enumerate(changes, 1)]
     assert first_dependent_entry(harness.store, harness.store.leases, entries) == (2 if is_learner else None)
+
+
+def test_an_empty_range_casts_no_doubt_once_every_release_refuses_it(auth):
+    applier = auth.harness.applier
+    auth.harness.apply(
+        requests.CLUSTER_VERSION_SET, membershippb.ClusterVersionSetRequest(ver="3.6.0"), pb.LeaseCheckpointResponse
+    )
+    applier.doubts.are_checks_recorded = lambda: False
+    apply(auth, [grant(READ, b"a", b"a")])
+    assert not applier.doubts.is_unconfirmed
