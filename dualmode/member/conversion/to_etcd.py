@@ -6,8 +6,8 @@ rest of the log with the term, the vote and the commit index, and treats it as a
 
 from __future__ import annotations
 
-import json
 import shutil
+import sys
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
@@ -29,13 +29,14 @@ from dualmode.member.offline.etcd_data import snap_file
 from dualmode.member.offline.exporting import write_database
 from dualmode.member.offline.restoring import ProgressCallback
 from dualmode.member.snapshots import v2_store
+from dualmode.member.state.buckets import ScratchRows
+from dualmode.member.state.cluster.conf_changes import change_members
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.member.state.doubts import Doubts
 from dualmode.peer.codec import encode_snapshot
 from dualmode.peer.identity_headers import release_of
-from dualmode.peer.member import Member
 from dualmode.peer.return_notice import ReturnNotice
-from dualmode.raft import ConfChange, ConfChangeType, EntryType, Snapshot, SnapshotMetadata
+from dualmode.raft import ConfChange, EntryType, Snapshot, SnapshotMetadata
 from dualmode.runtime.directories import make_private_directory
 from dualmode.storage.backend import Backend
 from dualmode.storage.bbolt.dump import max_file_bytes
@@ -101,17 +102,15 @@ def _write_snap_dir(directory: Path, opened: OpenMember, base: LogSnapshot, prog
 
 def _describe(opened: OpenMember, data_dir_id: str) -> Returned:
     """Return every peer and the highest cluster version that etcd will find in the database or in the log."""
-    membership, log = Membership(opened.store), opened.raft_storage
+    # The member's limit on learners is not known here, and a notice too many does no harm.
+    membership, log = Membership(ScratchRows(opened.store), max_learners=sys.maxsize), opened.raft_storage
     members, version = {member.id: member for member in membership.members()}, membership.cluster_version or ""
     for index in range(opened.store.applied_index + 1, log.last_index() + 1):
         [entry] = log.entries(index, index + 1)
         version = max(version, set_version(entry), key=release_of)
         if entry.type == EntryType.CONF_CHANGE:
-            change = ConfChange.decode(entry.data)
-            if change.type != ConfChangeType.REMOVE_NODE:
-                member = Member.from_json(json.loads(change.context))
-                if member.peer_urls:  # A promotion has none.
-                    members[member.id] = member
+            change_members(membership, ConfChange.decode(entry.data))
+            members |= {member.id: member for member in membership.members()}  # A removal may never be committed.
     peers = tuple(member for member in members.values() if member.id != opened.member_id)
     notice = ReturnNotice(opened.cluster_id, opened.member_id, data_dir_id)
     return Returned(notice, peers, version if release_of(version) > (3, 0) else None)

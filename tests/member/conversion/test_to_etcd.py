@@ -6,6 +6,7 @@ from contextlib import closing
 import pytest
 
 from dualmode.errors import StartError
+from dualmode.member.conversion.records import read_returned
 from dualmode.member.conversion.to_etcd import convert_to_etcd
 from dualmode.member.directory.open_member import Bootstrap, open_member
 from dualmode.member.offline.etcd_data import open_etcd_data
@@ -51,3 +52,19 @@ def test_a_member_that_its_peers_have_not_confirmed_is_not_given_to_etcd(tmp_pat
     with pytest.raises(StartError, match=f"may differ .* member remove {MEMBER.id:x}"):
         convert_to_etcd(member_dir, member_dir / "wal", lambda *_: None)
     assert not (member_dir / "snap" / "db").is_file()
+
+
+def test_peers_are_notified_where_they_are_after_the_unapplied_changes_that_will_be_accepted(tmp_path):
+    peer, moved = Member(7, ("http://peer:2380",)), Member(7, ("http://moved:2380",))
+    rejected = [
+        update_change(3, Member(7, MEMBER.peer_urls)),
+        update_change(4, Member(8, ("http://unknown:2380",))),
+        add_change(5, Member(9, moved.peer_urls)),
+    ]
+    etcd = EtcdDir(tmp_path / "etcd", [add_change(1, peer), update_change(2, moved), *rejected])
+    etcd.write(applied=4, logged=10, committed=10)
+    import_data_dir(etcd.path, tmp_path / "data")
+    member_dir = tmp_path / "data" / "member"
+    convert_to_etcd(member_dir, member_dir / "wal", lambda *_: None)
+
+    assert read_returned(member_dir).peers == (moved,)
