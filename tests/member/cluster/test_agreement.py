@@ -19,8 +19,8 @@ from dualmode.peer.member import Member
 from dualmode.rpc.local_calls import AwaitableReply
 from tests.harness.waiting import until
 from tests.member.auth.harness import READ, permission
+from tests.member.cluster.comparing import Cluster
 from tests.member.cluster.group import running_group
-from tests.member.cluster.test_corruption import Cluster
 
 EMPTY_GRANT = pb.AuthRoleGrantPermissionRequest(name="app", perm=permission(READ, b"a", b"a"))
 NESTED_PUT = pb.TxnRequest(success=[{"request_txn": {"success": [{"request_put": {"key": b"a"}}]}}])
