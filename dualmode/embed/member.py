@@ -144,7 +144,9 @@ class Member:
                 return
             self._resources.process = None
             self._is_frozen = False
-            plan, log = self._plan, self._log.begin()
+            plan = self._plan
+            plan.check_tls_files()
+            log = self._log.begin()
             self._resources.process = LAUNCHER.fork(
                 ["member", *plan.flags], _member_environment(), log, plan.directory, plan.working_directory
             )

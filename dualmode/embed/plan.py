@@ -19,6 +19,7 @@ from dualmode.errors import ConfigError, StartError
 TEMPORARY_SEGMENT_BYTES: Final = 4 * 1024 * 1024
 #: The file with which a temporary member is asked to start over; see `restarts.py`.
 START_OVER_FILE: Final = "start-over"
+_TLS_FILES: Final = ("cert_file", "key_file", "ca_file")
 
 
 class Plan:
@@ -95,6 +96,15 @@ class Plan:
         directory = Path(self._known["data_dir"])
         files = client_files(self._known, str(directory / "fixtures" / "client" / "cert.pem"))
         return {argument: os.path.join(self.working_directory, path) for argument, path in files.items()}
+
+    def check_tls_files(self) -> None:
+        """Raise `StartError` for a missing TLS file whose name may be a password, which the member would log."""
+        given = {name: os.fspath(path) for name, path in self.options.items() if path and name.endswith(_TLS_FILES)}
+        directory = self.working_directory or ""
+        if missing := {name: path for name, path in given.items() if not os.path.exists(os.path.join(directory, path))}:
+            from dualmode.client.core.misplaced_secrets import check_files  # deferred: it would delay every start
+
+            check_files(missing)
 
     def release(self) -> None:
         """Release the ports and remove the temporary directory."""

@@ -4,6 +4,7 @@ import base64
 import inspect
 import logging
 import traceback
+from contextlib import closing
 
 import pytest
 from cryptography.hazmat.primitives import serialization
@@ -83,6 +84,15 @@ def test_a_password_in_another_argument_is_not_quoted(name, certificates):
 @pytest.mark.parametrize("more", [{}, {"auto_tls": True}])
 def test_a_password_in_the_url_of_a_member_is_not_quoted(more):
     assert PASSWORD not in disclosed(dualmode.Member, listen_client_urls=f"http://root:{PASSWORD}@m1:2379", **more)
+
+
+@pytest.mark.parametrize("name", ["key_file", "peer_key_file"])
+def test_a_password_in_place_of_a_members_file_is_not_quoted(name, certificates):
+    options = {name: PASSWORD, name.replace("key", "cert"): certificates.client_certificate}
+    with closing(dualmode.Member(**options)) as member:
+        text = disclosed(member.start)
+    assert name in text
+    assert PASSWORD not in text
 
 
 def test_a_mistyped_path_or_url_is_still_quoted(tmp_path):
