@@ -26,6 +26,7 @@ from dualmode.member.server import MemberServer
 from dualmode.peer.data_dir_identity import REPLACE, RETURNED
 from dualmode.peer.member import Member
 from dualmode.peer.routes import peer_mux
+from dualmode.peer.snapshot_route import delete_received
 from dualmode.peer.transport import PeerTransport
 from dualmode.raft import Message, MessageType
 from dualmode.raft.quorum import quorum_of
@@ -272,7 +273,7 @@ class Peering:
 
     async def receive_snapshot(self, message: Message, file: Path) -> None:
         if not self._admits(message):
-            await trio.Path(file).unlink()
+            await trio.to_thread.run_sync(delete_received, file)
             raise PeerError(f"this member does not accept messages from {message.sender:x} now")
         await self._member.snapshot_receiver.receive(message, file)
 

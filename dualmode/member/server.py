@@ -294,7 +294,9 @@ class MemberServer:
             self._snapshot_wanted,
             self.snapshot_files,
             run_blocking,
-            self.peers.send_snapshot,
+            self.peers,
+            self.store_guard,
+            data_dir / "member" / "snap",
         )
 
     def _make_services(self, peer_client: PeerClient | None) -> None:

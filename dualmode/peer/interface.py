@@ -15,6 +15,10 @@ from dualmode.runtime.frozen import frozen
 
 #: The maximum body size of a unary peer request or response, such as those for leases and hashes.
 PEER_BODY_BYTES: Final = 1024 * 1024
+#: The paths for a snapshot in etcd's format, and for one that consists of a store's own files. The second has a path of
+#: its own so that an etcd which has just taken a member's place refuses it. etcd installs a file before it opens it.
+SNAPSHOT_PATH: Final = "/raft/snapshot"
+STORE_FILES_PATH: Final = "/dualmode/store-files"
 
 
 @frozen
@@ -57,7 +61,7 @@ class RaftReceiver(Protocol):
         """Handle the discovery that a peer has a new data directory or epoch, or that another one has its address."""
 
     async def receive_snapshot(self, message: Message, file: Path) -> None:
-        """Take ownership of `file`, the complete and synced database of a snapshot.
+        """Take ownership of `file`, the complete and synced database of a snapshot, or its directory of files.
 
         Raises `DualmodeError` if the snapshot is unusable.
         """
@@ -66,8 +70,16 @@ class RaftReceiver(Protocol):
 class SnapshotSource(Protocol):
     """The database that is sent after a snapshot message."""
 
+    #: Whether it is an archive of the store's own files, rather than a database in etcd's format.
+    is_store_files: bool
+    #: The size of the store, without compression.
+    store_bytes: int
+
     def chunks(self) -> AsyncIterator[bytes]:
         """Yield the database in chunks. This may be called only once."""
+
+    def note_refusal(self) -> None:
+        """Note that the peer has responded with an error, other than a lack of space for the store's files."""
 
     def close(self) -> None:
         """Release the source. The transport always calls this, even if it has read nothing."""

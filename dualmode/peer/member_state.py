@@ -38,6 +38,8 @@ class MemberState:
     token_fingerprint: str = ""
     #: Whether its peers have yet to confirm how it has applied etcd's entries. Releases up to 0.8.0 never doubt that.
     has_doubts: bool = False
+    #: Equal on members that can use each other's store files. Empty for SQLite, and from releases up to 0.8.0.
+    file_format: str = ""
 
     def to_json(self) -> dict[str, Any]:
         """Return the JSON form that the peer endpoint serves."""
@@ -53,6 +55,7 @@ class MemberState:
             "has_space": self.has_space,
             "token_fingerprint": self.token_fingerprint,
             "has_doubts": self.has_doubts,
+            "file_format": self.file_format,
         }
 
     @classmethod
@@ -68,7 +71,10 @@ class MemberState:
         has_space = fields.get("has_space") is True
         version, tokens = str(fields["version"]), str(fields.get("token_fingerprint", ""))
         doubts = fields.get("has_doubts") is True
-        return cls(version, index, size, in_use, quota, auth_revision, release, conditions, has_space, tokens, doubts)
+        files = str(fields.get("file_format", ""))
+        return cls(
+            version, index, size, in_use, quota, auth_revision, release, conditions, has_space, tokens, doubts, files
+        )
 
 
 @frozen

@@ -23,7 +23,7 @@ from dualmode.peer.data_dir_identity import MISMATCH
 from dualmode.peer.exit_notice import EXIT_PATH, ExitNotice
 from dualmode.peer.failures import Failure, FailureKind
 from dualmode.peer.identity_headers import addressee_of, parse_id, response_fields, sender_of
-from dualmode.peer.interface import PEER_BODY_BYTES, PeerService
+from dualmode.peer.interface import PEER_BODY_BYTES, SNAPSHOT_PATH, STORE_FILES_PATH, PeerService
 from dualmode.peer.member import Member, encode_members
 from dualmode.peer.member_state import DIGEST_PATH, STATE_PATH, WATCHES_PATH
 from dualmode.peer.outbound_stream import APPEND, MESSAGE, OutboundStream
@@ -38,9 +38,10 @@ from dualmode.peer.responses import (
     refuse_other_data_dir,
     respond,
 )
-from dualmode.peer.snapshot_route import SnapshotRoute
+from dualmode.peer.snapshot_route import DatabaseFile, SnapshotRoute
 from dualmode.peer.transport import PeerTransport
 from dualmode.raft import MessageType
+from dualmode.storage.file_archive import Unpacker
 
 #: Maximum size of a posted message, well above the largest append. etcd has no limit.
 PEER_PIPELINE_BYTES: Final = 64 * 1024 * 1024
@@ -55,7 +56,8 @@ def peer_mux(transport: PeerTransport, service: PeerService, more: Mapping[str, 
     for path, route in (more or {}).items():
         builder.path(path.encode(), route)
     builder.path(b"/raft", PipelineRoute(transport))
-    builder.path(b"/raft/snapshot", SnapshotRoute(transport))
+    builder.path(SNAPSHOT_PATH.encode(), SnapshotRoute(transport, DatabaseFile))
+    builder.path(STORE_FILES_PATH.encode(), SnapshotRoute(transport, Unpacker))
     for kind in (MESSAGE, APPEND):
         builder.prefix(f"/raft/stream/{kind}/".encode(), StreamRoute(transport, kind))
     endpoints = PeerEndpoints(transport, service)

@@ -1,22 +1,24 @@
-"""Receiving a snapshot from the leader directly into a file.
+"""Receiving a snapshot from the leader directly onto the disk.
 
-The request body is an 8-byte length, the Raft message, and then the database. Each chunk is written before more is
-read, so the database is never held in memory. The file gets its final name only when it is complete and synced, and an
-interrupted transfer leaves nothing behind.
+The request body is an 8-byte length, the Raft message, and then a database in etcd's format or an archive of a store's
+files. Each chunk is written before much more is read, so the snapshot is never held in memory. The file or directory
+gets its final name only when it is complete and synced, and an interrupted transfer leaves nothing behind.
 """
 
 from __future__ import annotations
 
 import os
+import shutil
 from collections import deque
+from collections.abc import Callable
 from contextlib import nullcontext
 from pathlib import Path
-from typing import Final
+from typing import Final, Protocol
 
 import trio
 
 from dualmode import limits
-from dualmode.errors import DualmodeError, PeerError
+from dualmode.errors import DualmodeError, NoSpaceError, PeerError
 from dualmode.http.interface import STREAMED, Fields, Pairs, RequestHead
 from dualmode.http.routing import BodylessRoute, Link, Sink
 from dualmode.peer.codec import decode_message
@@ -26,12 +28,52 @@ from dualmode.peer.transport import PeerTransport
 from dualmode.raft import Message, MessageType
 from dualmode.runtime import log, platform
 from dualmode.runtime.waking import Signal
+from dualmode.storage.failures import OUT_OF_SPACE
+from dualmode.storage.file_archive import ArchiveError, Unpacker
 
 #: Maximum size of a snapshot's Raft message, which holds the membership but not the database (as in etcd 3.6.14).
 PEER_SNAPSHOT_MESSAGE_BYTES: Final = 64 * 1024 * 1024
 
 _log = log.get("rafthttp")
 _LENGTH: Final = 8
+#: The data that is gathered for one write. Waking the task and a thread costs more than writing what one read returns.
+_WRITE_BYTES: Final = 512 * 1024
+
+
+class SnapshotWriter(Protocol):
+    """The writer of a snapshot's data to a new path. Its methods block, and raise `OSError` and `ArchiveError`."""
+
+    def write(self, data: bytes) -> None:
+        """Write the next part."""
+
+    def finish(self) -> None:
+        """Make everything durable."""
+
+    def close(self) -> None:
+        """Release what is open."""
+
+
+class DatabaseFile:
+    """The `SnapshotWriter` for a database in etcd's format."""
+
+    def __init__(self, path: Path) -> None:
+        self._descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+        self._start = self._end = 0
+
+    def write(self, data: bytes) -> None:
+        view = memoryview(data)
+        while view:
+            view = view[os.write(self._descriptor, view) :]
+        self._end += len(data)
+        if self._end - self._start >= limits.SNAPSHOT_SYNC_BYTES:  # Waiting for a sync could make the sender time out.
+            platform.start_write_back(self._descriptor, self._start, self._end - self._start)
+            self._start = self._end
+
+    def finish(self) -> None:
+        platform.sync_file(self._descriptor)
+
+    def close(self) -> None:
+        os.close(self._descriptor)
 
 
 class _UnusableError(Exception):
@@ -39,17 +81,18 @@ class _UnusableError(Exception):
 
 
 class SnapshotRoute(BodylessRoute):
-    """The route of `POST /raft/snapshot`."""
+    """The route of a POST with a snapshot, whose data goes to a writer from `new_writer`."""
 
     body_limit = STREAMED
 
-    def __init__(self, transport: PeerTransport) -> None:
+    def __init__(self, transport: PeerTransport, new_writer: Callable[[Path], SnapshotWriter]) -> None:
         self._transport = transport
+        self._new_writer = new_writer
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
         if not check_sender(self._transport, link, stream_id, head):
             return None
-        incoming = _IncomingSnapshot(self._transport, link, stream_id)
+        incoming = _IncomingSnapshot(self._transport, self._new_writer, link, stream_id)
         link.spawn(incoming.run)
         return incoming
 
@@ -57,11 +100,17 @@ class SnapshotRoute(BodylessRoute):
 class _IncomingSnapshot:
     """One incoming snapshot: the request's `Sink`, and the task that writes the file."""
 
-    def __init__(self, transport: PeerTransport, link: Link, stream_id: int) -> None:
+    def __init__(
+        self, transport: PeerTransport, new_writer: Callable[[Path], SnapshotWriter], link: Link, stream_id: int
+    ) -> None:
         self._transport = transport
+        self._new_writer = new_writer
         self._link = link
         self._stream_id = stream_id
         self._arrived: deque[bytes] = deque()
+        self._arrived_bytes = 0
+        #: The task waits until this much has arrived.
+        self._wanted_bytes = 1
         self._flow_bytes = 0
         self._is_done = False
         self._is_lost = False
@@ -69,8 +118,12 @@ class _IncomingSnapshot:
 
     def on_data(self, data: bytes, flow_bytes: int) -> None:
         self._arrived.append(data)
-        self._flow_bytes += flow_bytes
-        self._wake.set()
+        self._arrived_bytes += len(data)
+        if self._arrived_bytes < self._wanted_bytes:
+            self._link.acknowledge(self._stream_id, flow_bytes)  # The sender's window may be smaller than a write.
+        else:
+            self._flow_bytes += flow_bytes
+            self._wake.set()
 
     def on_end(self, trailers: Pairs) -> None:
         self._is_done = True
@@ -99,19 +152,26 @@ class _IncomingSnapshot:
                 await self._take(message, rest)
         except _UnusableError as failure:
             _log.warning("cannot use the snapshot from the leader, which will send another", error=str(failure))
-            error(self._link, self._stream_id, 500, f"failed to process raft message ({failure})", more)
+            status = self._status_of(isinstance(failure.__cause__, NoSpaceError))
+            error(self._link, self._stream_id, status, f"failed to process raft message ({failure})", more)
             return
-        except PeerError as failure:
+        except (PeerError, ArchiveError) as failure:
             error(self._link, self._stream_id, 400, f"failed to decode raft message ({failure})", more)
             return
         except OSError as failure:
-            error(self._link, self._stream_id, 500, f"failed to save KV snapshot ({failure})", more)
+            _log.warning("cannot save the snapshot from the leader, which will send another", error=str(failure))
+            status = self._status_of(failure.errno in OUT_OF_SPACE)
+            error(self._link, self._stream_id, status, f"failed to save KV snapshot ({failure})", more)
             return
         self._link.respond(self._stream_id, Fields((b":status", b"204"), *more), b"")
 
+    def _status_of(self, is_disk_full: bool) -> int:
+        """Return the status of a failure. A leader must not convert its store for a disk that its files do not fit."""
+        return 507 if is_disk_full and self._new_writer is Unpacker else 500
+
     async def _take(self, message: Message, rest: bytes) -> None:
-        """Write the database to a file and pass it on. Raises `PeerError`, `OSError` or `_UnusableError`."""
-        began = trio.current_time()
+        """Write the data to the disk and pass it on. Raises the errors that `run` handles."""
+        began, self._wanted_bytes = trio.current_time(), _WRITE_BYTES
         file = await self._write_file(message, rest)
         self._transport.snapshot_save_seconds.observe(trio.current_time() - began)
         try:
@@ -121,16 +181,14 @@ class _IncomingSnapshot:
 
     async def _next(self) -> bytes:
         """Return the next data, or b"" at the end of the body. Raises `PeerError` if the connection is lost."""
-        while not self._arrived:
+        while self._arrived_bytes < self._wanted_bytes and not self._is_done:
             if self._is_lost:
                 raise PeerError("the connection to the sender was lost")
-            if self._is_done:
-                return b""
             await self._wake.wait()
         data = b"".join(self._arrived)
         self._arrived.clear()
         self._link.acknowledge(self._stream_id, self._flow_bytes)
-        self._flow_bytes = 0
+        self._arrived_bytes = self._flow_bytes = 0
         return data
 
     async def _read_message(self) -> tuple[Message, bytes]:
@@ -166,30 +224,27 @@ class _IncomingSnapshot:
             await trio.to_thread.run_sync(os.replace, temporary, path)
         except BaseException:
             with trio.CancelScope(shield=True):  # Freeing gigabytes would block the event loop for seconds.
-                await trio.to_thread.run_sync(temporary.unlink, True)
+                await trio.to_thread.run_sync(delete_received, temporary)
             raise
         return path
 
     async def _fill(self, temporary: Path, chunk: bytes) -> None:
-        descriptor = await trio.to_thread.run_sync(os.open, temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+        writer = await trio.to_thread.run_sync(self._new_writer, temporary)
         try:
             chunk = chunk or await self._next()
-            start = end = 0
             while chunk:
-                await trio.to_thread.run_sync(_write_all, descriptor, chunk)
-                end += len(chunk)
-                if end - start >= limits.SNAPSHOT_SYNC_BYTES:  # Waiting for a sync could make the sender time out.
-                    await trio.to_thread.run_sync(platform.start_write_back, descriptor, start, end - start)
-                    start = end
+                await trio.to_thread.run_sync(writer.write, chunk)
                 chunk = await self._next()
             began = trio.current_time()
-            await trio.to_thread.run_sync(platform.sync_file, descriptor)
+            await trio.to_thread.run_sync(writer.finish)
             self._transport.snapshot_sync_seconds.observe(trio.current_time() - began)
         finally:
-            os.close(descriptor)
+            writer.close()
 
 
-def _write_all(descriptor: int, data: bytes) -> None:
-    view = memoryview(data)
-    while view:
-        view = view[os.write(descriptor, view) :]
+def delete_received(path: Path) -> None:
+    """Delete the file or directory of a received snapshot, if it still exists. Raises `OSError`."""
+    if path.is_dir():
+        shutil.rmtree(path)
+    else:
+        path.unlink(missing_ok=True)

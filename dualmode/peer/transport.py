@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from datetime import datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -29,7 +29,15 @@ from dualmode.peer.exit_notice import ExitNotice
 from dualmode.peer.failures import Failure
 from dualmode.peer.http_clients import PeerHttpClients, request_url
 from dualmode.peer.identity_headers import request_fields
-from dualmode.peer.interface import PEER_BODY_BYTES, MemberIdentity, RaftReceiver, SnapshotSource
+from dualmode.peer.interface import (
+    PEER_BODY_BYTES,
+    SNAPSHOT_PATH,
+    STORE_FILES_PATH,
+    MemberIdentity,
+    RaftReceiver,
+    SnapshotSource,
+)
+from dualmode.peer.member_state import STATE_PATH, MemberState
 from dualmode.peer.pipeline import data_dir_of
 from dualmode.peer.refusals import RefusedRequests
 from dualmode.peer.remote_peer import RemotePeer
@@ -59,8 +67,10 @@ PEER_HEARTBEAT_SECONDS: Final = 5.0 / 3
 PEER_PROBE_SECONDS: Final = 4.0
 #: Maximum number of idle connections kept for POSTs.
 PEER_IDLE_CONNECTIONS: Final = 16
-#: How long a peer may take to install a snapshot once it has been sent. It allows for 2 GiB on a slow disk.
+#: How long a peer may take to load a snapshot once it has been sent, for each `_LOADED_BYTES` of the store. It allows
+#: for a slow disk. A peer that has exited or lost power is noticed much sooner, through TCP.
 PEER_SNAPSHOT_RESPONSE_SECONDS: Final = 600.0
+_LOADED_BYTES: Final = 2 * 1024 * 1024 * 1024
 
 _log = log.get("rafthttp")
 
@@ -234,6 +244,20 @@ class PeerTransport:
             if peer is not None:
                 peer.send(group)
 
+    async def file_format(self, member_id: int) -> str:
+        """Ask a peer for the format of its store's files, and return "" unless it reports one."""
+        peer, connections = self.peers.get(member_id), self._probes.get(member_id)
+        if peer is None or connections is None:
+            return ""
+        for url in peer.urls:
+            with suppress(PeerError), trio.move_on_after(self._dialer.timeout_seconds + self._read_seconds):
+                response = await connections.request(b"GET", url, STATE_PATH.encode())
+                try:
+                    return MemberState.from_json(json.loads(response.content)).file_format
+                except (ValueError, KeyError, TypeError, RecursionError):  # etcd lacks the endpoint.
+                    return ""
+        return ""
+
     def send_snapshot(self, message: Message, source: SnapshotSource) -> None:
         """Start posting a snapshot. The outcome is reported to the receiver."""
         if not self.start_soon(self._send_snapshot, message, source):
@@ -276,14 +300,14 @@ class PeerTransport:
 
         fields = self.caller_fields(message.to) | {"Content-Type": "application/octet-stream"}
         await import_in_thread("httpx")
-        timeout = httpx.Timeout(self._write_seconds, read=PEER_SNAPSHOT_RESPONSE_SECONDS)
+        response_seconds = PEER_SNAPSHOT_RESPONSE_SECONDS * max(1, source.store_bytes / _LOADED_BYTES)
+        timeout = httpx.Timeout(self._write_seconds, read=response_seconds)
+        path = STORE_FILES_PATH if source.is_store_files else SNAPSHOT_PATH
         failure: Exception = PeerError("the member has no peer URLs")
         for url in peer.urls:
             try:
                 async with aclosing(body()) as content, self._clients.to(url) as http:
-                    response = await http.post(
-                        request_url(url, "/raft/snapshot"), content=content, headers=fields, timeout=timeout
-                    )
+                    response = await http.post(request_url(url, path), content=content, headers=fields, timeout=timeout)
             except (httpx.ConnectError, httpx.ConnectTimeout) as error:  # `source` is still unread.
                 peer.avoid(url)
                 failure = error
@@ -294,6 +318,8 @@ class PeerTransport:
             if response.status_code == 204:
                 _log.info("sent database snapshot", to=f"{message.to:x}")
                 return
+            if response.status_code != 507:
+                source.note_refusal()
             peer.avoid(url)
             peer.refused(response.status_code, response.text, data_dir_of(response))
             raise PeerError(f"{url}: {response.status_code} {response.text.strip()[:200]}")

@@ -19,7 +19,7 @@ from dualmode.runtime.directories import sync_directory
 from dualmode.runtime.metrics import Histogram, exponential_buckets
 from dualmode.storage.changed_rows import PostponedRows
 from dualmode.storage.engines import choice
-from dualmode.storage.engines.interface import Batch, Change, Engine
+from dualmode.storage.engines.interface import Batch, Change, Engine, SharedFiles
 from dualmode.storage.failures import FailureLatch, classify
 from dualmode.storage.read_limits import first, take_values
 from dualmode.storage.view import View
@@ -276,6 +276,10 @@ class Backend:
     def flushed_memtable_bytes(self) -> int:
         """Return the size of the memtables that are only in memory because views refer to them."""
         return self._engine.flushed_memtable_bytes()
+
+    def shared_files(self) -> SharedFiles | None:
+        """Return the files from which another member can open a copy of the store, or None if the engine has none."""
+        return self._engine.shared_files()
 
     def size_bytes(self) -> int:
         """Return an estimate of the bytes in the store's files and memtables."""

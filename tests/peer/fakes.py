@@ -26,6 +26,7 @@ from dualmode.peer.member_state import ClientWatches, MemberState
 from dualmode.peer.outbound_stream import APPEND, MESSAGE
 from dualmode.peer.renewal_batches import NOT_FOUND, RETRY
 from dualmode.peer.routes import peer_mux
+from dualmode.peer.snapshot_route import delete_received
 from dualmode.peer.transport import PeerTransport
 from dualmode.raft import ConfState, Message, MessageType, Snapshot, SnapshotMetadata
 from tests.harness.waiting import until
@@ -33,6 +34,10 @@ from tests.harness.waiting import until
 CLUSTER = 0xC1
 #: The IDs of two members.
 A, B = 0xA, 0xB
+
+
+def _content_of(path: Path) -> bytes:
+    return b"".join([file.read_bytes() for file in (sorted(path.iterdir()) if path.is_dir() else [path])])
 
 
 @dataclass
@@ -76,8 +81,8 @@ class RecordingReceiver:
         self.other_data_dirs += 1
 
     async def receive_snapshot(self, message: Message, file: Path) -> None:
-        content = file.read_bytes()  # noqa: ASYNC240 - small
-        file.unlink()  # noqa: ASYNC240
+        content = _content_of(file)
+        delete_received(file)
         if self.error is not None:
             raise self.error
         self.received.append((message, content))
@@ -211,7 +216,8 @@ class FakeSnapshotSource:
 
     def __init__(self, *chunks: bytes | Exception) -> None:
         self._chunks = chunks
-        self.is_closed = False
+        self.is_store_files = self.is_refused = self.is_closed = False
+        self.store_bytes = 0
 
     async def chunks(self) -> AsyncIterator[bytes]:
         for chunk in self._chunks:
@@ -219,6 +225,9 @@ class FakeSnapshotSource:
             if isinstance(chunk, Exception):
                 raise chunk
             yield chunk
+
+    def note_refusal(self) -> None:
+        self.is_refused = True
 
     def close(self) -> None:
         self.is_closed = True

@@ -15,12 +15,14 @@ from structlog.testing import capture_logs
 
 from dualmode.edge.tls import ClientTls, ClientTlsOptions, ServerTls, TlsOptions
 from dualmode.edge.tls.self_signed import self_signed_pair
-from dualmode.errors import DualmodeError, StorageError
+from dualmode.errors import DualmodeError, NoSpaceError, StorageError
 from dualmode.peer.data_dir_identity import HEADER, MISMATCH, DataDir
+from dualmode.peer.member_state import MemberState
 from dualmode.peer.pipeline import PEER_POSTS, PEER_WAITING_POSTS
 from dualmode.peer.responses import has_data_dir_conflict
 from dualmode.peer.transport import PEER_REMOTES
 from dualmode.raft import Entry, EntryType, Message, MessageType
+from dualmode.storage import file_archive
 from tests.edge.certificates import Certificates, make
 from tests.harness.waiting import until
 from tests.peer.fakes import (
@@ -412,6 +414,65 @@ async def test_a_snapshot_arrives_intact_and_is_counted_by_both_members(
         assert b.transport.peers[A].counters.received_snapshots.done == 1
         assert a.transport.peers[B].counters.sent_snapshots.seconds.count == 1
         assert b.transport.peers[A].counters.received_snapshots.seconds.count == 1
+
+
+def store_files(directory: Path, content: bytes) -> FakeSnapshotSource:
+    (directory / "1.sst").write_bytes(content)
+    source = FakeSnapshotSource(*file_archive.pack(directory, ["1.sst"]))
+    source.is_store_files = True
+    return source
+
+
+@pytest.mark.parametrize(
+    ("error", "is_refused"), [(None, False), (StorageError("damaged"), True), (NoSpaceError("full"), False)]
+)
+async def test_a_stores_files_arrive_and_are_refused_only_if_a_database_could_do_better(
+    tmp_path: Path, error: StorageError | None, is_refused: bool
+) -> None:
+    async with running_peer(A, tmp_path) as a, running_peer(B, tmp_path) as b:
+        add_as_peers(a, b)
+        content, b.receiver.error = bytes(range(256)) * 5000, error
+        a.transport.send_snapshot(snapshot_message(A, B), source := store_files(tmp_path, content))
+        await until(lambda: a.receiver.snapshots)
+        assert (a.receiver.snapshots, source.is_refused) == ([(B, error is None)], is_refused)
+        assert [data for _, data in b.receiver.received] == ([] if error else [content])
+        assert list(b.snapshot_dir.iterdir()) == []
+
+
+async def test_files_that_were_damaged_on_their_way_leave_nothing_behind(tmp_path: Path) -> None:
+    async with running_peer(A, tmp_path) as a, running_peer(B, tmp_path) as b:
+        add_as_peers(a, b)
+        source = store_files(tmp_path, b"rows")
+        source._chunks = tuple(chunk.replace(b"rows", b"sows") for chunk in source._chunks)
+        a.transport.send_snapshot(snapshot_message(A, B), source)
+        await until(lambda: a.receiver.snapshots)
+        assert (a.receiver.snapshots, b.receiver.received, list(b.snapshot_dir.iterdir())) == ([(B, False)], [], [])
+
+
+async def test_a_peer_reports_the_format_of_its_files(tmp_path: Path) -> None:
+    async with running_peer(A, tmp_path) as a, running_peer(B, tmp_path) as b:
+        add_as_peers(a, b)
+        b.service.state = lambda: MemberState("3.6.0", 1, 1, 1, 0, file_format="theirs")
+        assert (await a.transport.file_format(B), await a.transport.file_format(0xC)) == ("theirs", "")
+
+
+@pytest.mark.parametrize(("store_bytes", "is_accepted"), [(0, False), (1 << 45, True)])
+async def test_a_larger_store_has_more_time_to_be_loaded(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, store_bytes: int, is_accepted: bool
+) -> None:
+    monkeypatch.setattr("dualmode.peer.transport.PEER_SNAPSHOT_RESPONSE_SECONDS", 0.01)
+    async with running_peer(A, tmp_path) as a, running_peer(B, tmp_path) as b:
+        add_as_peers(a, b)
+
+        async def load(message: Message, file: Path) -> None:
+            await trio.sleep(0.1 if is_accepted else 1000)
+
+        b.receiver.receive_snapshot = load
+        source = FakeSnapshotSource(b"x")
+        source.store_bytes = store_bytes
+        a.transport.send_snapshot(snapshot_message(A, B), source)
+        await until(lambda: a.receiver.snapshots)
+        assert a.receiver.snapshots == [(B, is_accepted)]
 
 
 async def test_a_snapshot_fails_over_to_a_working_address(tmp_path: Path) -> None:

@@ -11,6 +11,7 @@ from dualmode.member.directory.kept_version import PEER_FIELD
 from dualmode.member.lease.service import LeaseService
 from dualmode.member.maintenance.hashes import Hasher
 from dualmode.member.replica.replica import Replica
+from dualmode.member.snapshots.store_files import format_of
 from dualmode.peer.interface import KvHash
 from dualmode.peer.member import Member
 from dualmode.peer.member_state import ClientWatches, MemberState
@@ -76,6 +77,7 @@ class MemberPeerService:
             has_space,
             self._token_fingerprint(),
             doubts.is_unconfirmed or doubts.is_catching_up,
+            format_of(store.backend),
         )
 
     def is_downgrade_enabled(self) -> bool:

@@ -16,6 +16,9 @@ class Peers(Protocol):
     def send(self, messages: Sequence[Message]) -> None:
         """Send `messages` without blocking. Those that cannot be sent are dropped and reported."""
 
+    async def file_format(self, member_id: int) -> str:
+        """Ask a member for the format of its store's files, and return "" unless it reports one."""
+
     def send_snapshot(self, message: Message, source: SnapshotSource) -> None:
         """Start sending a snapshot. The outcome is reported to the replica."""
 
@@ -43,6 +46,10 @@ class NoPeers:
 
     def send(self, messages: Sequence[Message]) -> None:
         """Discard the messages."""
+
+    async def file_format(self, member_id: int) -> str:
+        """Return "", because no peer reports a format."""
+        return ""
 
     def send_snapshot(self, message: Message, source: SnapshotSource) -> None:
         """Discard the snapshot."""

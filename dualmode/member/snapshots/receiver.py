@@ -2,7 +2,8 @@
 
 Loading is slow, so it happens in a separate directory before Raft sees the snapshot. If Raft accepts the snapshot, the
 write-ahead log records it. That record is the commit point: after a crash, start-up completes the replacement
-(`member.replica.store_directories`).
+(`member.directory.store_directories`). A database in etcd's format is converted, and a store's own files are verified
+(`store_files.py`). Everything after that is the same for both.
 
 Work that began before the replacement, such as a large range, HashKV or an outgoing snapshot, finishes on its view of
 the replaced store. That store is closed immediately, but deleted only when its last view ends, or else at the next
@@ -13,7 +14,8 @@ from __future__ import annotations
 
 import math
 import shutil
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import Final, TypeVar
@@ -27,14 +29,17 @@ from dualmode.member.directory.log_snapshot import LogSnapshot
 from dualmode.member.replica.environment import RunBlocking
 from dualmode.member.replica.log_writer import LogWriter
 from dualmode.member.replica.replica import Replica
-from dualmode.member.snapshots import v2_store
+from dualmode.member.snapshots import store_files, v2_store
+from dualmode.member.snapshots.file import pause
 from dualmode.member.state.cluster.membership import Membership
+from dualmode.peer.snapshot_route import delete_received
 from dualmode.raft import Message, Ready, Snapshot
 from dualmode.runtime import log
 from dualmode.runtime.directories import sync_directory
 from dualmode.runtime.waking import WakeUp
 from dualmode.storage.backend import Backend
 from dualmode.storage.engines.choice import AUTO
+from dualmode.storage.failures import classify
 from dualmode.storage.mvcc.store import Store
 
 #: The delay before opening a received store is retried on a full disk.
@@ -102,28 +107,33 @@ class SnapshotReceiver:
             self._viewed.remove(unused)
 
     async def receive(self, message: Message, file: Path) -> None:
-        """Load the received database `file`, then pass `message` to Raft. Raises `StorageError` if it is unusable.
+        """Load a received database or directory, then pass `message` to Raft. Raises `StorageError` if it is unusable.
 
-        The file is always deleted. A loaded store that Raft does not accept is deleted later.
+        `file` is always deleted. A loaded store that Raft does not accept is deleted later.
         """
-        snapshot = message.snapshot
-        assert snapshot is not None, "the transport passes only snapshot messages"
         try:
             async with self._loading:
-                await self._load(snapshot, file, message.context)
+                message = await self._load(message, file)
         finally:
             with trio.CancelScope(shield=True):
-                await self._run_blocking(_delete_file, file)
+                await self._run_blocking(delete_received, file)
         self._replica.peer_messages.receive(message)
 
-    async def _load(self, snapshot: Snapshot, file: Path, terms: bytes) -> None:
+    async def _load(self, message: Message, file: Path) -> Message:
+        """Create the incoming store unless the snapshot is outdated, and return the message that describes it."""
+        snapshot = message.snapshot
+        assert snapshot is not None, "the transport passes only snapshot messages"
         applied_index, index = self._replica.store.applied_index, snapshot.metadata.index
         # Delete the stores of snapshots that Raft did not accept, which would otherwise accumulate.
         await self._run_blocking(store_directories.drop_older, self._member_dir, applied_index)
         if index > applied_index:
             _log.info("loading a snapshot from the leader", snapshot_index=index)
-            engine = self._replica.store.backend.engine_name
-            await self._run_blocking(make_incoming, self._member_dir, snapshot, file, terms, engine)
+            own, member_dir = self._replica.store.backend, self._member_dir
+            if await self._run_blocking(file.is_dir):
+                message = await self._run_blocking(make_incoming_from_files, member_dir, message, file, own, pause)
+            else:
+                await self._run_blocking(make_incoming, member_dir, snapshot, file, message.context, own.engine_name)
+        return message
 
     async def install(self, ready: Ready, snapshot: Snapshot) -> None:
         """Record the snapshot that Raft accepted in the log, then replace the store. Raises `StorageError`."""
@@ -187,17 +197,38 @@ def make_incoming(member_dir: Path, snapshot: Snapshot, file: Path, terms: bytes
 
     `terms` is the sender's list from `term_starts.read`.
     """
-    metadata = snapshot.metadata
-    loading, incoming = store_directories.loading(member_dir), store_directories.incoming(member_dir, metadata.index)
-    shutil.rmtree(loading, ignore_errors=True)
-    try:
+    incoming = store_directories.incoming(member_dir, snapshot.metadata.index)
+    with _loading_directory(member_dir) as loading:
         if not incoming.exists():
             _fill(loading, snapshot, file, terms, engine)
             loading.rename(incoming)
+
+
+def make_incoming_from_files(
+    member_dir: Path, message: Message, image: Path, own: Backend, pause: Callable[[], None] = lambda: None
+) -> Message:
+    """Do what `make_incoming` does with a store's own files, and return `message` with their exact position."""
+    with _loading_directory(member_dir) as loading:
+        image.rename(loading)
+        message = store_files.adopt(loading, message, own, pause)
+        assert message.snapshot is not None
+        incoming = store_directories.incoming(member_dir, message.snapshot.metadata.index)
+        if not incoming.exists():
+            loading.rename(incoming)
+    return message
+
+
+@contextmanager
+def _loading_directory(member_dir: Path) -> Iterator[Path]:
+    """Provide the unused path at which a store is prepared. Make its new name durable, or delete what is left."""
+    loading = store_directories.loading(member_dir)
+    shutil.rmtree(loading, ignore_errors=True)
+    try:
+        yield loading
         # Also for a snapshot that is sent again, because the earlier attempt may have failed at this step.
         sync_directory(member_dir)
     except OSError as error:
-        raise StorageError(f"cannot load the snapshot {file}: {error}") from error
+        raise classify("load the snapshot into", loading, error) from error
     finally:
         shutil.rmtree(loading, ignore_errors=True)
 
@@ -259,7 +290,3 @@ def _keep_learners(membership: Membership, snapshot: Snapshot) -> None:
     for member in membership.members():
         if not member.is_learner and member.id in snapshot.metadata.conf_state.learners:
             membership.put(replace(member, is_learner=True, is_promotable=False))
-
-
-def _delete_file(file: Path) -> None:
-    file.unlink(missing_ok=True)

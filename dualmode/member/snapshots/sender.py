@@ -1,54 +1,80 @@
 """Create the snapshots that Raft requests for lagging followers, and pass them to the transport.
 
-Raft only names the peer. The snapshot shows the store, and its applied index, at the moment the file is started. The
-log after that index is retained until the follower has caught up.
+Raft only names the peer. The snapshot shows the store, and its applied index, at the moment it is started. The log
+after that index is retained until the follower has caught up.
+
+A peer that reports this member's format gets the store's own files (`store_files.py`), and any other a database in
+etcd's format (`file.py`). So does, once, a peer that has refused the files. If they were damaged, the conversion either
+finds that here, which stops this member, or does not need the damaged rows.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import AsyncIterator, Callable
-from contextlib import ExitStack, suppress
-from dataclasses import replace
-from typing import IO
+from contextlib import ExitStack, closing, suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from itertools import count
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import trio
 
 from dualmode import limits
 from dualmode.errors import RpcError, StorageError
 from dualmode.member.directory import term_starts
 from dualmode.member.replica.environment import RunBlocking
+from dualmode.member.replica.peers import Peers
 from dualmode.member.replica.replica import Replica
 from dualmode.member.replica.wanted_snapshots import WantedSnapshots
-from dualmode.member.snapshots import v2_store
+from dualmode.member.snapshots import store_files
 from dualmode.member.snapshots.file import SnapshotFiles
-from dualmode.peer.interface import SnapshotSource
-from dualmode.raft import ConfState, Message, Snapshot, SnapshotMetadata, StateType
+from dualmode.raft import ConfState, Message, Snapshot, StateType
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.runtime import conditions, log
 from dualmode.runtime.conditions import Problem
 from dualmode.runtime.waking import WakeUp
 
+#: The least time between two images. Each flushes the store, and Raft asks again as soon as a transfer has failed.
+IMAGE_INTERVAL_SECONDS: Final = 1.0
+
 _log = log.get("snapshot")
 
 
-class FileSource:
-    """A `peer.interface.SnapshotSource` that reads a file in chunks."""
+class _Made(NamedTuple):
+    """A snapshot that is ready to be sent."""
 
-    def __init__(self, file: IO[bytes], release: Callable[[], None], run_blocking: RunBlocking) -> None:
-        """`release` is called when the file is no longer needed."""
-        self._file = file
-        self._release = release
-        self._run_blocking = run_blocking
+    message: Message
+    read: Callable[[], bytes]
+    size_bytes: int
+
+
+@dataclass(slots=True)
+class Source:
+    """A `peer.interface.SnapshotSource`. `read` blocks and returns the next chunk, or b"" after the last."""
+
+    read: Callable[[], bytes]
+    run_blocking: RunBlocking
+    is_store_files: bool
+    store_bytes: int
+    on_refusal: Callable[[], None]
+    release: Callable[[], None]
 
     async def chunks(self) -> AsyncIterator[bytes]:
-        """Yield the file's contents. Can be called only once."""
-        while chunk := await self._run_blocking(self._file.read, limits.SNAPSHOT_READ_BYTES):
+        while chunk := await self.run_blocking(self.read):
             yield chunk
 
+    def note_refusal(self) -> None:
+        if self.is_store_files:
+            self.on_refusal()
+
     def close(self) -> None:
-        self._release()
+        self.release()
 
 
 class SnapshotSender:
-    """The sender of a member's snapshots. `wake` signals that one is wanted, and `send` is the transport's method."""
+    """The sender of a member's snapshots. `wake` signals that one is wanted."""
 
     def __init__(
         self,
@@ -57,14 +83,22 @@ class SnapshotSender:
         wake: WakeUp,
         files: SnapshotFiles,
         run_blocking: RunBlocking,
-        send: Callable[[Message, SnapshotSource], None],
+        peers: Peers,
+        store_guard: trio.Lock,
+        snapshot_dir: Path,
     ) -> None:
+        """`store_guard` is held while a thread works on the store. Each start empties `snapshot_dir` of images."""
         self._replica = replica
         self._wanted = wanted
         self._wake = wake
         self._files = files
         self._run_blocking = run_blocking
-        self._send = send
+        self._peers = peers
+        self._store_guard = store_guard
+        self._images = (snapshot_dir / f"image-{number}" for number in count())
+        self._next_image_at = -math.inf
+        #: The peers that have refused the store's files, and have not been sent a database since.
+        self._refusing: set[int] = set()
         #: The owners of the files that are no longer needed.
         self._released: list[ExitStack] = []
         self._has_stopped = False
@@ -123,29 +157,63 @@ class SnapshotSender:
             self._wanted.messages.pop(peer, None)
 
     async def _make(self, peer: int, message: Message, stack: ExitStack) -> None:
-        snapshot = Snapshot()
-
-        def describe() -> ConfState:
-            nonlocal snapshot, message
-            snapshot = self._describe()
-            message = replace(message, context=term_starts.read(self._replica.store))
-            self._wanted.begin(peer, snapshot.metadata.index)
-            return snapshot.metadata.conf_state
-
-        file, size = await self._files.make(stack, describe, None)
-        index = snapshot.metadata.index
-        _log.info("sending database snapshot", to=f"{peer:x}", snapshot_index=index, bytes=size)
-        source = FileSource(file, lambda: self._release(stack), self._run_blocking)
-        self._send(replace(message, snapshot=snapshot), source)
-        if self._replica.is_leader and self._replica.store.applied_index == index:
+        replica = self._replica
+        files = await self._make_image(message, stack) if await self._accepts_files(peer) else None
+        message, read, size_bytes = files or await self._make_database(message, stack)
+        assert message.snapshot is not None
+        index, has_files = message.snapshot.metadata.index, files is not None
+        _log.info(
+            "sending database snapshot", to=f"{peer:x}", snapshot_index=index, bytes=size_bytes, store_files=has_files
+        )
+        on_refusal, release = partial(self._refusing.add, peer), partial(self._release, stack)
+        source = Source(read, self._run_blocking, has_files, replica.store.total_size, on_refusal, release)
+        self._peers.send_snapshot(message, source)
+        if replica.is_leader and replica.store.applied_index == index:
             # An etcd 3.7 that joins by snapshot can hang until the next entry arrives, and an idle cluster sends none.
             with suppress(RpcError):
-                self._replica.pending.propose_encoded(b"", 0, None, AwaitableReply())
+                replica.pending.propose_encoded(b"", 0, None, AwaitableReply())
+
+    async def _accepts_files(self, peer: int) -> bool:
+        if peer in self._refusing:
+            self._refusing.remove(peer)
+            return False
+        own_format = store_files.format_of(self._replica.store.backend)
+        return bool(own_format) and await self._peers.file_format(peer) == own_format
+
+    async def _make_image(self, message: Message, stack: ExitStack) -> _Made | None:
+        """Make a snapshot of the store's own files, or return None if that fails."""
+        await trio.sleep_until(self._next_image_at)
+        image = next(self._images)
+        try:
+            async with self._store_guard:
+                message, backend = self._begin(message), self._replica.store.backend
+                size_bytes = await self._run_blocking(store_files.make_image, backend, image, stack)
+        except (OSError, StorageError) as error:  # For example, the file system has no hard links.
+            _log.info("cannot send the store's files; converting the store instead", error=str(error))
+            self._release(stack.pop_all())
+            return None
+        finally:
+            self._next_image_at = trio.current_time() + IMAGE_INTERVAL_SECONDS
+        chunks = store_files.read_image(image, backend.directory, lambda: self._replica.free_space.has_space)
+        return _Made(message, partial(next, stack.enter_context(closing(chunks)), b""), size_bytes)
+
+    async def _make_database(self, message: Message, stack: ExitStack) -> _Made:
+        """Make a snapshot in etcd's format. Raises `StorageError`."""
+
+        def begin() -> ConfState:
+            nonlocal message
+            message = self._begin(message)
+            return self._replica.conf_state
+
+        file, size_bytes = await self._files.make(stack, begin, None)
+        return _Made(message, partial(file.read, limits.SNAPSHOT_READ_BYTES), size_bytes)
+
+    def _begin(self, message: Message) -> Message:
+        """Return `message` with a description of the store as it is now, and retain the log after that."""
+        snapshot = self._describe()
+        self._wanted.begin(message.to, snapshot.metadata.index)
+        return replace(message, snapshot=snapshot, context=term_starts.read(self._replica.store))
 
     def _describe(self) -> Snapshot:
         replica = self._replica
-        store, membership = replica.store, replica.applier.membership
-        data = v2_store.encode(
-            membership.members(), membership.removed, membership.cluster_version, store.applied_index
-        )
-        return Snapshot(data, SnapshotMetadata(replica.conf_state, store.applied_index, store.applied_term))
+        return store_files.describe(replica.store, replica.applier.membership, replica.conf_state)

@@ -20,6 +20,7 @@ A row's key is not empty, and lies below `layout.END`. An interval [low, high) m
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from pathlib import Path
 from typing import Protocol
 
 from dualmode.storage.changed_rows import RowWriter
@@ -60,6 +61,23 @@ class Snapshot(Protocol):
 
     def rows(self, low: bytes, high: bytes, limit: int, limit_bytes: int) -> list[Row]:
         """Return the first `limit` rows in [low, high), or fewer once their values total `limit_bytes` (0: never)."""
+
+
+class SharedFiles(Protocol):
+    """The files of an open engine, from which another member can open the same rows. Any thread may use them."""
+
+    @property
+    def format(self) -> str:
+        """A name that is equal for engines that can open each other's files, or "" if it is not known."""
+
+    def is_shared(self, name: str) -> bool:
+        """Return whether `link_into` may create a file of this name."""
+
+    def link_into(self, target: Path) -> None:
+        """Fill an empty directory with the rows that a crash would leave, without copying them. Raises `OSError`."""
+
+    def verify(self, pause: Callable[[], None]) -> None:
+        """Raise `CorruptionError` for damage that a scan of all rows would miss. `pause` is called between steps."""
 
 
 class Engine(Protocol):
@@ -120,6 +138,9 @@ class Engine(Protocol):
 
     def compact(self, low: bytes, high: bytes) -> None:
         """Block until the file system has the space of the deleted rows in [low, high) that no snapshot sees."""
+
+    def shared_files(self) -> SharedFiles | None:
+        """Return the engine's files, or None if they cannot be shared while it writes."""
 
     def size_bytes(self) -> int:
         """Return an estimate of the bytes in files and memtables."""

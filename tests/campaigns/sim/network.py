@@ -10,6 +10,7 @@ import random
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
+from itertools import count
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -17,6 +18,7 @@ import trio
 
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb
+from dualmode.datadir import prepare_snapshot_dir
 from dualmode.errors import DualmodeError, PeerError, RpcError
 from dualmode.peer.codec import decode_message, encode_message
 from dualmode.peer.interface import KvHash, MemberIdentity
@@ -27,6 +29,7 @@ from dualmode.runtime.task_owner import TaskOwner
 from tests.campaigns.sim.confirmations import Confirmations
 from tests.campaigns.sim.loop import Clock
 from tests.campaigns.sim.trace import Trace
+from tests.storage.archives import unpack
 
 if TYPE_CHECKING:
     from tests.campaigns.sim.node import MemberProcess
@@ -222,6 +225,9 @@ class SimulatedTransport:
         self._network = network
         self._process = process
         self._snapshot_dir = snapshot_dir
+        #: A store's own files arrive on the simulated disk, so that crashes can interrupt each step.
+        self._image_dir = prepare_snapshot_dir(process.node.disk.directory / "member")
+        self._received = count()
         self.peers: dict[int, _Link] = {}
         self._tasks = TaskOwner()
 
@@ -280,6 +286,14 @@ class SimulatedTransport:
 
     # --- Snapshots ----------------------------------------------------------------------------------------------
 
+    async def file_format(self, member_id: int) -> str:
+        """See PeerTransport."""
+        network, own_id = self._network, self.identity.member_id
+        await trio.sleep(network.delay())
+        if not network.reaches(own_id, member_id) or {own_id, member_id} & set(network.etcd_ids):
+            return ""
+        return network.processes[member_id].peer_service.state().file_format
+
     def send_snapshot(self, message: Message, source: Any) -> None:
         """See PeerTransport."""
         self._network.on_sent(message)
@@ -290,14 +304,17 @@ class SimulatedTransport:
         is_accepted = False
         try:
             chunks = [chunk async for chunk in source.chunks()]
-            is_accepted = await self._transfer(message, b"".join(chunks))
+            is_accepted = await self._transfer(message, b"".join(chunks), source)
+        except OSError as error:
+            self._network.trace.note("snapshot given up", error.strerror or "")
         finally:
+            source.close()
             if self._process.is_alive:
                 if not is_accepted:
                     self.receiver.report_unreachable(message.to)
                 self.receiver.report_snapshot(message.to, is_accepted)
 
-    async def _transfer(self, message: Message, database: bytes) -> bool:
+    async def _transfer(self, message: Message, database: bytes, source: Any) -> bool:
         network, body = self._network, encode_message(message)
         await trio.sleep(network.delay() + len(database) / 10_000_000)
         if message.to not in self.peers or not network.reaches(message.sender, message.to):
@@ -306,7 +323,9 @@ class SimulatedTransport:
         outcome: list[bool] = []
 
         async def receive() -> None:
-            outcome.append(await receiving.transport.receive_snapshot(decode_message(body), database))
+            outcome.append(
+                await receiving.transport.receive_snapshot(decode_message(body), database, source.is_store_files)
+            )
             done.set()
 
         if not receiving.transport.start_soon(receive):
@@ -314,19 +333,22 @@ class SimulatedTransport:
         with trio.move_on_after(20):
             await done.wait()
         await trio.sleep(network.delay())
+        if outcome == [False]:
+            source.note_refusal()
         return outcome == [True] and network.reaches(message.to, message.sender)
 
-    async def receive_snapshot(self, message: Message, database: bytes) -> bool:
+    async def receive_snapshot(self, message: Message, database: bytes, is_store_files: bool) -> bool:
         """Receive a snapshot that `send_snapshot` has sent."""
         assert message.snapshot is not None
-        self._network.trace.note("snapshot", f"{_describe(message)} at {message.snapshot.metadata.index}")
+        kind = "the store's files" if is_store_files else "a database"
+        self._network.trace.note("snapshot", f"{_describe(message)} at {message.snapshot.metadata.index} with {kind}")
         self._network.on_moment("snapshot received", message.to)
         self.add_unknown_sender(message.sender)
-        path = self._snapshot_dir / f"{message.snapshot.metadata.index:016x}.snap.db"
-        path.write_bytes(database)
+        path = (self._image_dir if is_store_files else self._snapshot_dir) / f"{next(self._received)}.snap.db"
         try:
+            (unpack if is_store_files else Path.write_bytes)(path, database)
             await self.receiver.receive_snapshot(message, path)
-        except DualmodeError as error:
+        except (DualmodeError, OSError) as error:
             self._network.trace.note("snapshot refused", str(error))
             return False
         return True

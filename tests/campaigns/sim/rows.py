@@ -7,6 +7,8 @@ when its memtable is full.
 from __future__ import annotations
 
 import errno
+import marshal
+import zlib
 from bisect import bisect_left, insort
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
@@ -34,6 +36,10 @@ _ROW_BYTES: Final = 100
 _RECOVERY_SECONDS: Final = 5.0
 _NO_SPACE: Final = "IO error: No space left on device: While appending to file"
 _LOCKED: Final = "IO error: lock hold by current process, acquire time 0 : LOCK: No locks available"
+#: The file with the rows of a store that another member has sent. It must stay intact for as long as the store exists.
+_TABLE: Final = "000001.sst"
+#: A store that is opened with one of these numbers of rows, modulo 4, has another version.
+_OTHER_VERSIONS: Final = (1,)
 
 
 class _State(NamedTuple):
@@ -41,6 +47,18 @@ class _State(NamedTuple):
 
     keys: list[bytes]
     values: dict[bytes, bytes]
+
+
+def _encode(state: _State) -> bytes:
+    data = marshal.dumps([(key, state.values[key]) for key in state.keys], 2)
+    return zlib.crc32(data).to_bytes(4) + data
+
+
+def _decode(table: bytes) -> _State:
+    if len(table) <= 4 or zlib.crc32(table[4:]).to_bytes(4) != table[:4]:
+        raise Exception(f"Corruption: block checksum mismatch in {_TABLE}")
+    values = dict(marshal.loads(table[4:]))
+    return _State(list(values), values)
 
 
 class Batch(list[tuple[str, bytes, bytes]]):
@@ -81,6 +99,9 @@ class Database:
         if "CURRENT" not in self._directory.names:
             self._files.make([*names, "CURRENT"], File())
             self._files.sync(self._directory)
+        if isinstance(table := self._directory.names.get(_TABLE), File):
+            received = _decode(bytes(table.data))
+            self._directory.rows = self._directory.rows or received
         self._directory.holder = self
         self.state: _State = self._directory.rows or _State([], {})
         self._has_seen_full_disk = False
@@ -135,6 +156,10 @@ class Database:
             raise Exception(_NO_SPACE if self._has_seen_full_disk else "IO error: the machine is off") from error
         self._directory.rows = self.state
 
+    @property
+    def flushed(self) -> _State:
+        return self._directory.rows or _State([], {})
+
     def property_int_value(self, name: str) -> int:
         if name == "rocksdb.background-errors":
             return self._errors
@@ -145,6 +170,24 @@ class Database:
             self.flush()
         finally:
             self._directory.holder = None
+
+
+class _SharedFiles:
+    """See `interface.SharedFiles`. A quarter of all restarts bring another version, so both kinds of snapshot occur."""
+
+    def __init__(self, database: Database) -> None:
+        self._database = database
+        self.format = "another version" if len(database.state.keys) % 4 in _OTHER_VERSIONS else "simulated"
+
+    def is_shared(self, name: str) -> bool:
+        return name in (_TABLE, "CURRENT")
+
+    def link_into(self, target: Path) -> None:
+        (target / _TABLE).write_bytes(_encode(self._database.flushed))
+        (target / "CURRENT").write_bytes(b"")
+
+    def verify(self, pause: Callable[[], None]) -> None:
+        pause()  # Opening the store has verified its file.
 
 
 class _Snapshot(NamedTuple):
@@ -168,6 +211,7 @@ class Engine:
         self._database = Database(directory)
         self._failures = failures
         self._flushing = FlushControl(self._database, directory, failures)
+        self._files = _SharedFiles(self._database)
 
     def get(self, key: bytes, is_reused: bool = True) -> bytes | None:
         return self._database.state.values.get(key)
@@ -230,6 +274,9 @@ class Engine:
     def compact(self, low: bytes, high: bytes) -> None:
         self._flushing.check_for_flush()
         self._run("compact", self._database.check)
+
+    def shared_files(self) -> _SharedFiles:
+        return self._files
 
     def size_bytes(self) -> int:
         return len(self._database.state.keys) * _ROW_BYTES

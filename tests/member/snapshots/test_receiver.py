@@ -12,74 +12,50 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.errors import StorageError
 from dualmode.member.directory import store_directories
 from dualmode.member.replica.environment import Environment, run_in_thread
-from dualmode.member.replica.wanted_snapshots import WantedSnapshots
 from dualmode.member.server import MemberServer
 from dualmode.member.snapshots import receiver
 from dualmode.member.snapshots.receiver import make_incoming
-from dualmode.member.snapshots.sender import SnapshotSender
 from dualmode.member.state.cluster.membership import Membership
-from dualmode.peer.interface import SnapshotSource
 from dualmode.raft import ConfState, Message, MessageType, Ready, Snapshot, SnapshotMetadata
-from dualmode.runtime.waking import WakeUp
 from dualmode.storage.backend import Backend
 from dualmode.storage.layout import BLOB_BYTES
 from dualmode.storage.mvcc import rows
 from dualmode.storage.mvcc.store import Store
 from tests.harness.waiting import until
 from tests.member.harness import running_member, submit
-
-PEER = 0xF00
+from tests.member.snapshots.sending import PEER, running_sender
 
 
 async def make_snapshot(member: MemberServer, file: Path) -> Message:
     """Create a snapshot of the member's current state, as for a peer."""
-    sent: list[tuple[Message, SnapshotSource]] = []
-    wanted, wake = WantedSnapshots(trio.current_time), WakeUp()
-    run_blocking = member.environment.run_blocking
-    sender = SnapshotSender(
-        member.replica, wanted, wake, member.snapshot_files, run_blocking, lambda *arguments: sent.append(arguments)
-    )
-    index = member.store.applied_index
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(sender.run)
-        requested = Snapshot(b"", SnapshotMetadata(ConfState(), index, 1))
-        wanted.want(Message(MessageType.SNAPSHOT, to=PEER, sender=1, snapshot=requested))
-        wake.set()
-        with trio.fail_after(20):
-            while not sent:  # noqa: ASYNC110  # there is no event to wait for
-                await trio.sleep(0.005)
+    async with running_sender(member) as sending:
+        index, wanted = member.store.applied_index, sending.wanted
+        message, source = await sending.request()
         assert wanted.needed_index(lambda member_id: 0) == index
         wanted.end(PEER, True)
         still_needed = wanted.needed_index(lambda member_id: 0)
         assert still_needed == index, "the entries are kept until the peer acknowledges the snapshot"
-        nursery.cancel_scope.cancel()
-    [(message, source)] = sent
+        content = b"".join([chunk async for chunk in source.chunks()])
     # blocking is harmless in a test
-    file.write_bytes(b"".join([chunk async for chunk in source.chunks()]))  # noqa: ASYNC240
+    file.write_bytes(content)  # noqa: ASYNC240
     source.close()
     return message
 
 
 async def test_the_file_of_a_sent_snapshot_is_deleted_outside_the_event_loop(tmp_path: Path) -> None:
-    async with running_member(tmp_path) as member, trio.open_nursery() as nursery:
-        wanted, wake, sources, may_run = WantedSnapshots(trio.current_time), WakeUp(), [], trio.Event()
+    may_run = trio.Event()
 
-        async def run_blocking(function):
-            await may_run.wait()
-            function()
+    async def run_blocking(function):
+        await may_run.wait()
+        function()
 
-        sender = SnapshotSender(
-            member.replica, wanted, wake, member.snapshot_files, run_blocking, lambda _, source: sources.append(source)
-        )
-        nursery.start_soon(sender.run)
-        wanted.want(Message(MessageType.SNAPSHOT, to=PEER, sender=1, snapshot=Snapshot()))
-        wake.set()
-        await until(lambda: sources)
-        sources[0].close()
-        assert not sources[0]._file.closed
+    async with running_member(tmp_path) as member, running_sender(member, run_blocking=run_blocking) as sending:
+        _, source = await sending.request()
+        file = source.read.func.__self__
+        source.close()
+        assert not file.closed
         may_run.set()
-        await until(lambda: sources[0]._file.closed)
-        nursery.cancel_scope.cancel()
+        await until(lambda: file.closed)
 
 
 def with_index(message: Message, index: int) -> Message:

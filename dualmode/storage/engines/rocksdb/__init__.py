@@ -11,6 +11,7 @@
 - `memtable_flushing.py` decides when to flush, and lets the store survive a full disk. It also flushes once scans have
   spent too much on deleted rows (`tombstones.py`), because a queue would slow down with every job. Flushing after a
   fixed number of deletions would burden stores that never scan them.
+- `shared_files.py` links the files for a snapshot, and verifies those of another member.
 
 The binding's `compact_range` hides errors, a column family's handle keeps the database open, and writing and ingesting
 table files holds the GIL.

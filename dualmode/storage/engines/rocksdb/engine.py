@@ -23,6 +23,7 @@ from dualmode.storage.engines.rocksdb.batch import Batch
 from dualmode.storage.engines.rocksdb.column_families import Database
 from dualmode.storage.engines.rocksdb.memtable_flushing import FlushControl
 from dualmode.storage.engines.rocksdb.options import automatic_blob_cutoff, set_blob_cutoff
+from dualmode.storage.engines.rocksdb.shared_files import RocksDbFiles
 from dualmode.storage.engines.rocksdb.snapshot import RocksDbSnapshot, Walk, check_cursor
 from dualmode.storage.engines.rocksdb.table_files import TableFiles
 from dualmode.storage.failures import FailureLatch
@@ -73,6 +74,7 @@ class RocksDbEngine:
         #: Decides when memtables are flushed and whether a batch may be written.
         self.flushing = FlushControl(self._database, directory, failures)
         self._tombstones = self.flushing.tombstones
+        self._files = RocksDbFiles(directory, self._database)
 
     # --- Reading -------------------------------------------------------------------------------------------------
 
@@ -269,6 +271,9 @@ class RocksDbEngine:
     def flushed_memtable_bytes(self) -> int:
         size_of = self._database.property_int_value
         return int(size_of("rocksdb.size-all-mem-tables") - size_of("rocksdb.cur-size-all-mem-tables"))
+
+    def shared_files(self) -> RocksDbFiles:
+        return self._files
 
     def size_bytes(self) -> int:
         names = ("total-sst-files-size", "total-blob-file-size", "cur-size-all-mem-tables")

@@ -253,6 +253,9 @@ class SqliteEngine:
                     self._flush()
                 left_bytes -= self._writer.shrink() or left_bytes
 
+    def shared_files(self) -> None:
+        return None  # Its one file changes in place.
+
     def size_bytes(self) -> int:
         return self._database.size_bytes + self._memtable.footprint.size_bytes
 

@@ -37,6 +37,14 @@ BUGS: Final = (
     ),
     # A crash keeps what was synced.
     Bug("data-directory-is-not-synced", "datadir.py", "sync_directory(path.absolute().parent)", "pass"),
+    # A snapshot of a store's files has no row of its sender's own, and is durable before the log records it.
+    Bug(
+        "store-files-lack-the-receivers-log-snapshot",
+        "member/snapshots/store_files.py",
+        "LogSnapshot(index, term, conf_state).write(store)",
+        "pass",
+    ),
+    Bug("store-files-are-not-synced", "storage/file_archive.py", "platform.sync_file(file.fileno())", "pass"),
     # A watch receives every event.
     Bug(
         "watch-skips-all-but-the-first-change",

@@ -1,0 +1,90 @@
+"""The check of a store that another member has written, before this member relies on it.
+
+Reading a row verifies the checksum of its block. That does not show damage which the other member has written, so the
+rows must also add up to the store's counters and digest.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from dualmode.storage.layout import END, RECORDS_FROM
+from dualmode.storage.mvcc import keyvalue, large_records, rows
+from dualmode.storage.mvcc.digest import Digest, checksum_of
+from dualmode.storage.mvcc.store import Store
+
+#: The limits of the rows that are read between two pauses.
+_STEP_ROWS: Final = 512
+_STEP_BYTES: Final = 1024 * 1024
+
+
+class _Totals:
+    """What the rows of a store add up to."""
+
+    def __init__(self, store: Store) -> None:
+        self._backend = store.backend
+        self.records = self.record_bytes = self.versions = self.heads = 0
+        #: The records that are the newest of a live key, and their digest.
+        self.live_records = 0
+        self.digest = Digest()
+
+    def add_rows(self, chunk: list[tuple[bytes, bytes]]) -> None:
+        for row, _ in chunk:
+            if row.startswith(rows.HISTORY):
+                self.versions += 1
+            elif row.startswith(rows.HEAD):
+                self.heads += 1
+
+    def add_records(self, chunk: list[tuple[bytes, bytes]]) -> None:
+        """Count records. Looking up their heads, rather than the reverse, reads the bulk of the store in order."""
+        keys = [keyvalue.key_of(record) for _, record in chunk]
+        heads = self._backend.get_many([rows.HEAD + key for key in keys])
+        self.records += len(chunk)
+        for (row, record), key, head in zip(chunk, keys, heads, strict=True):
+            self.record_bytes += len(row) - 1 + len(record) + rows.RECORD_OVERHEAD_BYTES
+            if head and (head == record or _refers_to(head, key, row, record)):
+                self.live_records += 1
+                self.digest.replace(None, record)
+
+
+def _refers_to(head: bytes, key: bytes, row: bytes, record: bytes) -> bool:
+    """Return whether the head of `key` is a reference to this record, with its checksum if it has one."""
+    if not large_records.is_reference(head) or rows.revision_row(*large_records.revision_of(head)) != row:
+        return False
+    return large_records.lacks_summary(head, key) or large_records.summary_of(head)[0] == checksum_of(record)
+
+
+def verify_rows(store: Store, pause: Callable[[], None]) -> None:
+    """Read every row of a store that has none above its revision, and complete its digest. Raises `StorageError`.
+
+    `pause` is called every few hundred rows.
+    """
+    totals, state = _Totals(store), store.state
+    _read(store, b"", RECORDS_FROM, totals.add_rows, pause)
+    _read(store, RECORDS_FROM, END, totals.add_records, pause)
+    comparisons = [
+        ("records", totals.records, state.record_count),
+        ("bytes of records", totals.record_bytes, state.record_bytes),
+        ("history rows", totals.versions, state.record_count),
+        ("keys with their newest record", totals.live_records, totals.heads),
+    ]
+    for what, found, expected in comparisons:
+        if found != expected:
+            raise store.backend.report_corruption(f"the store has {found} {what} instead of {expected}")
+    if store.digest.is_complete and store.digest.value != totals.digest.value:
+        raise store.backend.report_corruption("the keys do not match the store's digest")
+    store.digest = totals.digest
+
+
+def _read(
+    store: Store, low: bytes, high: bytes, add: Callable[[list[tuple[bytes, bytes]]], None], pause: Callable[[], None]
+) -> None:
+    view = store.backend.view((low, high))
+    try:
+        while chunk := view.rows(low, high, _STEP_ROWS, _STEP_BYTES):
+            add(chunk)
+            low = chunk[-1][0] + b"\0"
+            pause()
+    finally:
+        view.close()

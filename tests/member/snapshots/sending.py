@@ -1,0 +1,51 @@
+"""A snapshot sender whose requests a test makes in place of Raft."""
+
+from contextlib import asynccontextmanager
+
+import trio
+
+from dualmode.member.replica.peers import NoPeers
+from dualmode.member.replica.wanted_snapshots import WantedSnapshots
+from dualmode.member.snapshots.sender import SnapshotSender
+from dualmode.raft import ConfState, Message, MessageType, Snapshot, SnapshotMetadata
+from dualmode.runtime.waking import WakeUp
+from tests.harness.waiting import until
+
+PEER = 0xF00
+
+
+class Sending(NoPeers):
+    """A sender, and its transport to one peer that reports `peer_format`."""
+
+    def __init__(self, member, peer_format, run_blocking):
+        self._member, self._peer_format, self._sent = member, peer_format, []
+        wake = WakeUp()
+        self.wanted = WantedSnapshots(trio.current_time, wake.set)
+        self.snapshot_dir = member.settings.data_dir / "snap"
+        files, guard = member.snapshot_files, member.store_guard
+        self.sender = SnapshotSender(
+            member.replica, self.wanted, wake, files, run_blocking, self, guard, self.snapshot_dir
+        )
+
+    async def file_format(self, member_id):
+        return self._peer_format
+
+    def send_snapshot(self, message, source):
+        self._sent.append((message, source))
+
+    async def request(self):
+        """Request a snapshot, and return its message and its source."""
+        snapshot = Snapshot(b"", SnapshotMetadata(ConfState(), self._member.store.applied_index, 1))
+        term = self._member.replica.node.term
+        self.wanted.want(Message(MessageType.SNAPSHOT, to=PEER, sender=1, term=term, snapshot=snapshot))
+        await until(lambda: self._sent)
+        return self._sent.pop()
+
+
+@asynccontextmanager
+async def running_sender(member, peer_format="", run_blocking=None):
+    sending = Sending(member, peer_format, run_blocking or member.environment.run_blocking)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(sending.sender.run)
+        yield sending
+        nursery.cancel_scope.cancel()

@@ -1,0 +1,84 @@
+"""Which kind of snapshot a peer gets, and what the sender keeps on its disk meanwhile."""
+
+import errno
+import os
+
+import pytest
+import trio
+
+from dualmode.api import etcdserverpb as pb
+from dualmode.member.snapshots import sender
+from dualmode.member.snapshots.store_files import format_of
+from tests.harness.waiting import until
+from tests.member.harness import running_member, submit
+from tests.member.snapshots.sending import running_sender
+
+pytestmark = pytest.mark.rocksdb
+
+
+async def test_only_a_peer_with_the_same_format_gets_the_files(tmp_path):
+    async with running_member(tmp_path) as member:
+        own = format_of(member.store.backend)
+        for reported in (own, "", own + "1", own.replace("dualmode ", "dualmode 1")):
+            async with running_sender(member, reported) as sending:
+                _, source = await sending.request()
+                source.close()
+                assert source.is_store_files == (reported == own)
+
+
+async def test_a_refusal_of_the_files_is_followed_by_one_database(tmp_path, monkeypatch):
+    monkeypatch.setattr(sender, "IMAGE_INTERVAL_SECONDS", 0)
+    kinds = []
+    async with running_member(tmp_path) as member, running_sender(member, format_of(member.store.backend)) as sending:
+        for is_refused in (False, True, True, False):
+            _, source = await sending.request()
+            kinds.append(source.is_store_files)
+            if is_refused:
+                source.note_refusal()
+            source.close()
+        await until(lambda: not os.listdir(sending.snapshot_dir))
+    assert kinds == [True, True, False, True]
+
+
+@pytest.mark.slow
+async def test_failing_transfers_do_not_flush_the_store_all_the_time(tmp_path):
+    async with running_member(tmp_path) as member, running_sender(member, format_of(member.store.backend)) as sending:
+        began = trio.current_time()
+        for _ in range(2):
+            (await sending.request())[1].close()
+        assert trio.current_time() - began >= sender.IMAGE_INTERVAL_SECONDS
+
+
+async def test_a_file_system_without_hard_links_sends_a_database(tmp_path, monkeypatch):
+    def refuse(*_):
+        raise OSError(errno.EPERM, "Operation not permitted")
+
+    async with running_member(tmp_path) as member, running_sender(member, format_of(member.store.backend)) as sending:
+        monkeypatch.setattr(os, "link", refuse)
+        _, source = await sending.request()
+        source.close()
+        assert not source.is_store_files
+        await until(lambda: not os.listdir(sending.snapshot_dir))
+
+
+@pytest.mark.parametrize("is_short", [False, True])
+@pytest.mark.parametrize("is_rewritten", [False, True])
+async def test_a_transfer_is_given_up_only_if_its_links_take_space_that_is_needed(tmp_path, is_short, is_rewritten):
+    async with running_member(tmp_path) as member, running_sender(member, format_of(member.store.backend)) as sending:
+        backend, free_space = member.store.backend, member.replica.free_space
+        await submit(member, pb.PutRequest(key=b"k", value=b"old"))
+        await trio.to_thread.run_sync(backend.compact, b"", b"\xff")  # RocksDB then has no reason to replace a file.
+        _, source = await sending.request()
+        if is_rewritten:
+            await submit(member, pb.PutRequest(key=b"k", value=b"new"))
+            await trio.to_thread.run_sync(backend.compact, b"", b"\xff")
+        free_space.check = lambda: None
+        free_space.has_space = not is_short
+        if is_short and is_rewritten:
+            with pytest.raises(OSError, match="holds files that were replaced"):
+                [chunk async for chunk in source.chunks()]
+        else:
+            assert [chunk async for chunk in source.chunks()]
+            assert [path.name for path in sending.snapshot_dir.rglob("*")] == ["image-0"], "sent files are unlinked"
+        source.close()
+        await until(lambda: not os.listdir(sending.snapshot_dir))
