@@ -49,6 +49,7 @@ from dualmode.member.replica.log_compaction import LogCompactor
 from dualmode.member.replica.log_writer import LogWriter
 from dualmode.member.replica.peers import NoPeers, Peers
 from dualmode.member.replica.replica import Replica, ReplicaHooks
+from dualmode.member.replica.spilled_log import SpilledLog
 from dualmode.member.replica.wanted_snapshots import WantedSnapshots
 from dualmode.member.snapshots.file import SnapshotFiles
 from dualmode.member.snapshots.receiver import SnapshotReceiver
@@ -161,6 +162,15 @@ class MemberServer:
         )
         self._snapshot_wanted = WakeUp()
         self.wanted_snapshots = WantedSnapshots(trio.current_time, self._snapshot_wanted.set)
+        self.spilled_log = SpilledLog(
+            opened.raft_storage,
+            settings.data_dir,
+            self.environment.run_blocking,
+            needed_index=self._needed_index,
+            abandon=self.wanted_snapshots.abandon,
+            has_space=lambda: self.replica.free_space.has_space,
+            store_bytes=lambda: self.store.total_size,
+        )
         quota, alarms = Quota(settings.quota_bytes, settings.max_request_bytes), alarm_log.logged_alarms(self.store)
         #: The quota is checked twice: before a request is proposed, and when it is applied.
         self.space_guard = SpaceGuard(quota, self.store, alarms, opened.member_id, self._propose)
@@ -221,6 +231,7 @@ class MemberServer:
             ticks,
             settings.pre_vote,
             self.environment.rng.randrange,
+            self.spilled_log.entries_after,
         )
 
     def _make_compactors(self) -> None:
@@ -271,7 +282,7 @@ class MemberServer:
             until_writable=self.replica.applying.until_writable,
             run_blocking=self.environment.run_blocking,
             store_guard=self.store_guard,
-            needed_index=self._needed_index,
+            spill=self.spilled_log.keep,
             followed_index=lambda: self.replica.slowest_follower_index,
             replicated_index=lambda: self.replica.lowest_match_index,
         )
@@ -421,10 +432,14 @@ class MemberServer:
         assert self.prefix_quotas is not None
         return self.prefix_quotas.admit(request, self.space_guard.admit(request, reply))
 
-    def _needed_index(self) -> int | None:
+    def _needed_index(self, dropped_index: float) -> int | None:
         """Return the index after which the log must be retained for members that are receiving a snapshot."""
         progress = self.replica.node.status().progress
-        return self.wanted_snapshots.needed_index(lambda one: progress[one].match if one in progress else 0)
+        return self.wanted_snapshots.needed_index(
+            lambda one: progress[one].match if one in progress else 0,
+            dropped_index,
+            lambda one: self.peers.active_since(one) is not None,
+        )
 
     def _propose(self, message: bytes, request: Request, reply: Reply) -> None:
         """Propose a request of this member's own. The indirection allows its use before the replica exists."""
@@ -526,6 +541,7 @@ class MemberServer:
                 if self.auto_compactor is not None:
                     nursery.start_soon(self.auto_compactor.run)
                 nursery.start_soon(self.log_compactor.run)
+                nursery.start_soon(self.spilled_log.run)
                 nursery.start_soon(self.snapshot_receiver.run)
                 nursery.start_soon(self.snapshot_sender.run)
                 task_status.started()

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from enum import IntEnum
 
-from dualmode.raft.types import NO_LIMIT, NONE
+from dualmode.raft.types import NO_LIMIT, NONE, Entry
 
 
 class ReadOnlyOption(IntEnum):
@@ -46,6 +47,8 @@ class Config:
     read_only: ReadOnlyOption = ReadOnlyOption.SAFE
     #: Count the node that requests a read index toward the quorum that confirms it (see `read_index`).
     requester_confirms_read: bool = False
+    #: Returns the term at a compacted index and the entries for one append after it, if the application has kept them.
+    compacted_entries_after: Callable[[int], tuple[int, list[Entry]] | None] | None = None
 
     def check(self) -> None:
         """Raise `ValueError` if the settings are invalid."""

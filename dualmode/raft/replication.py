@@ -110,7 +110,7 @@ def send_append(core: Core, to: int, *, empty_wanted: bool = True) -> bool:
     try:
         previous_term = core.log.term(previous)
     except StorageUnready:
-        return _send_snapshot(core, to, progress)
+        return _send_compacted(core, to, progress, empty_wanted)
     entries: list[Entry] = []
     unreadable = False
     # A full window blocks entries but not an empty append, whose response may free the window.
@@ -123,11 +123,29 @@ def send_append(core: Core, to: int, *, empty_wanted: bool = True) -> bool:
         return False
     if unreadable:
         return _send_snapshot(core, to, progress)
+    _send_entries(core, to, progress, previous_term, entries)
+    return True
+
+
+def _send_compacted(core: Core, to: int, progress: Progress, empty_wanted: bool) -> bool:
+    """Send compacted entries if the application has kept them, or else a snapshot. Return whether anything was sent."""
+    read = core.config.compacted_entries_after
+    kept = None if read is None else read(progress.next - 1)
+    if kept is None:
+        return _send_snapshot(core, to, progress)
+    is_full = progress.state == ProgressState.REPLICATE and progress.inflights.full
+    if is_full and not empty_wanted:
+        return False
+    _send_entries(core, to, progress, kept[0], [] if is_full else kept[1])
+    return True
+
+
+def _send_entries(core: Core, to: int, progress: Progress, previous_term: int, entries: list[Entry]) -> None:
     core.send(
         Message(
             MessageType.APPEND,
             to=to,
-            index=previous,
+            index=progress.next - 1,
             log_term=previous_term,
             entries=entries,
             commit=core.log.commit,
@@ -135,7 +153,6 @@ def send_append(core: Core, to: int, *, empty_wanted: bool = True) -> bool:
     )
     progress.sent_entries(len(entries), payload_size(entries))
     progress.sent_commit = core.log.commit
-    return True
 
 
 def _send_snapshot(core: Core, to: int, progress: Progress) -> bool:

@@ -39,6 +39,7 @@ def make_node(
     election_ticks: int,
     pre_vote: bool,
     random_timeout: Callable[[int], int],
+    compacted_entries_after: Callable[[int], tuple[int, list[Entry]] | None] | None = None,
 ) -> RawNode:
     """Create a member's Raft node, which resumes applying after `applied_index`."""
     config = Config(
@@ -53,6 +54,7 @@ def make_node(
         pre_vote=pre_vote,
         async_storage_writes=True,
         requester_confirms_read=True,
+        compacted_entries_after=compacted_entries_after,
     )
     return RawNode(config, storage, _RaftLogger(), random_timeout)
 

@@ -33,5 +33,5 @@ than one apply batch holds.
 **Reading order.** Begin with `replica.py`, which states the four safety rules. Follow a write through
 `pending_requests.py`, `proposals.py`, `log_writer.py`, `disk_sync.py` and `applying.py`, and a linearizable read
 through `reads.py`. `peer_messages.py`, `commit_notices.py` and `leadership.py` deal with the other members.
-`log_compaction.py` and `wanted_snapshots.py` bound the log.
+`log_compaction.py` bounds the log, and `wanted_snapshots.py` and `spilled_log.py` keep what a lagging member needs.
 """

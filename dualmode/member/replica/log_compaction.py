@@ -64,16 +64,16 @@ class LogCompactor:
         until_writable: Callable[[], Awaitable[None]],
         run_blocking: RunBlocking,
         store_guard: trio.Lock,
-        needed_index: Callable[[], int | None] = lambda: None,
+        spill: Callable[[int, int], None] = lambda index, max_waiting_bytes: None,
         followed_index: Callable[[], int | None] = lambda: None,
         replicated_index: Callable[[], int | None] = lambda: None,
     ) -> None:
         """Create the compactor from the callbacks of the replica.
 
         `mark` returns the store's position between two batches. While `has_space` returns False, only the segments that
-        a start needs are kept. `needed_index` returns the index from which a follower that is receiving a snapshot will
-        continue, and `followed_index` that of the slowest replicating follower; both return None if there is no such
-        follower. `replicated_index` returns the index up to which every member has the log, or None on a follower.
+        a start needs are kept. `spill` is `SpilledLog.keep`, which takes the entries for the receivers of snapshots.
+        `followed_index` returns the index of the slowest replicating follower, or None if there is none.
+        `replicated_index` returns the index up to which every member has the log, or None on a follower.
         """
         self._store = store
         self._log_writer = log_writer
@@ -94,7 +94,7 @@ class LogCompactor:
         self._until_writable = until_writable
         self._run_blocking = run_blocking
         self._store_guard = store_guard
-        self._needed_index = needed_index
+        self._spill = spill
         self._followed_index = followed_index
         self._replicated_index = replicated_index
         self._trim_interval_entries = max(snapshot_catch_up_entries // 10, 1)
@@ -121,7 +121,7 @@ class LogCompactor:
             written_bytes = self._log_writer.written_bytes
             if written_bytes - self._trimmed_at_bytes > self._snapshot_bytes // _PENDING_TRIMS:
                 self._trimmed_at_index, self._trimmed_at_bytes, applied = index, written_bytes, self._mark()
-                self._compact_memory(applied, self._compaction_index(applied))
+                self._release_memory(applied)
         elif self._needs_snapshot(index - self.newest.index):
             self.shorten()
         elif index - self._trimmed_at_index >= self._trim_interval_entries:
@@ -220,9 +220,15 @@ class LogCompactor:
 
     def _finish(self, snapshot: LogSnapshot) -> None:
         self._in_batch(snapshot.write)
-        self._compact_memory(snapshot, self._compaction_index(snapshot))
+        self._release_memory(snapshot)
         self.newest = snapshot
         _log.info("saved snapshot", snapshot_index=snapshot.index)
+
+    def _release_memory(self, applied: LogSnapshot) -> None:
+        """Drop entries from memory, although members may lack them."""
+        index = self._compaction_index(applied)
+        self._spill(index, self._snapshot_bytes + self._catch_up_bytes)
+        self._compact_memory(applied, index)
 
     def _compaction_index(self, snapshot: LogSnapshot) -> int:
         """Return the index up to which entries are dropped from memory.
@@ -237,9 +243,7 @@ class LogCompactor:
         low = max(self._storage.first_index(), (wanted if followed is None else min(wanted, followed)) + 1)
         if is_only_member or low > index:
             return index
-        last = index_before_tail(self._storage.entries(low, index + 1), self._catch_up_bytes)
-        needed = self._needed_index()
-        return last if needed is None else min(last, needed)
+        return index_before_tail(self._storage.entries(low, index + 1), self._catch_up_bytes)
 
 
 def index_before_tail(entries: list[Entry], budget_bytes: int) -> int:

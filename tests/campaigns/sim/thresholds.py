@@ -78,6 +78,7 @@ THRESHOLDS: Final[dict[str, dict[str, tuple[int, ...]]]] = {
     # The log.
     "member.replica.log_compaction": {"_PENDING_TRIMS": (1 << 30,)},
     "member.replica.log_writer": {"MERGED_WRITE_BYTES": _BYTES, "BACKLOG_BYTES": _CACHE_BYTES},
+    "member.replica.spilled_log": {"BLOCK_BYTES": _BYTES},
     "member.replica.pending_requests": {"LARGE_WRITE_BYTES": _BYTES},
     "member.replica.proposals:IncomingProposals.__init__": {"per_batch": (1, 3), "bytes_per_batch": _BYTES},
     "member.directory.raft_node": {"APPEND_BYTES": _BYTES, "APPEND_WINDOW_BYTES": (6000, 30_000)},

@@ -114,27 +114,29 @@ async def test_a_snapshot_is_taken_each_time_that_the_entries_or_bytes_reach_the
 
 
 @pytest.mark.parametrize(
-    ("conf_state", "followed", "needed", "first_kept"),
+    ("conf_state", "followed", "first_kept"),
     [
-        (THREE_VOTERS, None, None, 91),
-        (THREE_VOTERS, 95, 95, 91),
-        (THREE_VOTERS, 50, None, 51),
-        (THREE_VOTERS, 50, 20, 21),
-        (ConfState(voters=(1,)), None, None, 101),
-        (ConfState(voters=(1, 2)), None, None, 91),
-        (ConfState(voters=(1,), learners=(2,)), None, None, 91),
-        (ConfState(voters=(1,), voters_outgoing=(1, 2)), None, None, 91),
+        (THREE_VOTERS, None, 91),
+        (THREE_VOTERS, 95, 91),
+        (THREE_VOTERS, 50, 51),
+        (ConfState(voters=(1,)), None, 101),
+        (ConfState(voters=(1, 2)), None, 91),
+        (ConfState(voters=(1,), learners=(2,)), None, 91),
+        (ConfState(voters=(1,), voters_outgoing=(1, 2)), None, 91),
     ],
 )
 async def test_a_snapshot_leaves_the_entries_that_followers_need(
-    autojump_clock, nursery, conf_state, followed, needed, first_kept
+    autojump_clock, nursery, conf_state, followed, first_kept
 ):
-    """One follower replicates after `followed`, one receives the store at `needed`, and one is down."""
-    replica = Replica(
-        nursery, conf_state, followed_index=lambda: followed, needed_index=lambda: needed, replicated_index=lambda: 0
-    )
+    """One follower replicates after `followed`, and one is down. The others are offered to the spilled log first."""
+    offered = []
+
+    def spill(index, max_waiting_bytes):
+        offered.append((replica.storage.first_index(), index))
+
+    replica = Replica(nursery, conf_state, followed_index=lambda: followed, spill=spill, replicated_index=lambda: 0)
     await replica.apply_and_wait(100)
-    assert replica.storage.first_index() == first_kept
+    assert (replica.storage.first_index(), offered) == (first_kept, [(1, first_kept - 1)])
 
 
 @pytest.mark.parametrize(("replicated", "first_kept"), [(None, 51), (60, 51), (30, 31), (0, 1)])

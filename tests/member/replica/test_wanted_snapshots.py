@@ -52,6 +52,24 @@ def test_log_retention_for_a_snapshot_recipient_ends_after_a_timeout_or_a_failed
     assert wanted.needed_index(no_progress) is None
 
 
+def test_the_log_is_retained_while_the_recipient_makes_progress_toward_the_entries_in_memory() -> None:
+    clock = Clock()
+    wanted = WantedSnapshots(clock, hold_seconds=30)
+    for member_id in (2, 3):
+        wanted.begin(member_id, 500)
+        wanted.end(member_id, ok=True)
+    for clock.now, match, needed in [(20, 600, 600), (40, 700, 600), (51, 800, 800), (70, 1000, None)]:
+        assert wanted.needed_index({2: 600, 3: match}.__getitem__, dropped_index=1000) == needed
+
+
+def test_the_log_is_not_retained_for_a_recipient_that_has_left_after_its_snapshot() -> None:
+    wanted = WantedSnapshots(Clock())
+    wanted.begin(2, 500)
+    wanted.end(2, ok=True)
+    assert wanted.needed_index(lambda _: 500, 1000, is_connected=lambda _: False) == 500
+    assert wanted.needed_index(lambda _: 501, 1000, is_connected=lambda _: False) is None
+
+
 def test_a_new_snapshot_request_for_a_member_replaces_the_pending_one() -> None:
     woken: list[None] = []
     wanted = WantedSnapshots(Clock(), lambda: woken.append(None))
