@@ -69,10 +69,7 @@ def _keys_at(call, revision):
 def _read_accounts(cluster, node, call):
     state = {f"user {name}": list(call("UserGet", name=name).roles) for name in call("UserList").users}
     for name in set(call("RoleList").roles) - {ROOT}:
-        # The order of permissions with the same key depends on the Go that etcd was built with.
-        state[f"role {name}"] = sorted(
-            (one.key, one.range_end, one.permType) for one in call("RoleGet", role=name).perm
-        )
+        state[f"role {name}"] = _access(call("RoleGet", role=name).perm)
     state["authentication"] = bool(cluster.until(lambda: [cluster.token(node)], f"a login at {node}")[0])
     # etcd sends AuthStatus through the log, and 3.4 panics on that entry.
     if node.is_dualmode or all(one.release.version >= (3, 5) for one in cluster.nodes):
@@ -85,6 +82,15 @@ def _read_accounts(cluster, node, call):
             outcomes = {key: cluster.outcome(node, "Range", user, key=key, serializable=True) for key in KEYS}
             state[f"readable by {user}"] = [key for key, outcome in outcomes.items() if outcome == "ok"]
     return state
+
+
+def _access(permissions):
+    """Return what a role may do with each range.
+
+    Which rows of a large role are duplicated, and their order, depends on the Go that etcd was built with.
+    """
+    allowed = (("read",), ("write",), ("read", "write"))
+    return sorted({(one.key, one.range_end, action) for one in permissions for action in allowed[one.permType]})
 
 
 def cluster_versions(cluster):

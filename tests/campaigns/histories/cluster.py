@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import subprocess
 import time
+from contextlib import suppress
 from functools import partial
 
 import grpc
@@ -28,6 +29,10 @@ class BrokenError(Exception):
 
 class UnavailableError(Exception):
     """A call has failed in a way that an election or a restart explains."""
+
+
+class StaleTokenError(UnavailableError):
+    """A member has not accepted a token, and another login is needed."""
 
 
 class RejectedError(BrokenError):
@@ -103,13 +108,25 @@ class Cluster:
     def _log_in(self, node, user):
         for issuer in (node, *self.running):  # A learner issues no tokens.
             try:
-                return self._send(issuer, "Authenticate", "", {"name": user, "password": PASSWORD}).token
+                token = self._send(issuer, "Authenticate", "", {"name": user, "password": PASSWORD}).token
+                return token if issuer is node else self._adapted(token, node)
             except RejectedError as error:
                 if "authentication is not enabled" in error.args[1]:
                     return ""
                 if "learner" not in error.args[1]:
                     raise
         raise UnavailableError("no voter is running")
+
+    def _adapted(self, token, learner):
+        """Return the form of a voter's token that `learner` accepts. 3.5.3 lowered the index in simple tokens by 1."""
+        if token.count(".") != 1:
+            return token
+        prefix, index = token.split(".")
+        for candidate in (f"{prefix}.{int(index) + offset}" for offset in (0, -1, 1)):
+            with suppress(StaleTokenError):
+                self._send(learner, "Range", candidate, {"key": b"any", "serializable": True})
+                return candidate
+        raise UnavailableError(f"{learner} accepts no token")
 
     def _send(self, node, method, token, fields):
         if not node.is_connected and not is_listening(node.port):
@@ -123,7 +140,8 @@ class Cluster:
             code, text = error.code(), error.details()
         if _STALE_TOKEN.search(text):
             self.forget_tokens()
-        elif "for learner" in text or not (code in _TRANSIENT_CODES or _TRANSIENT_TEXT.search(text)):
+            raise StaleTokenError(f"{node}: {text}")
+        if "for learner" in text or not (code in _TRANSIENT_CODES or _TRANSIENT_TEXT.search(text)):
             raise RejectedError(f"{node} has rejected {method}", text)
         node.disconnect()
         raise UnavailableError(f"{node}: {text}")

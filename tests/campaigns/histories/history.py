@@ -51,7 +51,7 @@ class _History:
         self._skipped = skipped
         self._rng = rng = Random(seed)
         self._number = 0
-        flags = [*FLAGS, f"--snapshot-count={rng.choice((5, 20, 100_000, 100_000))}"]
+        flags = [*FLAGS, f"--snapshot-count={rng.choice((5, 20, 100_000, 100_000, 100_000))}"]
         if rng.random() < 0.4:  # A killed etcd then leaves many entries that its database lacks.
             flags.append("--backend-batch-interval=1h")
         if rng.random() < 0.3:
@@ -109,10 +109,11 @@ class _History:
         if rng.random() < 0.7:
             self._do(Step.create_accounts)
             self._do(Step.switch_authentication)
+        events = rng.choices(EVENTS, k=2)  # A restore or an upgrade can erase the traces of another event.
         for _ in range(rng.randint(1, 3)):
             self._period(rng.randint(2, 6))
-            if rng.random() < 0.7:
-                self._do(rng.choice(EVENTS))
+            if rng.random() < 0.8:
+                self._do(rng.choice(events))
         self._period(rng.randint(0, 3))
 
     def _period(self, length):

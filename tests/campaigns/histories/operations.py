@@ -244,7 +244,7 @@ class Step:
 
     def force(self):
         survivor = self.rng.choice(self.cluster.voters())
-        self.stop(list(self.cluster.nodes), self.chance(0.7))
+        self.stop(list(self.cluster.nodes), self.chance(0.85))
         for node in [node for node in self.cluster.nodes if node is not survivor]:
             self.cluster.retire(node)
         self.note(f"start {survivor} with --force-new-cluster")
@@ -277,4 +277,4 @@ FAMILIES = {
     "restarts": (Step.restart,),
 }
 #: These separate the periods.
-EVENTS = (Step.upgrade, Step.upgrade, Step.upgrade, Step.force, Step.force, Step.restore, Step.restart)
+EVENTS = (Step.upgrade, Step.upgrade, Step.upgrade, Step.force, Step.force, Step.force, Step.restore, Step.restart)

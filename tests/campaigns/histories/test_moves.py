@@ -1,4 +1,4 @@
-"""Few histories meet a refusal, so these lead to each one, and show that its advice works."""
+"""Situations that few seeds reach: each refusal of dualmode, whose advice must work, and a learner's tokens."""
 
 from __future__ import annotations
 
@@ -33,6 +33,13 @@ def move(tmp_path):
         cluster.close()
 
 
+def upgrade(cluster, nodes, release):
+    for node in nodes:
+        cluster.stop([node], is_killed=False)
+        node.release = release
+        cluster.start([node])
+
+
 def test_a_refused_conversion_succeeds_after_one_start_of_etcd(move):
     cluster, nodes = move.cluster, move.cluster.nodes
     put = etcdserverpb.RequestOp(request_put=etcdserverpb.PutRequest(key=b"/other/1"))
@@ -45,14 +52,19 @@ def test_a_refused_conversion_succeeds_after_one_start_of_etcd(move):
     write_through_each(cluster)
 
 
+def test_a_learner_is_read_although_only_a_later_release_issues_tokens(move):
+    cluster = move.cluster
+    learner = cluster.new_node(move.releases[0])
+    cluster.join(learner, cluster.nodes[0], is_learner=True)
+    upgrade(cluster, cluster.nodes[:-1], move.releases[-1])
+    assert cluster.call(learner, "Range", key=b"any", serializable=True).header.member_id == learner.id
+
+
 def test_a_refused_join_succeeds_under_a_converted_leader(move):
     cluster = move.cluster
     assert move.send("RoleGrantPermission", name="ann", perm=authpb.Permission(key=b"a", range_end=b"a"))
-    for node in cluster.nodes:
-        cluster.stop([node], is_killed=False)
-        node.release = move.releases[-1]
-        cluster.start([node])
+    upgrade(cluster, cluster.nodes, move.releases[-1])
     move.join()
     assert move.refusals == 1
-    assert (b"a", b"a", 0) in agreed_state(cluster)["role ann"]
+    assert (b"a", b"a", "read") in agreed_state(cluster)["role ann"]
     write_through_each(cluster)
