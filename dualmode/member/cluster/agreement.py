@@ -61,6 +61,8 @@ class Verdict:
     #: The members that differ from the majority, or `UNKNOWN_MEMBER` if some differ and there is no majority.
     outvoted: tuple[int, ...] = ()
     reason: str = ""
+    #: Whether the state changed meanwhile, so that the comparison shows nothing and is repeated soon.
+    is_void: bool = False
 
 
 def verdict_on(own_id: int, values: Mapping[int, int], failures: Mapping[int, str], difference: str) -> Verdict:
@@ -105,12 +107,14 @@ class Agreement:
             with trio.move_on_after(math.inf if self._doubts.is_unconfirmed or has_differed else START_SECONDS):
                 verdict = await self._compare()
             has_differed = not verdict.is_confirmed and (has_differed or bool(verdict.outvoted))
-            if not (has_differed or (self._doubts.is_unconfirmed and not verdict.is_confirmed)):
+            if not (has_differed or self._doubts.is_unconfirmed):
                 self._confirmed = None if verdict.outvoted else self._confirmed  # `run` raises the alarm.
                 break
-            if verdict.reason != reason:
+            if verdict.is_void or verdict.is_confirmed:
+                backoff.reset()
+            elif verdict.reason != reason:
                 self._report(verdict)
-            reason = verdict.reason
+                reason = verdict.reason
             with trio.move_on_after(_pause_seconds(backoff, began)):
                 await self._keep_following()
         conditions.release(Problem.UNCONFIRMED_DATA)
@@ -119,20 +123,23 @@ class Agreement:
     async def run(self) -> None:
         """Compare whenever there is a new reason, from the end of `confirm` until cancelled."""
         await self._is_serving.wait()
-        backoff, certain_at = Backoff(CHECK_INTERVAL_SECONDS, _LONGEST_PAUSE_SECONDS), trio.current_time()
+        backoff, failing_since = Backoff(CHECK_INTERVAL_SECONDS, _LONGEST_PAUSE_SECONDS), math.inf
         while True:
             began = trio.current_time()
             if not self._doubts.about_users:
-                certain_at = began
+                failing_since = math.inf
             if not self._is_due:
                 backoff.reset()
                 await trio.sleep_until(next_multiple(CHECK_INTERVAL_SECONDS))
                 continue
             verdict = await self._compare()
-            is_overdue = self._doubts.about_users and began - certain_at >= CONFIRMATION_SECONDS
-            await self._raise_alarms(verdict.outvoted or ((self._replica.node.id,) if is_overdue else ()), verdict)
-            if verdict.is_confirmed:
+            if verdict.is_void or verdict.is_confirmed:
                 backoff.reset()
+                failing_since = math.inf
+            else:
+                failing_since = min(failing_since, began)
+            is_overdue = self._doubts.about_users and began - failing_since >= CONFIRMATION_SECONDS
+            await self._raise_alarms(verdict.outvoted or ((self._replica.node.id,) if is_overdue else ()), verdict)
             await trio.sleep(_pause_seconds(backoff, began))
 
     @property
@@ -150,7 +157,7 @@ class Agreement:
 
     async def _compare(self) -> Verdict:
         """Compare the users and, if it is in doubt, the other data. Resolve the doubts if all are confirmed."""
-        occasion, witnesses = self._occasion, await self._witnesses()
+        occasion, cast_count, witnesses = self._occasion, self._doubts.cast_count, await self._witnesses()
         try:
             on_users = await self._compare_users(witnesses) if self._compares_users else Verdict(True)
             if not on_users.is_confirmed and (on_users.outvoted or self._doubts.about_users):
@@ -160,7 +167,7 @@ class Agreement:
             return Verdict(False, reason=error.message)
         if on_data.is_confirmed and self._doubts.is_unconfirmed:
             await self._replica.applying.until_writable()
-            if occasion[1] == self._doubts.count:
+            if cast_count == self._doubts.cast_count:
                 self._replica.applying.in_batch(lambda _: self._doubts.resolve())
                 _log.info("the peers have confirmed how this member applied the log")
         if on_users.is_confirmed:
@@ -180,7 +187,7 @@ class Agreement:
     async def _compare_users(self, peers: list[Member]) -> Verdict:
         found = await read_auth_revisions(self._replica, self._client, peers)
         if found is None:
-            return Verdict(False, reason="the users changed during the comparison")
+            return Verdict(False, reason="the users changed during the comparison", is_void=True)
         revisions, failures = found
         return verdict_on(self._replica.node.id, revisions, failures, describe_difference(revisions))
 

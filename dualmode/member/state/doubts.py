@@ -36,8 +36,9 @@ class Doubts:
         self.about_users = False
         #: Whether a member that replays this log might get another result.
         self.has_dependent_entry = False
-        #: The number of reasons for a comparison so far.
+        #: The number of reasons for a comparison so far, and how many of them have cast a doubt.
         self.count = 0
+        self.cast_count = 0
         #: Returns whether the recorded checks are those that the connected peers make.
         self.are_checks_recorded: Callable[[], bool] = lambda: True
         #: Whether a token carries the auth revision of the moment at which it is used. A JWT carries that of the login,
@@ -74,6 +75,7 @@ class Doubts:
         """Record an entry whose effect on the DATA or USERS depends on the release."""
         is_assumed = self.is_catching_up or not self.are_checks_recorded()
         self.count += is_assumed or subject == USERS
+        self.cast_count += is_assumed
         self._store(self._flags | _DEPENDENT_ENTRY | (subject if is_assumed else 0))
 
     def note_later_revision(self, auth_revision: int) -> None:
@@ -82,6 +84,7 @@ class Doubts:
             self._claimed_revision = auth_revision
             self.count += 1
             if self.are_tokens_current:
+                self.cast_count += 1
                 self._store(self._flags | USERS)
 
     def resolve(self) -> None:

@@ -1,6 +1,7 @@
 """A member that may have applied the log differently acknowledges no write until its peers have confirmed it."""
 
 import math
+from contextlib import suppress
 
 import pytest
 import trio
@@ -207,6 +208,42 @@ async def test_an_entry_with_a_later_auth_revision_stops_acknowledgements_withou
     nursery.start_soon(cluster.agreement.run)
     await until(lambda: cluster.alarmed)
     assert cluster.alarmed == [cluster.follower]
+
+
+def change_users_during_comparisons(cluster, request, times):
+    """Apply `request` while each of the next `times` readings of etcd's metrics is in flight."""
+    read, left = cluster.peers.metrics, iter(range(times))
+
+    async def metrics(url):
+        if next(left, None) is not None:
+            with suppress(RpcError):
+                await cluster.submit(cluster.leader, request)
+        return await read(url)
+
+    cluster.peers.metrics = metrics
+
+
+@pytest.mark.slow
+async def test_a_member_serves_only_once_its_doubt_is_resolved_although_refused_grants_keep_arriving(cluster):
+    cluster.catch_up_with(ALL_CHECKS)
+    await cluster.submit(cluster.leader, EMPTY_GRANT)
+    refused = pb.AuthRoleGrantPermissionRequest(name="missing", perm=EMPTY_GRANT.perm)
+    change_users_during_comparisons(cluster, refused, 100)
+    await cluster.agreement.confirm()
+    await cluster.submit(cluster.follower, PUT)
+
+
+@pytest.mark.slow
+async def test_users_that_change_during_the_comparisons_raise_no_alarm(cluster, nursery, monkeypatch):
+    monkeypatch.setattr(agreement_module, "CONFIRMATION_SECONDS", 0)
+    await cluster.agreement.confirm()
+    cluster.catch_up_with(ALL_CHECKS)
+    await cluster.submit(cluster.leader, EMPTY_GRANT)
+    grant = pb.AuthRoleGrantPermissionRequest(name="app", perm=permission(READ, b"a"))
+    change_users_during_comparisons(cluster, grant, 6)
+    nursery.start_soon(cluster.agreement.run)
+    await until(lambda: not cluster.doubts.is_unconfirmed)
+    assert not cluster.alarmed
 
 
 @pytest.mark.slow
