@@ -13,7 +13,8 @@ HIDDEN: Final = "(hidden)"
 _SECRET_NAME: Final = r"(?i:\W*[\w-]*(?:password|secret[\w-]*|user|(?:jwt|session)[-_]token|account_key))"  # noqa: S105
 #: An age key; a PEM key; its three alignments in base64, as in a kubeconfig; and a PEM body without its first line.
 _PRIVATE_KEY: Final = (
-    r"AGE-SECRET-KEY-1|PRIVATE KEY-----|UFJJVkFURSBLRVkt|UklWQVRFIEtFWS0t|SVZBVEUgS0VZLS0t|\AM[A-Za-z0-9+/]{63}"
+    r"AGE-SECRET-KEY-1|PRIVATE KEY-----|UFJJVkFURSBLRVkt|UklWQVRFIEtFWS0t|SVZBVEUgS0VZLS0t"
+    r"|\AM(?:I[GHI]|H[cQ]|C4|Ec)[A-Za-z0-9+/]{61}"
 )
 
 
