@@ -39,7 +39,6 @@ from dualmode.member.startup.opening import Opened
 from dualmode.member.startup.reporter import report_route
 from dualmode.member.startup.reports import REPORT_PATH
 from dualmode.member.startup.starter_interface import Addresses, Starter, Supervision
-from dualmode.member.state.cluster.membership import Membership
 from dualmode.member.watch.revocation import WatchRevoker
 from dualmode.peer.client import PeerClient
 from dualmode.peer.dial import Dialer, local_address, peer_client_tls
@@ -200,7 +199,7 @@ async def _run_member(
     try:
         if data.remotes:
             await at_start.inherit_version(settings.member_dir, network.client, data.remotes)
-        core = at_start.with_kept_version(settings, Membership(opened.store))
+        core = at_start.with_kept_version(settings, opened)
         core = replace(core, snapshot_bytes=segment_bytes(settings.wal_dir))
         peer_urls = tuple(map(str, settings.cluster.advertise_peer_urls))
         transport = PeerTransport(

@@ -17,7 +17,9 @@ from dualmode.config.settings import CoreSettings, MemberSettings
 from dualmode.member.auth.assembly import check_token_settings
 from dualmode.member.auth.service import HASHING_REMEDY
 from dualmode.member.cluster.etcd_members import query_releases, query_versions
+from dualmode.member.cluster.legacy_entries import set_version
 from dualmode.member.directory import kept_version
+from dualmode.member.directory.open_member import OpenMember
 from dualmode.member.startup.joining import FIRST_START_QUERY_SECONDS
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.peer.client import PeerClient
@@ -95,14 +97,21 @@ async def inherit_version(member_dir: Path, client: PeerClient, peers: Sequence[
         kept_version.inherit_kept_version(member_dir, min(found, key=release_of))
 
 
-def with_kept_version(settings: MemberSettings, membership: Membership) -> CoreSettings:
+def with_kept_version(settings: MemberSettings, opened: OpenMember) -> CoreSettings:
     """Return the core settings, in which a member of a converted cluster by default never raises the version."""
     core, member_dir = settings.core, settings.member_dir
     if not (member_dir / kept_version.NAME).exists():
         return core
     kept = None if core.is_version_chosen else kept_version.read_kept_version(member_dir)
-    version = kept.highest(membership.cluster_version) if kept else core.highest_cluster_version
+    version = kept.highest(_logged_version(opened)) if kept else core.highest_cluster_version
     return replace(core, highest_cluster_version=version, is_version_chosen=True, kept_version=version)
+
+
+def _logged_version(opened: OpenMember) -> str | None:
+    """Return the cluster version at the end of the log, which a crash can leave ahead of the store's."""
+    first, end = opened.store.applied_index + 1, opened.raft_storage.last_index() + 1
+    unapplied = opened.raft_storage.entries(first, end) if first < end else []
+    return next(filter(None, map(set_version, reversed(unapplied))), Membership(opened.store).cluster_version)
 
 
 def warn_of_plain_passwords(core: CoreSettings, membership: Membership) -> None:
