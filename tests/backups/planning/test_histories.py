@@ -223,7 +223,7 @@ def test_a_backup_waits_for_an_election(tmp_path):
 def test_the_healthiest_endpoint_supplies_the_backup(member, tmp_path, monkeypatch, health, expected, status):
     tried, origins = [], {name: Origin(1, SourceHealth(word)) for name, word in zip("abc", health.split(), strict=True)}
 
-    def save_from(options, path, endpoint, check_space):
+    def save_from(options, path, endpoint, check_space, progress):
         tried.append(endpoint)
         return save(options, path, member.url)
 
@@ -283,10 +283,10 @@ def test_an_encrypted_backup_that_does_not_fit_on_the_disk_replaces_nothing(memb
 def test_a_scheduled_job_survives_an_unexpected_error(member, tmp_path, monkeypatch, capsys):
     failures, pauses = [RuntimeError("unforeseen")], []
 
-    def fail_once(*arguments):
+    def fail_once(*arguments, **options):
         if failures:
             raise failures.pop()
-        return save(*arguments)
+        return save(*arguments, **options)
 
     def sleep(seconds):
         pauses.append((tmp_path / "backup.prom").read_text().splitlines()[-1])

@@ -176,6 +176,9 @@ class World:
     def fileno(self):
         raise io.UnsupportedOperation
 
+    def isatty(self):
+        return False
+
     def flush(self):
         """Do nothing: `write` has no buffer."""
 
@@ -184,7 +187,7 @@ class World:
         self.stepped.notify_all()
         self.scheduler.sleep(seconds)
 
-    def _download(self, options, path, endpoint, check_space):
+    def _download(self, options, path, endpoint, check_space, progress):
         process = self.scheduler.process
         saved = finish(save_snapshot(Connection(process.server, BlockingLink()), path, None, check_space))
         process.downloaded = process.server.life, process.server.life.revision, process.listed_backups
