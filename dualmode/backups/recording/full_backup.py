@@ -127,7 +127,7 @@ def _store(
             require_space(directory, 0, plan.reserve_bytes)  # This spares the member a snapshot that cannot fit.
         # Listed before the snapshot, or a concurrent job's later backup would make the revision seem to go back.
         histories = read_histories(location)
-        taken_at = histories.timestamp(taken_at)
+        taken_at = histories.timestamp(time.time())  # The listing may have hung while the cluster was restored.
     with ExitStack() as scratches:
         # If backups are encrypted, plaintext must never be written to their directory, even temporarily.
         snapshot = scratches.enter_context(scratch_in(None if plan.recipients else directory)) / "snapshot"
