@@ -541,9 +541,9 @@ GROUPS: Final = (
                    "means no timeout, which is the default with --mode tcp. An HTTP request waits 12 times as long "
                    "while the endpoint responds to health checks.", PROXY),
             Option("proxy-read-timeout", MILLISECONDS, "0",
-                   "Milliseconds to wait for a member to start responding to a request. With 0, only the client's "
-                   "deadline applies. An HTTP request then gets status 504, a gRPC read DEADLINE_EXCEEDED, and a gRPC "
-                   "write UNAVAILABLE, which etcd's client does not retry.", PROXY),
+                   "Milliseconds to wait for a member to start responding to a request. After that, an HTTP request "
+                   "gets status 504, a gRPC read DEADLINE_EXCEEDED, and a gRPC write UNAVAILABLE, which etcd's client "
+                   "does not retry. With 0, only the client's deadline applies.", PROXY),
             Option("experimental-serializable-ordering", BOOL, "false",
                    "Keep the revisions of serializable reads monotonic across endpoints.", PROXY,
                    ignored="the proxy does not order serializable reads; by default it stays on one endpoint"),

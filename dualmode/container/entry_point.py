@@ -6,7 +6,7 @@ The nonroot image starts as another user, and keeps it.
 
     a member                                       the owner of its data directory: dualmode for a named volume at /data
     a member with new data and the command `etcd`  root, as in etcd's image
-    a proxy                                        dualmode
+    a proxy                                        dualmode, or root with the command `etcd`
     dualmode's other commands                      dualmode, or root if only root can use their files (`tools.py`)
     exec, another entry point or another program   root
     anything in a pod without runAsUser            root

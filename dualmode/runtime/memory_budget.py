@@ -56,8 +56,8 @@ the bound is about 1 GiB.
 `serving.py` owns a process's one budget. Read this module, then `size_classes.py`, `http/intake.py` and
 `edge/output_memory.py`.
 
-Not counted are connections and open calls themselves, a proxy's --cache-bytes, and the store's memtables and caches,
-which take about 100 MiB at any limit. The metrics `dualmode_memory_budget_*` show what each pool holds.
+Not counted are connections and open calls themselves, a proxy's --cache-bytes, and the store's memtables and block
+cache, whose sizes do not follow the limit. The metrics `dualmode_memory_budget_*` show what each pool holds.
 """
 
 from __future__ import annotations

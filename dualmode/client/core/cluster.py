@@ -3,9 +3,10 @@
 The client uses one endpoint until it fails. A request that provably was not executed is retried. One that may have been
 executed is retried only if the caller marks it as repeatable.
 
-A call moves to another endpoint if a member refuses the connection, is silent for 2 s or has no leader, or if the
-connection died while it was idle. A response that is not a member's, such as a load balancer's 404, counts as an outage
-too, and the client opens a new connection.
+A call moves to another endpoint if a member refuses the connection, does not accept it within 2 s or has no leader, or
+if the connection died while it was idle. An open connection is given up after a silence and an unanswered probe, which
+take 2 s each with the default timeout (`session.py`). A response that is not a member's, such as a load balancer's 404,
+counts as an outage too, and the client opens a new connection.
 """
 
 from __future__ import annotations

@@ -72,9 +72,9 @@ class AsyncHold:
     It may be passed to other threads and tasks. A `with` block on it releases it on exit. Locks, leaderships and
     semaphores derive from this class, so that the `as` target is both a handle and the lock.
 
-    To hand the lock over to a job, pass the result of `hold()`. A `with` block on the target of `with lock as held`
-    waits until that outer block ends. Releasing a handle twice is harmless. After a loss, a release waits at most 1 s
-    and does not raise.
+    To hand the lock over to a job, pass the result of `hold()`. Inside `with lock as held`, `with held:` uses and
+    releases that acquisition, but in another thread or task it waits for the lock. Releasing a handle twice is
+    harmless. After a loss, a release waits at most 1 s and does not raise.
     """
 
     def __init__(self, acquisition: Acquisition) -> None:

@@ -1,7 +1,6 @@
-"""Generation of development certificates: a CA, and certificates for servers, members and users.
+"""Generation of a CA, and of certificates for servers, members and users.
 
-They are not for production, because the CA's key is stored with them. All keys are ECDSA on P-256, which every client
-supports.
+All keys are ECDSA on P-256, which every client supports.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""`dualmode certs`, which creates development certificates and shows the contents of certificate files.
+"""`dualmode certs`, which creates a cluster's certificates and shows the contents of certificate files.
 
 Existing files are kept, so a second run can add a user without invalidating the others. A certificate is replaced only
 if no CA in `ca.pem` signed it or it lacks a requested host. `--force` regenerates everything.
@@ -173,7 +173,7 @@ class _Maker:
 
 CERTS: Final = Command(
     "certs",
-    help="Create and inspect certificates. Generated ones are for development: the CA key is stored with them.",
+    help="Create and inspect certificates. Keep the generated ca-key.pem off the machines that it signs for.",
     commands=[
         Command(
             "create",

@@ -1,8 +1,8 @@
 """Serve a member's diagnosis over HTTP, also while it is waiting to start.
 
-After the queueing, a waiting member responds to health checks, /metrics and the status page with status 503 and its
-findings. It closes the connection of a JSON call, and gRPC connections before their first request, so that clients use
-another endpoint.
+A waiting member leaves its clients in the listen queue for up to `QUEUE_SECONDS`. It then responds to health checks,
+/metrics and the status page with status 503 and, except at /health, its findings. It closes the connection of a JSON
+call, and gRPC connections before their first request, so that clients use another endpoint.
 """
 
 from __future__ import annotations

@@ -7,8 +7,8 @@ a learner if a healthy one exists. It immediately leaves one that leads to anoth
 If there is no healthy one, a short silence is tolerated. A long one closes the connection and fails its calls, so
 that no request hangs. A connection that is still delivering data is slow rather than silent, so its calls may finish.
 
-A failed endpoint is left after about 3 s of silence. If a connection is dropped silently, new calls go elsewhere within
-5 s, and those in flight fail within 15 s.
+A probe is sent every 2 s and may take 3 s. If a member freezes or a connection is dropped silently, new calls therefore
+go elsewhere after 3 to 5 s. Those in flight fail within 15 s.
 """
 
 from __future__ import annotations

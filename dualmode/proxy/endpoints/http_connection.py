@@ -2,7 +2,7 @@
 
 Behind a load balancer, the endpoint's gRPC connection says nothing about where this one leads.
 
-The probe uses the client's token. A request is sent without it if the member refuses that token, or if a balancer
+The probe uses the client's token. A request goes out unchecked if the member refuses that token, or if a balancer
 closes the connection after each response. GET requests other than WebSockets, such as /health, are never checked.
 """
 

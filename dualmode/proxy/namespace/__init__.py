@@ -4,7 +4,7 @@
     LeaseTimeToLive, RoleGet                          keys and permissions outside the namespace are omitted
     Snapshot                                          refused with PERMISSION_DENIED
     unknown methods                                   refused with UNIMPLEMENTED
-    other calls, health, /version, /metrics, /debug/  forwarded
+    other calls, the paths in `member_pages.py`       forwarded
     other paths outside /v3                           status 404
 
 The proxy itself limits requests to --max-request-bytes plus 512 KiB, and drops unknown protobuf fields. As with etcd's

@@ -1,4 +1,4 @@
-"""The contents of development certificates, and their acceptance by strict verifiers."""
+"""The contents of generated certificates, and their acceptance by strict verifiers."""
 
 from __future__ import annotations
 
