@@ -1,4 +1,8 @@
-"""Run the chains of `backup take --continuous`, each in a thread, and decide when another snapshot is needed."""
+"""Run the chains of `backup take --continuous`, each in a thread, and decide when another snapshot is needed.
+
+Besides the scheduled ones, a snapshot is taken at the job's start, after a chain has broken (`follower.py`), and after
+users or roles have changed. A point between two chains can be restored only if the later backup has its revision.
+"""
 
 from __future__ import annotations
 

@@ -131,6 +131,7 @@ def check_is_unused(data_dir: Path, wal_dir: Path) -> None:
 
 
 def _is_empty(directory: Path) -> bool:
+    """Return whether a directory is missing or empty. The lost+found of a new volume does not count."""
     try:
         return set(os.listdir(directory)) <= {LOST_AND_FOUND}
     except FileNotFoundError:
