@@ -3,6 +3,7 @@
 A consumer drains a queue. In each round it deletes a batch of keys in one revision, receives their events with the
 previous values, and reads the first page, which includes the count. A second watch is on a prefix that never changes.
 The cost is the member's CPU time, so a busy machine matters little.
+It should never double from one size to the next.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Move unusable data aside, and space out repeated repairs, since they suggest a failing disk."""
+"""Move unusable data aside, and space out repeated repairs, since they suggest a failing disk.
+
+The record of repairs is lost with the volume. The leader counts them too, as the change "replacement" in
+`dualmode_autopilot_decisions_total`.
+"""
 
 from __future__ import annotations
 
