@@ -1,4 +1,8 @@
-"""Extra places behind a full queue, so that the client that filled it cannot shut out the others."""
+"""Extra places behind a full queue, so that the client that filled it cannot shut out the others.
+
+A client is a user, or else an address. So the clients of a proxy count as one unless they have different users, and so
+do all clients on Unix sockets.
+"""
 
 from __future__ import annotations
 

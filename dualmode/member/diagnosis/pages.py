@@ -1,4 +1,4 @@
-"""Serve a member's diagnosis over HTTP, also while it is waiting to start.
+"""Serve a member's diagnosis as JSON at GET /status/diagnosis, also while it is waiting to start.
 
 A waiting member leaves its clients in the listen queue for up to `QUEUE_SECONDS`. It then responds to health checks,
 /metrics and the status page with status 503 and, except at /health, its findings. It closes the connection of a JSON

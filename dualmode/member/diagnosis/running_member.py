@@ -237,6 +237,10 @@ class RunningMember:
 
 
 def _token_groups(rows: Iterable[Mapping[str, Any]]) -> tuple[tuple[str, ...], ...]:
+    """Group the dualmode members that accept the same tokens, while authentication is enabled.
+
+    Only a diagnosis that queries its peers has rows, so `ctl diagnose` shows a difference, but the log does not.
+    """
     groups: dict[int, list[str]] = defaultdict(list)
     for row in rows:
         if "token_group" in row:
