@@ -27,8 +27,10 @@ _NO_SNIFFING: Final = (b"x-content-type-options", b"nosniff")
 class Versions:
     """The versions reported by /version. `cluster` is None until the cluster has agreed on one."""
 
+    #: The version of the etcd API, which is normally above the cluster version.
     server: str
     cluster: str | None
+    #: The cluster version, but at least 3.5.0. It does not describe the data directory's format.
     storage: str | None
     #: dualmode's own version, as opposed to the etcd version in `server`.
     own: str

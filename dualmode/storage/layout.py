@@ -23,4 +23,5 @@ LARGE_RECORD_BYTES: Final = 2 * 1024
 BLOB_BYTES: Final = 16 * 1024
 
 #: The name of the file in which the SQLite engine keeps the rows.
+#: Other programs should not open it. It holds checksummed blocks, not a table of keys.
 SQLITE_FILE: Final = "rows.sqlite"

@@ -88,6 +88,8 @@ func register(ctx context.Context, cli *clientv3.Client) {
 	renewals, err := cli.KeepAlive(context.Background(), lease.ID) // A deadline would stop the renewal.
 	check(err)
 	go func() {
+		// The channel closes when the lease has expired, or no response has arrived for a TTL. It stays open if only
+		// the key is deleted, so watch the key for that.
 		for range renewals { // Otherwise the client logs "lease keepalive response queue is full".
 		}
 		log.Print("renewal has stopped; to stay registered, grant a new lease and put the key again")

@@ -132,7 +132,8 @@ async def _health(session: Session, endpoint: str) -> EndpointHealth:
 _STATUS_HELP: Final = """Print each endpoint's version, size, leadership, Raft term and index.
 
 VERSION is that of the etcd API, not dualmode's release. DB SIZE is the size of the keys and their history, which \
-counts towards the QUOTA that -w table shows. A follower has false in both IS LEADER and IS LEARNER.
+counts towards the QUOTA that -w table shows. It differs between members only while one catches up or compacts, or if \
+one runs etcd, which counts free pages until a defrag. A follower has false in both IS LEADER and IS LEARNER.
 
 Each election raises RAFT TERM. A high one is harmless, but one that keeps rising means that the leader keeps \
 changing. RAFT INDEX is the last log entry that the member knows to be committed, and RAFT APPLIED INDEX the last \

@@ -4,6 +4,9 @@ The periodic plan samples the revision ten times per retention period, or per ho
 history older than the period. It first does so after one period, and then every period or every hour, whichever is
 shorter. The revision plan keeps a fixed number of revisions and compacts every five minutes.
 
+Only the leader's plan acts. Its first period counts from that member's start, so members that restart more often never
+compact.
+
 The driver calls `sample`, waits `interval_seconds`, calls `due`, and reports a successful compaction with `done`.
 """
 
