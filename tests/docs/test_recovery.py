@@ -1,4 +1,8 @@
-"""The tutorial and the recovery pages work as written, and print what they show."""
+"""The tutorial and the recovery pages work as written, and print what they show.
+
+Each page is pasted into a shell after its problem has been caused. There are two exceptions: the CORRUPT alarm is
+raised through the API, and the page on slow requests runs on a healthy cluster.
+"""
 
 import re
 from pathlib import Path
