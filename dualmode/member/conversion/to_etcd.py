@@ -105,12 +105,15 @@ def _describe(opened: OpenMember, data_dir_id: str) -> Returned:
     # The member's limit on learners is not known here, and a notice too many does no harm.
     membership, log = Membership(ScratchRows(opened.store), max_learners=sys.maxsize), opened.raft_storage
     members, version = {member.id: member for member in membership.members()}, membership.cluster_version or ""
+    committed_index = log.initial_state()[0].commit
     for index in range(opened.store.applied_index + 1, log.last_index() + 1):
         [entry] = log.entries(index, index + 1)
         version = max(version, set_version(entry), key=release_of)
         if entry.type == EntryType.CONF_CHANGE:
             change_members(membership, ConfChange.decode(entry.data))
-            members |= {member.id: member for member in membership.members()}  # A removal may never be committed.
+            if index <= committed_index:  # Otherwise a removal may never take effect.
+                members.clear()
+            members |= {member.id: member for member in membership.members()}
     peers = tuple(member for member in members.values() if member.id != opened.member_id)
     notice = ReturnNotice(opened.cluster_id, opened.member_id, data_dir_id)
     return Returned(notice, peers, version if release_of(version) > (3, 0) else None)

@@ -68,3 +68,15 @@ def test_peers_are_notified_where_they_are_after_the_unapplied_changes_that_will
     convert_to_etcd(member_dir, member_dir / "wal", lambda *_: None)
 
     assert read_returned(member_dir).peers == (moved,)
+
+
+@pytest.mark.parametrize(("committed", "is_notified"), [(4, True), (10, False)])
+def test_a_peer_is_notified_unless_its_removal_is_committed(tmp_path, committed, is_notified):
+    peer = Member(7, ("http://peer:2380",))
+    etcd = EtcdDir(tmp_path / "etcd", [add_change(1, peer), remove_change(2, 7)])
+    etcd.write(applied=4, logged=10, committed=committed)
+    import_data_dir(etcd.path, tmp_path / "data")
+    member_dir = tmp_path / "data" / "member"
+    convert_to_etcd(member_dir, member_dir / "wal", lambda *_: None)
+
+    assert read_returned(member_dir).peers == ((peer,) if is_notified else ())
