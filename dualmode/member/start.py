@@ -180,10 +180,16 @@ def _listening(settings: MemberSettings, addresses: Addresses) -> Iterator[_Netw
         )
         serving.certificates.follow(stream_tls, call_tls)
         dialer = Dialer(settings.core.election_seconds, _source_address(cluster), check_target=addresses.check)
-        client = PeerClient(call_tls, dialer=dialer)
+        client = PeerClient(call_tls, dialer=dialer, load_client_port_tls=partial(_client_port_tls, settings))
         yield _Network(serving, flusher, client, stream_tls, call_tls)
     finally:
         serving.abandon()
+
+
+def _client_port_tls(settings: MemberSettings) -> ClientTls:
+    """Return the TLS configuration with which etcd would call its own client port. Raises `StartError`."""
+    serving, fixtures = settings.serving, settings.data_dir / "fixtures" / "client"
+    return peer_client_tls(serving.tls, fixtures, serving.client_urls, lambda text: _log.warning(text))[1]
 
 
 async def _run_member(
@@ -197,8 +203,8 @@ async def _run_member(
     """Run a member on its open data until it is cancelled or removed, and close the data."""
     opened = data.member
     try:
-        if data.remotes:
-            await at_start.inherit_version(settings.member_dir, network.client, data.remotes)
+        if not opened.raft_storage.last_index():  # It has joined, at this start or at one that was interrupted.
+            await at_start.learn_from_peers(settings, data, network.client)
         core = at_start.with_kept_version(settings, opened)
         core = replace(core, snapshot_bytes=segment_bytes(settings.wal_dir))
         peer_urls = tuple(map(str, settings.cluster.advertise_peer_urls))

@@ -12,7 +12,7 @@ from google.protobuf.message import DecodeError
 from dualmode import errors
 from dualmode.api import etcdserverpb
 from dualmode.edge.tls import ClientTls, ClientTlsOptions
-from dualmode.errors import Code, ErrorResponseError, PeerError, RpcError, TlsError, reason_of
+from dualmode.errors import Code, ErrorResponseError, PeerError, RpcError, StartError, TlsError, reason_of
 from dualmode.peer import renewal_batches
 from dualmode.peer.connections import PeerConnections, lease_error
 from dualmode.peer.dial import DEFAULT_DIALER, Dialer
@@ -70,8 +70,12 @@ class PeerClient:
         timeout_seconds: float | None = None,
         max_response_bytes: int = PEER_RESPONSE_BYTES,
         dialer: Dialer = DEFAULT_DIALER,
+        load_client_port_tls: Callable[[], ClientTls] | None = None,
     ) -> None:
-        """`timeout_seconds` limits each call, and defaults to the dialer's `call_seconds`."""
+        """`timeout_seconds` limits each call, and defaults to the dialer's `call_seconds`.
+
+        `load_client_port_tls` returns what `metrics` tries if `tls` fails. It may raise `StartError`.
+        """
         self.dialer = dialer
         self._max_response_bytes = max_response_bytes
         tls = tls or ClientTls(ClientTlsOptions(protocols=("http/1.1",)))
@@ -81,12 +85,16 @@ class PeerClient:
         self._unbatched_url, self._unbatched_until = "", 0.0
         self._call_slots = trio.Semaphore(CONCURRENT_CALLS)
         self._clients = PeerHttpClients(tls, dialer)
+        self._load_client_port_tls = load_client_port_tls
+        self._client_port: PeerClient | None = None
         self._timeout_seconds = dialer.call_seconds if timeout_seconds is None else timeout_seconds
 
     async def close(self) -> None:
         """Close all connections, even if the caller is cancelled."""
         self._lease_connections.close()
         await self._clients.close()
+        if self._client_port is not None:
+            await self._client_port.close()
 
     async def members(self, url: str, timeout_seconds: float | None = None) -> tuple[int, list[Member]]:
         """Return the cluster ID and the member list of the peer at `url`.
@@ -218,7 +226,16 @@ class PeerClient:
 
     async def metrics(self, client_url: str) -> str:
         """Return the Prometheus metrics that a member serves at one of its client URLs."""
-        response = await self._call("GET", client_url, "/metrics")
+        try:
+            response = await self._call("GET", client_url, "/metrics")
+        except PeerError as error:
+            if self._load_client_port_tls is None or not client_url.startswith(("https:", "unixs:")):
+                raise
+            try:  # Clients and peers may have separate CAs.
+                self._client_port = self._client_port or PeerClient(self._load_client_port_tls(), dialer=self.dialer)
+                return await self._client_port.metrics(client_url)
+            except (PeerError, StartError) as other:
+                raise PeerError(f"with the peer certificate, {error}; with --cert-file, {other}") from None
         if response.status_code != 200:
             raise PeerError(f"{client_url}/metrics: {_describe(response)}")
         return response.text

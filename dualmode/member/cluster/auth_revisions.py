@@ -1,6 +1,6 @@
 """Read the auth revisions of all members at one point of the log. No hash covers the users and roles.
 
-To include an etcd member, the leader must be able to read /metrics at its client URL with the peer certificate.
+To include an etcd member, this one must be able to read /metrics at its client URL with one of its own certificates.
 """
 
 from __future__ import annotations

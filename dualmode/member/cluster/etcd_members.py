@@ -256,22 +256,25 @@ def _warn_if_outdated(member: Member, release: str) -> None:
 
 async def query_releases(client: PeerClient, peers: Iterable[Member]) -> list[str]:
     """Return the releases of the `peers` that run etcd and respond in time."""
-    responses = await query_versions(client, peers, _QUERY_TIMEOUT_SECONDS)
+    return etcd_releases_in(await query_versions(client, [url for peer in peers for url in peer.peer_urls]))
+
+
+def etcd_releases_in(responses: Iterable[dict[str, str]]) -> list[str]:
+    """Return the releases in those responses of /version that are from etcd."""
     return [fields["etcdserver"] for fields in responses if "etcdserver" in fields and DUALMODE_FIELD not in fields]
 
 
-async def query_versions(client: PeerClient, peers: Iterable[Member], timeout_seconds: float) -> list[dict[str, str]]:
-    """Return the fields of /version from each URL of the `peers` that responds in time."""
+async def query_versions(client: PeerClient, urls: Iterable[str]) -> list[dict[str, str]]:
+    """Return the fields of /version from each of the peer `urls` that responds in time."""
     responses: list[dict[str, str]] = []
 
     async def query(url: str) -> None:
-        with trio.move_on_after(timeout_seconds), suppress(PeerError):
+        with trio.move_on_after(_QUERY_TIMEOUT_SECONDS), suppress(PeerError):
             responses.append(await client.version(url))
 
     async with trio.open_nursery() as nursery:
-        for peer in peers:
-            for url in peer.peer_urls:
-                nursery.start_soon(query, url)
+        for url in urls:
+            nursery.start_soon(query, url)
     return responses
 
 

@@ -16,15 +16,20 @@ import trio
 from dualmode.config.settings import CoreSettings, MemberSettings
 from dualmode.member.auth.assembly import check_token_settings
 from dualmode.member.auth.service import HASHING_REMEDY
-from dualmode.member.cluster.etcd_members import query_releases, query_versions
+from dualmode.member.cluster.etcd_members import (
+    assume_checks,
+    etcd_releases_in,
+    missing_in_any,
+    query_releases,
+    query_versions,
+)
 from dualmode.member.cluster.legacy_entries import set_version
 from dualmode.member.directory import kept_version
 from dualmode.member.directory.open_member import OpenMember
-from dualmode.member.startup.joining import FIRST_START_QUERY_SECONDS
+from dualmode.member.startup.opening import Opened
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.peer.client import PeerClient
 from dualmode.peer.identity_headers import release_of
-from dualmode.peer.member import Member
 from dualmode.runtime import log, systemd
 
 _PROGRESS_SECONDS: Final = 2.0
@@ -89,12 +94,17 @@ class _Progress:
             systemd.extend_timeout(_STAGE_TIMEOUT_SECONDS)
 
 
-async def inherit_version(member_dir: Path, client: PeerClient, peers: Sequence[Member]) -> None:
-    """Let a joining member keep the cluster version if one of its `peers` does. Raises `StorageError`."""
-    voters = [peer for peer in peers if peer.name and not peer.is_learner]  # The others may be starting too.
-    responses = await query_versions(client, voters, FIRST_START_QUERY_SECONDS)
+async def learn_from_peers(settings: MemberSettings, data: Opened, client: PeerClient) -> None:
+    """Let a joining member keep its peers' cluster version, and omit their checks. Raises `StorageError`."""
+    cluster = settings.cluster
+    # The other members may be starting too. After an interrupted start, only the flags name any.
+    urls = [url for peer in data.remotes if peer.name and not peer.is_learner for url in peer.peer_urls]
+    listed = [str(url) for urls in cluster.initial_cluster.values() for url in urls]
+    responses = await query_versions(client, urls or set(listed) - set(map(str, cluster.advertise_peer_urls)))
     if found := [fields[kept_version.PEER_FIELD] for fields in responses if kept_version.PEER_FIELD in fields]:
-        kept_version.inherit_kept_version(member_dir, min(found, key=release_of))
+        kept_version.inherit_kept_version(settings.member_dir, min(found, key=release_of))
+    if not cluster.unattended:  # Such a member has no etcd peers.
+        assume_checks(data.member.store, missing_in_any(etcd_releases_in(responses)))
 
 
 def with_kept_version(settings: MemberSettings, opened: OpenMember) -> CoreSettings:

@@ -16,7 +16,6 @@ from dualmode.edge.tls import ClientTlsOptions
 from dualmode.errors import DualmodeError, PeerError, StartError
 from dualmode.http.interface import RequestHead
 from dualmode.http.routing import Mux
-from dualmode.member.cluster.etcd_members import assume_checks, missing_in_any, query_releases
 from dualmode.member.conversion import at_start
 from dualmode.member.conversion.exchange import Exchange
 from dualmode.member.directory.open_member import Bootstrap
@@ -185,9 +184,6 @@ class ManualStarter:
             if forcing.is_flag_pending(settings):
                 forcing.begin_epoch(settings, empty, LogEnd())
         data = await open_data(settings, client, bootstrap, self._lock)
-        if not data.member.raft_storage.last_index():  # It has joined, and may have to replay etcd's entries.
-            with trio.CancelScope(shield=True):  # Only the caller closes the data.
-                await _assume_checks_of_peers(data, client)
         if data.data_dirs.epoch is not None:
             own = starting_report(empty, data.member, data.data_dirs, settings.core.max_learners)
             with trio.CancelScope(shield=True):  # Only the caller closes the data.
@@ -196,14 +192,6 @@ class ManualStarter:
 
     def supervise(self, member: MemberServer, data: Opened) -> Unsupervised:
         return Unsupervised(self._settings, member, data)
-
-
-async def _assume_checks_of_peers(data: Opened, client: PeerClient) -> None:
-    try:
-        assume_checks(data.member.store, missing_in_any(await query_releases(client, data.remotes)))
-    except BaseException:
-        data.member.close()
-        raise
 
 
 async def _bootstrap(settings: MemberSettings, serving: Serving, client: PeerClient) -> Bootstrap:

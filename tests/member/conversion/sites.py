@@ -6,6 +6,9 @@ import subprocess
 from contextlib import contextmanager
 from functools import partial
 
+from dualmode.config.option import Mode
+from dualmode.datadir import claim
+from dualmode.member.directory.open_member import Bootstrap, JoinedCluster, open_member
 from tests.harness.forked import start_child
 from tests.harness.grpc_client import Client
 from tests.harness.processes import ServerProcess, environment, free_port, is_http_ok
@@ -79,3 +82,10 @@ def logged_flags(process):
     words = shlex.split([entry["way_back"] for entry in process.log_entries() if "way_back" in entry][-1])
     assert words[:2] == ["dualmode", "back-to-etcd"]
     return words[2:]
+
+
+def create_empty_log(member, cluster_id):
+    """Leave what a joining `ClusterMember` leaves if it is killed just after it has created its log."""
+    member_dir, joined = member.directory / "member", JoinedCluster(member.id, cluster_id, ())
+    claim(member.directory, Mode.MEMBER)
+    open_member(member_dir, member_dir / "wal", Bootstrap(member.name, {}, "", joined)).close()

@@ -10,7 +10,7 @@ from tests.harness.cluster import Cluster
 from tests.harness.processes import environment
 from tests.harness.servers import DEBIAN_ETCD, DUALMODE, ETCD
 from tests.harness.waiting import eventually
-from tests.member.conversion.sites import Site, back_to_etcd
+from tests.member.conversion.sites import Site, back_to_etcd, create_empty_log
 
 pytestmark = [pytest.mark.slow, pytest.mark.full]
 ETCD_3_5 = (str(ETCD),)
@@ -89,6 +89,23 @@ def test_a_member_that_has_lost_its_data_keeps_the_version_of_its_converted_peer
             lost.running.wait_ready(120)
             assert versions(lost.peer_url) == ("3.5.0", "3.5.0")
             cluster.stop("m3")
+
+
+def test_a_member_whose_first_start_was_interrupted_keeps_the_version_of_its_converted_peer(tmp_path):
+    with Cluster(tmp_path, ("--strict-reconfig-check=false",), has_relays=False) as cluster:
+        cluster.start_new({"m1": "etcd"})
+        first = cluster.members["m1"]
+        eventually(lambda: versions(first.peer_url)[1] == "3.5.0", "etcd has a version")
+        cluster.stop("m1")
+        first.program = DUALMODE
+        cluster.restart("m1")
+        joining = cluster.prepare("m2", "dualmode")
+        added = cluster.connect(first).MemberAdd(peerURLs=[joining.peer_url])
+        joining.id = added.member.ID
+        create_empty_log(joining, added.header.cluster_id)
+        cluster.launch(joining, cluster.initial_cluster())
+        joining.running.wait_ready()
+        assert versions(joining.peer_url) == ("3.5.0", "3.5.0")
 
 
 @pytest.mark.skipif(not DEBIAN_ETCD.exists(), reason="needs Debian's etcd-server")

@@ -5,8 +5,9 @@ import pytest
 from dualmode.api import authpb
 from tests.campaigns.comparison.programs import ETCD as PATCHED_ETCD
 from tests.harness.cluster import ROOT_PASSWORD, Cluster
-from tests.harness.servers import ETCD_CRASH_FLAGS
+from tests.harness.servers import ETCD_CRASH_FLAGS, make_certificates
 from tests.harness.waiting import eventually
+from tests.member.conversion.sites import create_empty_log
 
 pytestmark = [pytest.mark.slow, pytest.mark.full]
 
@@ -37,13 +38,13 @@ def restart_as(cluster, name, program):
     cluster.restart(name)
 
 
-def join(cluster, name, via):
+def join(cluster, name, via, was_interrupted=False):
     """Add a dualmode voter and launch it. `Cluster.add` needs a quorum in between."""
-    member, root = (
-        cluster.prepare(name, "dualmode"),
-        cluster.connect(cluster.members[via]).log_in("root", ROOT_PASSWORD),
-    )
-    member.id = root.MemberAdd(peerURLs=[member.peer_url]).member.ID
+    member = cluster.prepare(name, "dualmode")
+    added = cluster.connect(cluster.members[via]).log_in("root", ROOT_PASSWORD).MemberAdd(peerURLs=[member.peer_url])
+    member.id = added.member.ID
+    if was_interrupted:
+        create_empty_log(member, added.header.cluster_id)
     cluster.launch(member, cluster.initial_cluster())
     return member
 
@@ -75,6 +76,22 @@ def test_members_that_join_get_what_only_an_old_etcd_accepts_also_after_it_has_l
     join(cluster, "d2", "d1").running.wait_ready()
     assert_writes_reach(cluster, "d2", "d1")
     assert "written" in cluster.ctl("get", "a", via="d2").stdout
+
+
+def test_a_member_whose_first_start_was_interrupted_still_assumes_the_checks_of_etcd(cluster):
+    start_etcd(cluster, "m1")
+    cluster.root.RoleGrantPermission(name="app", perm=EMPTY_RANGE)
+    join(cluster, "d1", "m1", was_interrupted=True).running.wait_ready()
+    assert_writes_reach(cluster, "d1", "m1")
+
+
+def test_a_member_compares_the_users_if_clients_and_peers_have_separate_cas(tmp_path):
+    flags = ("--bcrypt-cost=4", "--strict-reconfig-check=false", *make_certificates(tmp_path / "peers").peer_flags())
+    with Cluster(tmp_path, flags, make_certificates(tmp_path / "clients"), has_relays=False) as cluster:
+        start_etcd(cluster, "m1")
+        cluster.root.RoleGrantPermission(name="app", perm=EMPTY_RANGE)
+        join(cluster, "d1", "m1").running.wait_ready()
+        assert_writes_reach(cluster, "d1", "m1")
 
 
 def test_a_killed_etcd_with_such_an_entry_is_converted_only_after_it_has_applied_it(cluster):
