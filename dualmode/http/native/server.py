@@ -203,7 +203,7 @@ class ServerConnection(NativeConnection):
     def _gather(self, stream: Stream, payload: bytes) -> None:
         """Append to a body that arrives in several frames.
 
-        A bytearray is used because a list of one-byte chunks would take 40 times the size of the body.
+        Small parts are joined at once, because a list of one-byte parts would take 40 times the size of the body.
         """
         if stream.received > stream.body_limit:
             start = (self._stop_gathering(stream, BODY_START_BYTES) + payload)[:BODY_START_BYTES]
@@ -211,18 +211,22 @@ class ServerConnection(NativeConnection):
             self._release_request(stream)
             self._events.append(BodyTooLarge(stream.stream_id, stream.head, start))  # type: ignore[arg-type]
             return
-        if stream.body is None:
-            stream.body = bytearray(payload)
+        parts = stream.body
+        if parts is None:
+            stream.body = [payload]
+        elif len(parts[-1]) < BODY_START_BYTES:
+            parts[-1] += payload
         else:
-            stream.body += payload
+            parts.append(payload)
 
     def _stop_gathering(self, stream: Stream, at_most_bytes: int | None = None) -> bytes:
         """Remove a stream's buffered body and return it, or only its first `at_most_bytes`."""
-        body = stream.body
-        if body is None:
+        parts = stream.body
+        if parts is None:
             return b""
         stream.body = None
-        return bytes(body) if at_most_bytes is None else bytes(body[:at_most_bytes])
+        # Only the last part can be shorter than `BODY_START_BYTES`.
+        return b"".join(parts) if at_most_bytes is None else parts[0][:at_most_bytes]
 
     def _peer_half_ended(self, stream: Stream, trailers: tuple[tuple[bytes, bytes], ...]) -> None:
         """Handle END_STREAM on a HEADERS or DATA frame."""

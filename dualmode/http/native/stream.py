@@ -58,8 +58,8 @@ class Stream:
         self.received = 0
         #: Flow-controlled bytes that were passed to the driver and not yet acknowledged.
         self.unacknowledged = 0
-        #: The buffered request body, or None.
-        self.body: bytes | bytearray | None = None
+        #: The parts of the buffered request body, or None.
+        self.body: list[bytes] | None = None
         #: The stream's first event, which can still be extended while `fresh_in` equals the number of the current read.
         self.fresh: Any = None
         self.fresh_in = 0
