@@ -187,8 +187,8 @@ def _at(view: View, main: int, sub: int) -> bytes:
     return kv
 
 
-#: A response of up to this size is read only once.
-KEPT_BYTES: Final = 8 * 1024 * 1024
+#: A response of up to this size is read only once. Kubernetes lists 500 objects at a time, and a pod has 10 to 30 kB.
+KEPT_BYTES: Final = 16 * 1024 * 1024
 #: Records are sorted in runs of this length, which take 1 to 2 ms each, and the runs are then merged.
 RUN_KEYS: Final = 2048
 
