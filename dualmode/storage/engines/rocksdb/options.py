@@ -48,6 +48,9 @@ STORE_BLOCK_BYTES: Final = 4 * 1024
 #: The free space that RocksDB waits for before it retries a flush that failed on a full disk.
 STORE_RESUME_SPACE_BYTES: Final = 1024 * 1024
 
+#: The size at which the MANIFEST is replaced by a list of the present files. Each start and each transfer reads it all.
+STORE_MANIFEST_BYTES: Final = 8 * 1024 * 1024
+
 #: RocksDB's default rises with its version, and an older RocksDB calls a newer table corrupt.
 _TABLE_FORMAT: Final = 5
 #: The size of a level of the records family relative to the one above it.
@@ -199,6 +202,7 @@ def _options_of_data(read_only: bool, cache: Cache | None, pins_new_files: bool)
     options.set_max_open_files(limits.store_open_files(platform.descriptor_limit()))
     options.set_max_file_opening_threads(1)  # most files are opened on first use, so 16 threads only delay the start
     options.set_table_cache_num_shard_bits(0)  # each shard rounds its share of the open files up
+    options.set_max_manifest_file_size(STORE_MANIFEST_BYTES)
     options.set_keep_log_file_num(2)
     options.set_max_log_file_size(1 << 20)
     options.set_stats_dump_period_sec(0)

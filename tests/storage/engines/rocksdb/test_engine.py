@@ -255,3 +255,17 @@ def test_a_lazy_read_keeps_its_upper_bound_alive(backend: Backend, read: Callabl
     assert next(keys) == b"K0"
     _overwriting = [b"K9".ljust(size_bytes) for _ in range(1000)]
     assert list(keys) == [b"K1"]
+
+
+def test_the_manifest_does_not_grow_with_the_number_of_flushes(tmp_path, monkeypatch):
+    monkeypatch.setattr("dualmode.storage.engines.rocksdb.options.STORE_MANIFEST_BYTES", 4096)
+    with closing(Backend.open(tmp_path / "store")) as backend:
+        for number in range(60):
+            put_rows(backend, {b"key": b"%d" % number})
+            backend.flush()
+        (tmp_path / "image").mkdir()
+        backend.shared_files().link_into(tmp_path / "image")
+    [manifest] = (tmp_path / "image").glob("MANIFEST-*")
+    assert manifest.stat().st_size < 2 * 4096
+    with closing(Backend.open(tmp_path / "image")) as image:
+        assert image.get(b"key") == b"59"
