@@ -29,7 +29,8 @@ connection. Below 1 GiB, a member's range caches and the Raft log in its memory 
 
 A proxy keeps the events that its watchers have yet to read in *spare* memory, which is up to half of `standing`.
 Nothing waits for that pool, so those events delay no other client. Watches are paused or paced only beyond it. The
-calls that a proxy holds while it has no endpoint may take another half (`proxy/endpoints/waiting_calls.py`).
+calls that a proxy holds while it has no endpoint may take another half (`proxy/endpoints/waiting_calls.py`). Spare
+memory is at most 512 MiB, or 64 MiB without a memory limit.
 
 Work waits for memory in these places:
 

@@ -101,6 +101,7 @@ class EndpointConnector:
             other cluster, 12 times        OtherClusterError
 
         OtherClusterError is evidence for switching clusters, so it is raised only if no dial has reached this one.
+        Each dial of an unresponsive backend delays the switch by `--proxy-dial-timeout`.
         """
         best, dials_left = await self._reach_cluster(target, start_task, OTHER_CLUSTER_DIALS)
         try:

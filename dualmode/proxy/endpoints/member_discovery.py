@@ -2,7 +2,7 @@
 
 The initial endpoints come from `--endpoints`, SRV records, the /members page of the peer URLs in `--initial-cluster`,
 or the peers registered at a `--discovery` URL. The cluster file stands in for the last two, and for a failed SRV
-lookup.
+lookup. Without any of these options, the proxy uses the endpoints in that file, or else the local member.
 
 Afterwards the current endpoint is asked for the member list every few seconds and after each failover. `EndpointRule`
 decides which of the listed addresses may be used. While no endpoint is reachable, SRV records, the discovery URL and

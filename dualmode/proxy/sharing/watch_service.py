@@ -242,7 +242,8 @@ class SharedWatchService:
     async def _refusal(self, attachment: _Attachment, client: DownstreamWatches) -> RpcError | None:
         """Return why a client may not create a watch on a stream opened with another token, or None if it may.
 
-        If the stream uses the client's own token, the member does the check.
+        If the stream uses the client's own token, the member does the check. Otherwise the check needs a member, so
+        adding a watch while none is reachable can fail the client's stream.
         """
         await attachment.renew_token()
         shared, shown = attachment.shared, attachment.shared.identity
