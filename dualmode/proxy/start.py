@@ -220,7 +220,7 @@ async def _serve_until_stopped(
         if settings.refresh_seconds:
             nursery.start_soon(discovery.run, upstreams, proxy_user)
         nursery.start_soon(serving.certificates.run)
-        nursery.start_soon(_expire_deadlines, parts.deadlines)
+        nursery.start_soon(_expire_deadlines, parts.deadlines, upstreams)
         nursery.start_soon(return_freed_memory, serving.budget.standing, trim_heap)
         nursery.start_soon(parts.departed_clients.run)
         for part in (parts.watches, parts.logins, parts.keep_alives):
@@ -240,6 +240,7 @@ async def _serve_until_stopped(
             await parts.registration.withdraw()
         await serving.drain()
         parts.long_lived_streams.end()
+        upstreams.stop_holding()
         await serving.close()
         nursery.cancel_scope.cancel()
 
@@ -299,9 +300,10 @@ def _audited_user(users: TokenUsers, logins: Logins | None, call: ClientCall) ->
     return known_user(users.caller_of, logins, call.metadata, call.peer) or ""
 
 
-async def _expire_deadlines(deadlines: Deadlines) -> None:
+async def _expire_deadlines(deadlines: Deadlines, upstreams: Upstreams) -> None:
     while True:
         with contained():  # the other late calls expire at the next tick
+            upstreams.expire_held(trio.current_time())
             deadlines.tick(trio.current_time())
         await trio.sleep(PROXY_DEADLINE_TICK_SECONDS)
 

@@ -42,10 +42,21 @@ class Parked(Protocol):
 
 
 def time_left(call: Parked) -> float | None:
-    """Return the seconds until a call's deadline, or None if it has none. `Deadlines` must use trio's clock."""
-    if call.deadline_seconds > 0:
-        return call.deadline_seconds - trio.current_time()
-    return -call.deadline_seconds or None
+    """Return the seconds until a call's deadline, or None if it has none. `Deadlines` must use trio's clock.
+
+    The call's time starts now if no tick has started it yet.
+    """
+    if not call.deadline_seconds:
+        return None
+    now = trio.current_time()
+    if call.deadline_seconds < 0:
+        call.deadline_seconds = now - call.deadline_seconds
+    return call.deadline_seconds - now
+
+
+def is_late(call: Parked) -> bool:
+    """Return whether a call's deadline has passed. The clock is not read for a call whose time has yet to start."""
+    return call.deadline_seconds > 0 and call.deadline_seconds <= trio.current_time()
 
 
 class Deadlines:

@@ -8,6 +8,8 @@ from typing import Any
 
 import trio
 
+from dualmode.client.status import CallError
+from dualmode.errors import Code
 from dualmode.http.interface import Fields
 from dualmode.rpc.grpc.framing import Unframer, frame
 from dualmode.urls import Url
@@ -63,7 +65,6 @@ class FakeUpstreams:
     cluster_generation = 0
     has_leader = True
     degradation = ""
-    problem = "nobody is there"
     reason = "connection reset"
     target = Url("http", "127.0.0.1", 2379)
 
@@ -106,6 +107,9 @@ class FakeUpstreams:
 
     def when_ready(self, call: Callable[[Any], None], hold_seconds: float | None = None) -> None:
         self.waiting.append(call)
+
+    def no_endpoint(self) -> CallError:
+        return CallError(Code.UNAVAILABLE, "no endpoint is available: nobody is there", may_have_left=False)
 
     def stop_waiting(self, call: Callable[[Any], None]) -> None:
         self.waiting = [one for one in self.waiting if one != call]

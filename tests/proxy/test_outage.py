@@ -9,6 +9,7 @@ import pytest
 from dualmode.api import etcdserverpb as pb
 from dualmode.proxy.endpoints.waiting_calls import HELD_CALL_BYTES
 from tests.harness.grpc_client import Client
+from tests.harness.processes import free_port
 from tests.harness.servers import make_certificates, start_dualmode, start_proxy
 from tests.harness.waiting import eventually
 
@@ -80,3 +81,17 @@ def test_calls_wait_for_the_member_unless_they_have_ended_or_check_its_health(ki
         ]
         wait_for_held_calls(http, 0)
         assert "this is a bug" not in proxy.process.log_path.read_text()
+
+
+def test_a_shutdown_fails_the_held_calls_with_the_status_that_lets_clients_repeat_a_write(tmp_path):
+    with (
+        start_proxy(tmp_path, f"http://127.0.0.1:{free_port()}", probe="/proxy/metrics") as proxy,
+        Client(proxy.target, None, PATIENCE_SECONDS) as client,
+        httpx.Client(base_url=proxy.url, trust_env=False, timeout=30) as http,
+    ):
+        writes = [client.begin("Put", pb.PutRequest(key=b"a", value=bytes(size))) for size in (1, 1_000_000)]
+        wait_for_held_calls(http, 2)
+        proxy.stop()
+        failures = [failure_of(write.result) for write in writes]
+    unsent = grpc.StatusCode.UNAVAILABLE, "there is no connection available"
+    assert [(failure.code(), failure.details()) for failure in failures] == [unsent] * 2

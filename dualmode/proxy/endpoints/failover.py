@@ -15,13 +15,15 @@ from __future__ import annotations
 import math
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterator, Sequence
+from typing import Final
 
 import trio
 
 from dualmode.client.allowed_addresses import EndpointInfo
+from dualmode.client.status import CallError
 from dualmode.client.upstream.connection import UpstreamConnection
 from dualmode.edge.flusher import Flusher
-from dualmode.errors import PeerError
+from dualmode.errors import Code, PeerError
 from dualmode.peer.failures import is_tls_failure
 from dualmode.proxy.endpoints.connecting import ProbedConnection
 from dualmode.proxy.endpoints.dialling_ahead import DialsAhead
@@ -37,6 +39,9 @@ from dualmode.runtime import log
 from dualmode.runtime.memory_budget import MemoryBudget
 from dualmode.runtime.waking import Signal, WakeUp
 from dualmode.urls import Url
+
+#: The status message after which etcd's Go client repeats even a write, because the call was never sent.
+_UNSENT: Final = "there is no connection available"
 
 _log = log.get("proxy")
 
@@ -122,6 +127,7 @@ class Upstreams:
         self.silence_detector = SilenceDetector(self._connect, self.connections)
         self.finds_leader = LeaderSearch(self.order, self.probe).finds_leader
         self._waiting = WaitingCalls(budget or MemoryBudget())
+        self._is_closing = False
         self._wanted = WakeUp()
         #: Called after every change of the current endpoint and after every failed round.
         self._on_change = on_change
@@ -215,12 +221,28 @@ class Upstreams:
         With `hold_seconds`, wait that long for a round that succeeds, memory permitting. After that time, `call` gets
         None even if there is a connection.
         """
-        self._waiting.add(call, None if hold_seconds is None else trio.current_time() + hold_seconds)
+        until = None if hold_seconds is None or self._is_closing else trio.current_time() + hold_seconds
+        self._waiting.add(call, until)
         self._wanted.set()
 
     def stop_waiting(self, call: WhenReady) -> None:
         """Undo `when_ready` if `call` is still waiting."""
         self._waiting.discard(call)
+
+    def expire_held(self, now: float) -> None:
+        """Fail the held calls whose time has run out. Call this often, because a round can take seconds."""
+        if expired := self._waiting.take_held(expired_by=now):
+            self._notify([], expired)
+
+    def stop_holding(self) -> None:
+        """Fail the held calls and hold no more, because the proxy is shutting down."""
+        self._is_closing = True
+        self._notify([], self._waiting.stop_holding())
+
+    def no_endpoint(self) -> CallError:
+        """Return the error of a call whose wait has ended without a connection."""
+        message = f"no endpoint is available: {self.problem or 'none was reached in time'}"
+        return CallError(Code.UNAVAILABLE, _UNSENT if self._is_closing else message, may_have_left=False)
 
     async def run(self) -> None:
         """Maintain a connection to an endpoint until cancelled."""

@@ -14,7 +14,6 @@ import trio
 from dualmode.client.upstream.calls import ConnectionCalls
 from dualmode.client.upstream.connection import UpstreamConnection
 from dualmode.proxy.endpoints.failover import Upstreams
-from dualmode.proxy.endpoints.waiting_calls import no_endpoint
 
 
 class EndpointCalls(ConnectionCalls):
@@ -66,4 +65,4 @@ async def _found(upstreams: Upstreams, hold_seconds: float | None) -> None:
     finally:
         upstreams.stop_waiting(notify)
     if outcome[0] is None:
-        raise no_endpoint(upstreams.problem)
+        raise upstreams.no_endpoint()

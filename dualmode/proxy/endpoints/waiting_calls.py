@@ -10,24 +10,19 @@ import math
 from collections.abc import Callable
 from typing import Final
 
-from dualmode.client.status import CallError
 from dualmode.client.upstream.connection import UpstreamConnection
-from dualmode.errors import Code
 from dualmode.runtime.memory_budget import Account, MemoryBudget
 
-#: Called with a connection, or with None if no endpoint is reachable (`Upstreams.problem` gives the reason).
+#: Called with a connection, or with None if no endpoint is reachable (`Upstreams.no_endpoint` returns the error).
 WhenReady = Callable[[UpstreamConnection | None], None]
 
 #: The charge for a held call, which may have a task. A body of over 2 KiB is charged by its connection.
 HELD_CALL_BYTES: Final = 16 * 1024
 #: The most calls that are held, because all of them continue in one event-loop iteration.
 HELD_CALLS: Final = 10_000
-
-
-def no_endpoint(problem: str) -> CallError:
-    """Return the error of a call whose wait has ended without a connection. `problem` is empty if one came too late."""
-    message = f"no endpoint is available: {problem or 'none was reached in time'}"
-    return CallError(Code.UNAVAILABLE, message, may_have_left=False)
+#: A held call fails this long before its hold time ends. Its client discards a status that follows the deadline, and
+#: would then not learn why no endpoint is reachable. It can also still try another endpoint with a read.
+NOTICE_SECONDS: Final = 0.25
 
 
 class WaitingCalls:
@@ -35,7 +30,8 @@ class WaitingCalls:
 
     def __init__(self, budget: MemoryBudget) -> None:
         self._share = Account(budget, "upstream:held").standing
-        #: The calls that have yet to see a round fail, and the held ones, each with the end of its hold time.
+        #: The calls that have yet to see a round fail, with the end of their hold time, and the held ones, with
+        #: the time at which they fail.
         self._new: dict[WhenReady, float | None] = {}
         self._held: dict[WhenReady, float] = {}
 
@@ -53,11 +49,16 @@ class WaitingCalls:
             self._share.change(-HELD_CALL_BYTES)
 
     def take_held(self, expired_by: float = math.inf) -> list[WhenReady]:
-        """Remove and return the held calls, or only those whose hold time has ended by `expired_by`."""
+        """Remove and return the held calls, or only those that must fail by the time `expired_by`."""
         calls = [call for call, until in self._held.items() if until <= expired_by]
         for call in calls:
             self.discard(call)
         return calls
+
+    def stop_holding(self) -> list[WhenReady]:
+        """Remove and return the held calls, and let the others wait only for the current round."""
+        self._new = dict.fromkeys(self._new)
+        return self.take_held()
 
     def end_round(self, now: float, *, is_connected: bool) -> tuple[list[WhenReady], list[WhenReady]]:
         """Remove and return the calls that continue and those that fail. An expired call never continues."""
@@ -67,8 +68,8 @@ class WaitingCalls:
         for call, until in new.items():
             if is_connected and (until is None or now < until):
                 continuing.append(call)
-            elif until is not None and now < until and self._charge():
-                self._held[call] = until
+            elif until is not None and now < until - NOTICE_SECONDS and self._charge():
+                self._held[call] = until - NOTICE_SECONDS
             else:
                 failing.append(call)
         return continuing, failing

@@ -22,14 +22,13 @@ from dualmode.errors import Code, RpcError
 from dualmode.http.interface import WHOLE_OR_STREAMED, ErrorCode, Pairs, RequestHead
 from dualmode.http.routing import Link, Sink
 from dualmode.proxy.endpoints.failover import Upstreams
-from dualmode.proxy.endpoints.waiting_calls import no_endpoint
 from dualmode.proxy.forwarding import headers
 from dualmode.proxy.forwarding.grpc_streamed_call import StreamedCall
 from dualmode.proxy.forwarding.headers import ForwardedHead
 from dualmode.proxy.forwarding.response_credit import narrow_if_short
 from dualmode.proxy.forwarding.retry_rule import call_reads, hold_time, may_send_again
 from dualmode.rpc.grpc.status import error_only
-from dualmode.rpc.timeouts import Deadlines, error_when_late, time_left
+from dualmode.rpc.timeouts import Deadlines, error_when_late, is_late, time_left
 from dualmode.runtime.memory_budget import (
     SMALL_RESPONSE_BYTES,
 )
@@ -117,16 +116,20 @@ class BufferedCall:
         self.server_stream = connection.open_stream(self._head.fields, self, self._body, True)
 
     def _resume(self) -> None:
-        if not self.is_over:
+        if self.is_over:
+            return
+        if is_late(self):
+            self.expire()
+        else:
             self.begin()
 
     def _on_ready(self, connection: UpstreamConnection | None) -> None:
         if self.is_over:
             return
         if connection is not None:
-            self.begin()
+            self._resume()
         else:
-            self._fail(no_endpoint(self._upstreams.problem))
+            self._fail(self._upstreams.no_endpoint())
 
     def cancel(self) -> None:
         """Cancel the upstream call, because the client has left."""

@@ -23,14 +23,13 @@ from dualmode.http.interface import ErrorCode, Fields, Pairs
 from dualmode.http.routing import Link
 from dualmode.limits import RECEIVE_BYTES
 from dualmode.proxy.endpoints.failover import Upstreams
-from dualmode.proxy.endpoints.waiting_calls import no_endpoint
 from dualmode.proxy.forwarding import headers
 from dualmode.proxy.forwarding.headers import ForwardedHead
 from dualmode.proxy.forwarding.response_credit import ResponseCredit, narrow_if_short
 from dualmode.proxy.forwarding.retry_rule import call_reads, hold_time, may_send_again
 from dualmode.proxy.limits import RETAINED_BYTES, UNSENT_BYTES
 from dualmode.rpc.grpc.status import error_only, error_trailers
-from dualmode.rpc.timeouts import Deadlines, error_when_late, time_left
+from dualmode.rpc.timeouts import Deadlines, error_when_late, is_late, time_left
 from dualmode.runtime.memory_budget import (
     SMALL_RESPONSE_BYTES,
 )
@@ -144,6 +143,9 @@ class StreamedCall:
         assert chosen is not None, "a connection was chosen"
         if self._is_finished:
             return
+        if is_late(self):
+            self.expire()
+            return
         if not chosen.is_open:
             self.begin()
             return
@@ -194,7 +196,7 @@ class StreamedCall:
         if connection is not None:
             self.begin()
         else:
-            self._fail(no_endpoint(self._upstreams.problem))
+            self._fail(self._upstreams.no_endpoint())
 
     def _open(self, connection: UpstreamConnection) -> None:
         self.connection = connection

@@ -21,7 +21,6 @@ from dualmode.errors import Code, RpcError
 from dualmode.http.interface import Fields, Pairs, RequestHead
 from dualmode.http.routing import Link, LinkAround, PeerIdentity, Route, RouteAround, Sink
 from dualmode.proxy.endpoints.failover import Upstreams
-from dualmode.proxy.endpoints.waiting_calls import no_endpoint
 from dualmode.proxy.forwarding.headers import timeout_of
 from dualmode.proxy.forwarding.refusals import refuse
 from dualmode.proxy.forwarding.retry_rule import hold_time, is_stale_token
@@ -240,7 +239,7 @@ class LoggedInCall(LinkAround):
         if self.is_finished:
             return
         if connection is None:
-            self._fail(no_endpoint(self._upstreams.problem))
+            self._fail(self._upstreams.no_endpoint())
         else:
             self._logins.forget(self._user, "")  # The failure is cached.
             self.begin()

@@ -124,6 +124,30 @@ async def test_a_held_call_continues_once_its_own_cluster_is_back(has_switched, 
         assert has_switched or cluster.active is not None
 
 
+async def test_a_held_call_fails_in_time_for_its_client_to_receive_the_cause(autojump_clock) -> None:
+    async with running(a=REFUSED, b=REFUSED, c=REFUSED) as cluster:
+        results, began = [], trio.current_time()
+        cluster.upstreams.when_ready(lambda found: results.append(found), hold_seconds=5)
+        await trio.sleep(1)
+        cluster.upstreams.expire_held(began + 4.7)
+        assert results == []
+        cluster.upstreams.expire_held(began + 4.8)
+        assert results == [None]
+        assert all(str(target) in cluster.upstreams.no_endpoint().message for target in (A, B, C))
+
+
+async def test_no_call_is_held_once_the_proxy_is_closing(autojump_clock) -> None:
+    async with running(a=REFUSED, b=REFUSED, c=REFUSED) as cluster:
+        early, late = [], []
+        cluster.upstreams.when_ready(lambda found: early.append(found), hold_seconds=60)
+        await trio.sleep(1)
+        cluster.upstreams.stop_holding()
+        assert early == [None]
+        cluster.upstreams.when_ready(lambda found: late.append(found), hold_seconds=60)
+        await trio.sleep(1)
+        assert late == [None]
+
+
 async def test_an_unhealthy_endpoint_is_used_if_none_is_healthy() -> None:
     """Endpoint a refuses connections, and b and c report health problems, so the first that connects is used."""
     async with running(a=REFUSED, b="it is a learner", c="it has no leader") as cluster:

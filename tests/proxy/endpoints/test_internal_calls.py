@@ -33,14 +33,15 @@ class FakeConnection:
 class FakeUpstreams:
     """Upstreams that have no endpoint until `finish_round` is called."""
 
-    problem = "nobody is there"
-
     def __init__(self) -> None:
         self.ready: Any = None
         self._waiting: list[Any] = []
 
     def when_ready(self, call: Any, hold_seconds: float | None) -> None:
         self._waiting.append(call)
+
+    def no_endpoint(self) -> CallError:
+        return CallError(Code.UNAVAILABLE, "no endpoint is available: nobody is there", may_have_left=False)
 
     def stop_waiting(self, call: Any) -> None:
         self._waiting = [one for one in self._waiting if one is not call]

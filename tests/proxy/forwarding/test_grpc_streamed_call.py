@@ -6,8 +6,10 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
+import trio
 
-from dualmode.errors import TIMEOUT
+from dualmode.client.status import CallError
+from dualmode.errors import TIMEOUT, Code
 from dualmode.http.interface import ErrorCode, Fields, RequestHead
 from dualmode.proxy.forwarding.grpc_route import GrpcForwardRoute
 from dualmode.rpc.timeouts import Deadlines
@@ -26,7 +28,6 @@ class FakeMember:
     """A stand-in for both `Upstreams` and its single connection."""
 
     scheme = b"http"
-    problem = "nobody is there"
     reserved_for = None
 
     def __init__(self) -> None:
@@ -71,6 +72,9 @@ class FakeMember:
 
     def when_ready(self, call: Callable[[Any], None], hold_seconds: float | None) -> None:
         self._calls.append(lambda: call(self.ready))
+
+    def no_endpoint(self) -> CallError:
+        return CallError(Code.UNAVAILABLE, "no endpoint is available: nobody is there", may_have_left=False)
 
     def stop_waiting(self, call: Callable[[Any], None]) -> None:
         """Do nothing: a round may have taken the call already."""
@@ -252,6 +256,30 @@ async def test_a_retry_gets_only_the_remaining_time(body: bytes) -> None:
     case.member.ready = case.member
     case.member.run_callbacks()
     assert len(case.member.opened) == 1
+
+
+@pytest.mark.parametrize("body", [b"", b"question"])
+@pytest.mark.parametrize(("waited_seconds", "is_sent"), [(4.99, True), (5.01, False)])
+async def test_a_held_call_is_not_sent_after_its_deadline_even_between_ticks(
+    body, waited_seconds, is_sent, autojump_clock
+):
+    """The call has a timeout of 5 s. It waits for a member, and then for a free stream."""
+    member, link = FakeMember(), FakeLink()
+    member.ready, member.has_capacity = None, False
+    head = RequestHead(b"POST", b"http", b"here", b"/etcdserverpb.KV/Put", (*HEAD.fields, (b"grpc-timeout", b"5S")))
+    client = GrpcForwardRoute(member, Deadlines()).serve(link, 1, head, body)
+    if not body:
+        client.on_data(b"question", 8)
+        client.on_end(())
+    member.ready = member
+    member.run_callbacks()
+    member.run_callbacks()
+    await trio.sleep(waited_seconds)
+    member.has_capacity = True
+    member.run_callbacks()
+    member.run_callbacks()
+    assert bool(member.opened) == is_sent
+    assert is_sent or link.response().grpc_status == TIMEOUT_STATUS
 
 
 @pytest.mark.parametrize("body", [b"", b"question"])
