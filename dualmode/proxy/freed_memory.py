@@ -1,7 +1,7 @@
-"""The return of the memory of delivered or discarded watch events to the operating system.
+"""The return of freed memory to the operating system.
 
-Backlogs consist of many small blocks. glibc keeps their pages after they are freed, and a large response cannot reuse
-the gaps, so both would count toward the memory limit although the budget has room for only one of them.
+glibc keeps the pages of freed blocks, such as delivered watch events and the copies that parsing a response takes. A
+larger block cannot reuse the gaps, which count toward the memory limit although the budget does not count them.
 """
 
 from __future__ import annotations
@@ -11,19 +11,27 @@ from typing import Final
 
 import trio
 
-from dualmode.runtime.memory_budget import BudgetPool
+from dualmode.runtime.memory_budget import MemoryBudget
 
-#: The fall in a pool's use that is worth a walk through the heap, and the interval between checks.
-FREED_BYTES: Final = 2 * 1024 * 1024
+#: The rise in uncharged memory that is worth a walk through the heap, and the interval between checks.
+FREED_BYTES: Final = 4 * 1024 * 1024
 CHECK_SECONDS: Final = 0.2
 
 
-async def return_freed_memory(pool: BudgetPool, trim: Callable[[], None]) -> None:
-    """Call `trim` whenever the use of `pool` has fallen by `FREED_BYTES`, until cancelled."""
-    highest_bytes = 0
+async def return_freed_memory(budget: MemoryBudget, resident: Callable[[], int], trim: Callable[[], None]) -> None:
+    """Call `trim` whenever the `resident` bytes that `budget` does not count have risen by `FREED_BYTES`.
+
+    Runs until cancelled.
+    """
+
+    def uncharged_bytes() -> int:
+        return resident() - sum(pool.used_bytes for pool in budget.pools().values())
+
+    lowest_bytes = uncharged_bytes()
     while True:
         await trio.sleep(CHECK_SECONDS)
-        highest_bytes = max(highest_bytes, pool.used_bytes)
-        if highest_bytes - pool.used_bytes >= FREED_BYTES:
-            highest_bytes = pool.used_bytes
+        if (now_bytes := uncharged_bytes()) - lowest_bytes >= FREED_BYTES:
             trim()
+            lowest_bytes = uncharged_bytes()
+        else:
+            lowest_bytes = min(lowest_bytes, now_bytes)

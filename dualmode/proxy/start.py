@@ -60,6 +60,7 @@ from dualmode.rpc.long_lived_streams import LongLivedStreams
 from dualmode.rpc.timeouts import Deadlines
 from dualmode.runtime import log
 from dualmode.runtime.memory_budget import MemoryBudget
+from dualmode.runtime.memory_monitor import resident_bytes
 from dualmode.runtime.platform import trim_heap
 from dualmode.serving import Serving, until_cancelled
 from dualmode.status.metrics import Bindings
@@ -221,7 +222,7 @@ async def _serve_until_stopped(
             nursery.start_soon(discovery.run, upstreams, proxy_user)
         nursery.start_soon(serving.certificates.run)
         nursery.start_soon(_expire_deadlines, parts.deadlines, upstreams)
-        nursery.start_soon(return_freed_memory, serving.budget.standing, trim_heap)
+        nursery.start_soon(return_freed_memory, serving.budget, resident_bytes, trim_heap)
         nursery.start_soon(parts.departed_clients.run)
         for part in (parts.watches, parts.logins, parts.keep_alives):
             if part is not None:
