@@ -204,11 +204,8 @@ class ResponseDispatcher:
         size_bytes = len(shared.head) + _ID_FIELD_BYTES + len(shared.tail)
         for batch in batches:
             client, watches = batch.stream.client, batch.watches
-            if (
-                is_small
-                and max(map(_floor_of, watches)) < oldest
-                and size_bytes * len(watches) <= client.capacity_bytes
-            ):
+            is_batched = is_small and max(map(_floor_of, watches)) < oldest
+            if is_batched and size_bytes * len(watches) <= client.capacity_bytes:
                 for watch in watches:
                     watch.floor = response.newest
                 client.send_frames(shared.frames_for(batch.ids), len(watches))
