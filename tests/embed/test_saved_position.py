@@ -2,23 +2,27 @@
 
 import subprocess
 import sys
+from types import SimpleNamespace
 
 import pytest
 
 import dualmode
 from tests.embed.examples import EXAMPLE, PAGES, ROOT
+from tests.system.interop.etcd_proxy import NAMESPACE, start_etcd_proxy
 
 pytestmark = [pytest.mark.slow, pytest.mark.full]
 
 
+def run_program(url, directory):
+    examples = [text for page in PAGES for text in EXAMPLE.findall((ROOT / page).read_text())]
+    [program] = [text.replace("localhost:2379", url) for text in examples if "after_revision" in text]
+    return subprocess.run([sys.executable, "-c", program], cwd=directory, capture_output=True, text=True, timeout=120)
+
+
 def supervise(member, directory):
     """Run the program until it succeeds, while another client writes. Return its output and its number of failures."""
-    examples = [text for page in PAGES for text in EXAMPLE.findall((ROOT / page).read_text())]
-    [program] = [text.replace("localhost:2379", member.url) for text in examples if "after_revision" in text]
     for failures in range(10):
-        run = subprocess.run(
-            [sys.executable, "-c", program], cwd=directory, capture_output=True, text=True, timeout=120
-        )
+        run = run_program(member.url, directory)
         if run.returncode == 0:
             return run.stdout, failures
         with member.client() as etcd:
@@ -53,3 +57,14 @@ def test_it_outlasts_the_compaction_of_quiet_keys_and_recovers_from_one_that_ove
         printed, failures = supervise(member, tmp_path)
     assert "task/compacted" in printed
     assert failures == 1
+
+
+def test_it_fails_instead_of_waiting_forever_behind_etcds_grpc_proxy(tmp_path):
+    with dualmode.Member() as member, start_etcd_proxy(tmp_path, SimpleNamespace(target=member.url)) as proxy:
+        assert run_program(proxy.url, tmp_path).returncode == 0
+        with member.client() as etcd:
+            etcd.put(f"{NAMESPACE}task/1", "")
+            etcd.put("other", "")
+        run = run_program(proxy.url, tmp_path)
+    assert run.stdout == "['task/1']\n"
+    assert "ignores progress requests, as etcd's grpc-proxy does" in run.stderr

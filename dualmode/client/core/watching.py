@@ -7,10 +7,10 @@ because the server refuses it, it raises.
 from __future__ import annotations
 
 import math
-import re
 import weakref
 from abc import abstractmethod
 from collections import deque
+from contextlib import suppress
 from itertools import groupby
 from time import monotonic
 from typing import Any, Final, NamedTuple
@@ -21,6 +21,7 @@ from dualmode.client.core.cluster import REQUIRE_LEADER, Cluster, retry_backoff
 from dualmode.client.core.link import CallStream
 from dualmode.client.core.logger import LOGGER
 from dualmode.client.core.namespaces import strip_prefix, with_prefix
+from dualmode.client.core.progress import early_progress_version, refusal
 from dualmode.client.core.shared_reading import Item, SharedReading, raised_while_waiting
 from dualmode.client.status import CallError, CompactedError, RollbackError
 from dualmode.client.transactions import previous_of
@@ -35,8 +36,12 @@ _SHORTEST_CALL_SECONDS: Final = 1.0
 _PROGRESS_RETRY_SECONDS: Final = 0.2
 #: A reader that is already waiting notices within this time that another thread or task has asked for progress.
 _PROGRESS_POLL_SECONDS: Final = 1.0
-#: etcd before 3.4.31 and 3.5.13 responds to a progress request even if it has not sent the events up to there.
-_EARLY_PROGRESS: Final = r"3\.([0-3]\.\d+|4\.([12]?\d|30)|5\.(\d|1[0-2]))"
+#: etcd's grpc-proxy ignores progress requests, which shows as this much silence from a watch that is up to date.
+IGNORED_SECONDS: Final = 2.0
+#: The silence after which a wait for progress fails, whatever the server does with the requests.
+_MAX_SILENCE_SECONDS: Final = 120.0
+#: How often a watch is opened at most to find a member whose version can be checked.
+_MAX_UNCHECKED_STREAMS: Final = 3
 
 
 class _Feed(SharedReading[Item]):
@@ -142,9 +147,18 @@ class Responses:
         self._rollback: RollbackError | None = None
         #: The revisions that `await_current_revision` has returned, until the watch has reached them.
         self._awaited: deque[int] = deque()
-        #: The stream whose member is known to report progress only after the events, and when to ask it again.
+        #: The member that has confirmed the stream, or 0 if a proxy does not name it.
+        self._member_id = 0
+        #: The latest stream whose member is known to report progress only after the events.
+        self._checked_stream: CallStream | None = None
+        self._unchecked_streams = 0
+        #: The latest stream that was asked for progress, and when to ask again.
         self._asked_stream: CallStream | None = None
         self._ask_at = 0.0
+        #: For how long readers have waited for an awaited revision since the last response.
+        self._silent_seconds = 0.0
+        #: Whether the stream's server ignores progress requests, or None until it has been probed.
+        self._ignores_progress: bool | None = None
         self._retry_at = 0.0
         self._backoff = retry_backoff()
         self._failures = 0
@@ -202,12 +216,63 @@ class Responses:
 
     async def request_progress(self) -> None:
         """Ask the server for a progress notification."""
-        if self._stream is not None:
-            self._stream.send(pb.WatchRequest(progress_request=pb.WatchProgressRequest()).SerializeToString())
+        if (stream := self._stream) is not None:
+            self._asked_stream = stream
+            stream.send(pb.WatchRequest(progress_request=pb.WatchProgressRequest()).SerializeToString())
+
+    async def early_progress_version(self, timeout: float) -> str | None:
+        """Return the version of the watch's member if it may report progress ahead of events, and otherwise "".
+
+        Returns None if that is unknown. Raises CallError.
+        """
+        stream, member_id = self._stream, self._member_id
+        if stream is None or self._confirm_by or stream.server is not self._cluster.servers[0]:
+            return None
+        version = await early_progress_version(self._cluster, member_id, timeout)
+        if stream.server is not self._cluster.servers[0]:
+            return None
+        if version == "":
+            self._checked_stream = stream
+        return version
+
+    @property
+    def is_checked(self) -> bool:
+        """Whether the watch's member is known to report progress only after the events."""
+        return self._stream is not None and self._stream is self._checked_stream
+
+    async def ignores_progress(self, revision: int, silent_seconds: float) -> bool:
+        """Return whether progress requests are known to be ignored, after `silent_seconds` without a response to them.
+
+        The server may only be busy with a long history. So it is probed once with a second watch, which starts at the
+        recent `revision`. Raises CallError, also if the silence has lasted too long.
+        """
+        if silent_seconds > _MAX_SILENCE_SECONDS:
+            cause = f"the server sent neither events nor progress for {_MAX_SILENCE_SECONDS:g} s"
+            raise CallError(Code.DEADLINE_EXCEEDED, cause)
+        if self._ignores_progress is None and silent_seconds > IGNORED_SECONDS:
+            self._ignores_progress = not await self._responds_to_probe(revision)
+        return bool(self._ignores_progress)
+
+    async def _responds_to_probe(self, revision: int) -> bool:
+        probe = Responses(self._cluster, self._key, b"", revision)
+        try:
+            await probe.begin()
+            deadline = monotonic() + IGNORED_SECONDS
+            while monotonic() < deadline:
+                await probe.request_progress()
+                with suppress(TimeoutError):
+                    response = await probe.next(monotonic() + _PROGRESS_RETRY_SECONDS)
+                    if response is None or not response.events:
+                        return True
+            return False
+        finally:
+            probe.close()
 
     async def await_current_revision(self) -> int:
         """Return the cluster's revision, and make `next` report when the watch has reached it. Raises CallError."""
-        await self._refuse_early_progress(self._cluster.timeout)
+        # If the version is unknown, the reader tries again, because only it may open another stream.
+        if not self.is_checked and (version := await self.early_progress_version(self._cluster.timeout)):
+            raise refusal(version)
         revision = await self._cluster_revision(self._cluster.timeout)
         self._awaited.append(revision)
         return revision
@@ -245,21 +310,31 @@ class Responses:
         # This needs no response, and a member sends none to a watch that starts after its revision.
         if self.next_revision > self._awaited[0]:
             return _Reached(min(self.next_revision - 1, max(self._awaited.popleft(), self._seen_revision)))
-        if stream is not self._asked_stream:  # It may lead to another member.
-            await self._refuse_early_progress(self._call_seconds(timeout))
-            self._asked_stream = stream
+        if not self.is_checked:
+            return await self._check_member(timeout)
         if monotonic() >= self._ask_at:
             self._ask_at = monotonic() + _PROGRESS_RETRY_SECONDS
             await self.request_progress()
-        return await self._receive(stream, min(timeout, _PROGRESS_RETRY_SECONDS))
-
-    async def _refuse_early_progress(self, timeout: float) -> None:
-        if version := await early_progress_version(self._cluster, timeout):
+        began = monotonic()
+        response = await self._receive(stream, min(timeout, _PROGRESS_RETRY_SECONDS))
+        self._silent_seconds = self._silent_seconds + monotonic() - began if response is None else 0.0
+        if response is None and await self.ignores_progress(self._awaited[0], self._silent_seconds):
+            # Comparing the keys instead would skip those that were created and deleted again.
             raise CallError(
                 Code.UNIMPLEMENTED,
-                f"cannot request progress from etcd {version}, which may report it ahead of its events; "
-                "upgrade to etcd 3.4.31 or 3.5.13, or wait for its periodic notification",
+                "cannot tell whether the watch has caught up: this endpoint ignores progress requests, as etcd's "
+                "grpc-proxy does; connect to a member or to `dualmode proxy`, or wait for the periodic notification",
             )
+        return response
+
+    async def _check_member(self, timeout: float) -> None:
+        """Check the version of the watch's member, or else move the watch to the endpoint that gets the other calls."""
+        version = await self.early_progress_version(self._call_seconds(timeout))
+        self._unchecked_streams = self._unchecked_streams + 1 if version is None else 0
+        if version or self._unchecked_streams >= _MAX_UNCHECKED_STREAMS:
+            raise refusal(version)
+        if version is None:
+            self._drop_stream()
 
     def _call_seconds(self, timeout: float) -> float:
         return min(max(timeout, _SHORTEST_CALL_SECONDS), self._cluster.timeout)
@@ -281,6 +356,7 @@ class Responses:
         login_seconds = self._call_seconds(timeout)
         stream = await cluster.stream(_WATCH, REQUIRE_LEADER, login_seconds=login_seconds, failures=self._failures)
         self._confirm_by, self._is_member_behind = monotonic() + cluster.timeout, False
+        self._ignores_progress = None
         self._stream = stream
         stream.send(pb.WatchRequest(create_request=create).SerializeToString())
         if self._is_closed:
@@ -306,6 +382,9 @@ class Responses:
         if response.created:
             self._on_created(header)
             return None
+        if not response.events and stream is self._asked_stream and header.member_id != self._member_id:
+            self._drop_stream()  # A proxy has moved the watch, perhaps to a member that responds ahead of its events.
+            return None
         self._seen_revision = max(self._seen_revision, header.revision)
         if self._cluster.namespace:
             strip_prefix(response, self._cluster.namespace)
@@ -325,7 +404,7 @@ class Responses:
         if self._cluster_id and header.cluster_id not in (0, self._cluster_id):
             self._rollback = RollbackError(header.revision)
             raise self._rollback
-        self._cluster_id = self._cluster_id or header.cluster_id
+        self._cluster_id, self._member_id = self._cluster_id or header.cluster_id, header.member_id
         self._is_member_behind = header.revision < self._seen_revision
         self._seen_revision = max(self._seen_revision, header.revision)
         self.next_revision = self.next_revision or header.revision + 1
@@ -368,7 +447,9 @@ class Responses:
             self._has_renewed_token = True
             if cluster.forget_token(stream.metadata):
                 return
-        if not cluster.is_transient(error):
+        if self._silent_seconds > _MAX_SILENCE_SECONDS or not cluster.is_transient(error):
+            self._awaited.clear()  # A program that continues to read must not fail again for the same request.
+            self._unchecked_streams, self._silent_seconds = 0, 0.0
             raise error
         LOGGER.info("a watch was interrupted and will resume at revision %d: %s", self.next_revision, error)
         if stream is not None:
@@ -384,18 +465,6 @@ _WATCHES: Final[set[weakref.ref[Responses]]] = set()
 def is_watching(url: str) -> bool:
     """Return whether this process has an open watch, connected or not, with the endpoint `url`."""
     return any((watch := reference()) is not None and watch.follows(url) for reference in _WATCHES.copy())
-
-
-async def early_progress_version(cluster: Cluster, timeout: float | None = None) -> str:
-    """Return the version of the member in use if it may report progress ahead of events, or "". Raises CallError."""
-    path = "/etcdserverpb.Maintenance/Status"
-    try:
-        status = await cluster.call(path, pb.StatusRequest(), pb.StatusResponse, repeatable=True, timeout=timeout)
-    except CallError as error:
-        if error.code != Code.PERMISSION_DENIED:  # Only recent versions and proxies restrict this call.
-            raise
-        return ""
-    return status.version if re.fullmatch(_EARLY_PROGRESS, status.version) else ""
 
 
 def event_of(message: Any) -> Event:

@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
-from contextlib import contextmanager, suppress
-from enum import Enum, auto
+from contextlib import contextmanager
 from time import monotonic
 from typing import Final
 
 from dualmode import errors
 from dualmode.api import mvccpb
 from dualmode.client.core.cluster import Cluster
-from dualmode.client.core.watching import Responses, early_progress_version
+from dualmode.client.core.watching import IGNORED_SECONDS, Responses
 from dualmode.client.status import CallError
 from dualmode.ctl.commands.keys import range_of
 from dualmode.ctl.errors import CommandError, as_command_error
@@ -27,22 +26,10 @@ _MAX_PAGE_KEYS: Final = 2000
 _QUIET_SECONDS: Final = 0.1
 #: etcd before 3.4.31 and 3.5.13 confirms that even if it has not, so a longer silence must serve as evidence.
 _OLD_ETCD_QUIET_SECONDS: Final = 2.0
-#: etcd's grpc-proxy ignores the question, which shows as this much silence from a watch that is up to date.
-_IGNORED_SECONDS: Final = 2.0
-#: The silence after which reading fails, whatever the server does with the question.
-_MAX_SILENCE_SECONDS: Final = 120.0
 _PROXY_WARNING: Final = (
     "warning: this endpoint does not mark the end of the history, so keys that were created and deleted again may be "
     "missing; connect to a member instead of etcd's grpc-proxy"
 )
-
-
-class _ProgressRequests(Enum):
-    """What a server does with a watch's progress requests."""
-
-    UNKNOWN = auto()
-    ANSWERED = auto()
-    IGNORED = auto()
 
 
 class RangeHistory:
@@ -98,44 +85,29 @@ class RangeHistory:
         """
         if after >= until:
             return
-        quiet_seconds = await self._quiet_seconds()
         responses = Responses(self._cluster, self._key, self._range_end, after + 1)
         try:
             await responses.begin()
-            received_at, progress_requests = monotonic(), _ProgressRequests.UNKNOWN
+            quiet_seconds = await self._quiet_seconds(responses)
+            received_at, is_ignored = monotonic(), False
             while responses.next_revision <= until:
-                wait_seconds = _IGNORED_SECONDS if progress_requests is _ProgressRequests.IGNORED else quiet_seconds
-                events = await _next_events(responses, wait_seconds)
+                events = await _next_events(responses, IGNORED_SECONDS if is_ignored else quiet_seconds)
                 if events is not None:
                     yield _up_to(events, until)
                     received_at = monotonic()
                     continue
-                silent_seconds = monotonic() - received_at
-                if silent_seconds > _MAX_SILENCE_SECONDS:
-                    raise CallError(Code.DEADLINE_EXCEEDED, "the server stopped sending the history")
-                match progress_requests:
-                    case _ProgressRequests.UNKNOWN if silent_seconds > quiet_seconds + _IGNORED_SECONDS:
-                        progress_requests = await self._probe_progress(until)
-                    case _ProgressRequests.IGNORED if await self._is_unchanged(responses.next_revision - 1, until):
-                        print_status(_PROXY_WARNING)
-                        return
-                await responses.request_progress()
+                if is_ignored and await self._is_unchanged(responses.next_revision - 1, until):
+                    print_status(_PROXY_WARNING)
+                    return
+                is_ignored = await responses.ignores_progress(until, monotonic() - received_at - quiet_seconds)
+                if not responses.is_connected:
+                    continue
+                if quiet_seconds == _QUIET_SECONDS and not responses.is_checked:  # The watch has moved.
+                    quiet_seconds = await self._quiet_seconds(responses)
+                else:
+                    await responses.request_progress()
         finally:
             responses.close()
-
-    async def _probe_progress(self, revision: int) -> _ProgressRequests:
-        """Find out with a second watch whether the server ignores progress requests, or is busy with a long history."""
-        probe, deadline = Responses(self._cluster, self._key, b"", revision), monotonic() + _IGNORED_SECONDS
-        try:
-            await probe.begin()
-            while monotonic() < deadline:
-                await probe.request_progress()
-                with suppress(TimeoutError):
-                    if not (await probe.next(monotonic() + _QUIET_SECONDS)).events:
-                        return _ProgressRequests.ANSWERED
-            return _ProgressRequests.IGNORED
-        finally:
-            probe.close()
 
     async def _is_unchanged(self, earlier: int, later: int) -> bool:
         """Return whether the range has the same keys and versions at both revisions."""
@@ -147,10 +119,13 @@ class RangeHistory:
         )
         return before.count == after.count and not written.kvs
 
-    async def _quiet_seconds(self) -> float:
-        if not (version := await early_progress_version(self._cluster)):
+    async def _quiet_seconds(self, responses: Responses) -> float:
+        if (version := await responses.early_progress_version(self._cluster.timeout)) == "":
             return _QUIET_SECONDS
-        print_status(f"warning: etcd {version} does not mark the end of its history, so changes may be missing")
+        cause = (
+            f"etcd {version} does not" if version else "the version of the watched member is unknown, and it may not"
+        )
+        print_status(f"warning: {cause} mark the end of its history, so changes may be missing")
         return _OLD_ETCD_QUIET_SECONDS
 
 
