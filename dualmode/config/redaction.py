@@ -5,21 +5,23 @@ A misplaced argument belongs to no option that could declare it secret, so these
 
 from __future__ import annotations
 
+import binascii
 import re
 from typing import Final
 
 HIDDEN: Final = "(hidden)"
 #: The name of a flag or a variable that holds a secret, after any kind of dash. A user can be NAME:PASSWORD.
 _SECRET_NAME: Final = r"(?i:\W*[\w-]*(?:password|secret[\w-]*|user|(?:jwt|session)[-_]token|account_key))"  # noqa: S105
-#: An age key; a PEM key; its three alignments in base64, as in a kubeconfig; and a PEM body without its first line.
-_PRIVATE_KEY: Final = (
-    r"AGE-SECRET-KEY-1|PRIVATE KEY-----|UFJJVkFURSBLRVkt|UklWQVRFIEtFWS0t|SVZBVEUgS0VZLS0t"
-    r"|\AM(?:I[GHI]|H[cQ]|C4|Ec)[A-Za-z0-9+/]{61}"
-)
+#: An age key; a PEM key; and its three alignments in base64, as in a kubeconfig.
+_PRIVATE_KEY: Final = r"AGE-SECRET-KEY-1|PRIVATE KEY-----|UFJJVkFURSBLRVkt|UklWQVRFIEtFWS0t|SVZBVEUgS0VZLS0t"
+#: The start of a key in DER: a sequence that begins with the version 0 or 1, or with the algorithm that encrypts it.
+_DER_KEY: Final = rb"(?s)\x30(?:\x81|\x82.)?.(?:\x02\x01[\x00\x01][\x02\x04\x30]|\x30..?\x06.\x2a\x86\x48\x86\xf7)"
 
 
 def has_private_key(text: str) -> bool:
     """Return whether `text` contains a private key in one of the usual encodings."""
+    if (body := re.match(r"[A-Za-z0-9+/]{64}", text)) and re.match(_DER_KEY, binascii.a2b_base64(body[0])):
+        return True  # a PEM key without its first line
     return re.search(_PRIVATE_KEY, text) is not None
 
 

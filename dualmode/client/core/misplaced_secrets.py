@@ -46,6 +46,9 @@ def check_files(files: Mapping[str, str]) -> None:
     check_no_keys(files)
     for name, given in files.items():
         path = os.fsdecode(given)
-        is_path = path.endswith(_TLS_SUFFIXES) or os.path.isdir(os.path.dirname(path).rstrip("/"))
+        top_directory = re.match(r"/*[^/]+/", path)
+        is_path = path.endswith(_TLS_SUFFIXES) or (top_directory and os.path.isdir(top_directory[0]))
         if path and not is_path and not os.path.exists(path):
-            raise StartError(f"{name} names no existing file; pass the path of a PEM file, not its contents")
+            raise StartError(
+                f"{name} names no existing file; check the path, which is hidden here in case it is a secret"
+            )

@@ -8,6 +8,7 @@ from contextlib import closing
 
 import pytest
 from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
 import dualmode
 from dualmode.embed.options import MemberOptions
@@ -101,6 +102,32 @@ def test_a_mistyped_path_or_url_is_still_quoted(tmp_path):
     assert "htp://m1:2379" in disclosed(dualmode.Client, "htp://m1:2379")
 
 
+def test_a_path_with_a_mistyped_directory_is_not_taken_for_a_files_contents(tmp_path):
+    assert f"{tmp_path}/secretz/ca: No such file" in disclosed(dualmode.Client, URL, ca_file=tmp_path / "secretz/ca")
+    text = disclosed(dualmode.Client, URL, ca_file="secretz/ca")
+    assert "ca_file names no existing file" in text
+    assert "contents" not in text
+
+
+@pytest.mark.parametrize("start", ["M", "MIGRATIONS/", "MII", "MHc", "MC4", "MEc"])
+def test_a_value_that_only_begins_like_a_key_is_accepted(start):
+    value = start + "0123456789abcdef" * 4
+    dualmode.Member(initial_cluster_token=value, data_dir=value).close()
+    dualmode.Client(URL, user=value, password=PASSWORD).close()
+
+
+@pytest.mark.parametrize("form", ["PKCS8", "TraditionalOpenSSL", "encrypted"])
+def test_the_body_of_each_kind_of_key_is_recognised(form):
+    keys = [ec.generate_private_key(ec.SECP256R1()), ec.generate_private_key(ec.SECP384R1())]
+    keys += [rsa.generate_private_key(65537, 2048)]
+    keys += [ed25519.Ed25519PrivateKey.generate()] * (form != "TraditionalOpenSSL")
+    encryption = serialization.BestAvailableEncryption(b"x") if form == "encrypted" else serialization.NoEncryption()
+    private_format = getattr(serialization.PrivateFormat, form.replace("encrypted", "PKCS8"))
+    for key in keys:
+        body = base64.b64encode(key.private_bytes(serialization.Encoding.DER, private_format, encryption)).decode()
+        assert "user is a private key" in disclosed(dualmode.Client, URL, user=body)
+
+
 def test_an_encrypted_key_works_with_its_passphrase(tls_etcd, certificates, tmp_path):
     plain, encrypted = serialization.load_pem_private_key(certificates.client_key.read_bytes(), None), tmp_path / "key"
     encryption = serialization.BestAvailableEncryption(PASSWORD.encode())
@@ -115,3 +142,9 @@ def test_an_encrypted_key_works_with_its_passphrase(tls_etcd, certificates, tmp_
     assert "pass its passphrase as key_password" in disclosed(dualmode.Client, URL, **files)
     assert "does not decrypt" in disclosed(dualmode.Client, URL, **files, key_password="wrong")
     assert "without cert_file" in disclosed(dualmode.Client, URL, key_password=PASSWORD)
+
+
+@pytest.mark.slow
+def test_a_member_starts_without_the_files_that_only_its_clients_read():
+    with dualmode.Member(client_cert_file="later", client_key_file="later-key") as member, member.client() as etcd:
+        assert etcd.get("key") is None
