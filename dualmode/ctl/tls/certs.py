@@ -32,7 +32,7 @@ from dualmode.ctl.tls.certificates import (
     make_ca,
 )
 from dualmode.edge.tls.certificates import irregularities
-from dualmode.edge.tls.compatibility import find_problems
+from dualmode.edge.tls.compatibility import find_problems, obsolete_hash
 from dualmode.runtime.directories import write_durably
 
 _MOST_DAYS: Final = 3650
@@ -96,7 +96,7 @@ def _show(words: Sequence[str], ca: str) -> None:
     certificates = _read_certificates(words[0])
     trusted = _read_certificates(ca) if ca else []
     known = [*certificates, *trusted]
-    is_trusted = not ca or any(one == issuer or is_issued_by(issuer, one) for one in certificates for issuer in trusted)
+    is_trusted = not ca or any(_may_be_trusted(one, issuer) for one in certificates for issuer in trusted)
     now = datetime.datetime.now(datetime.UTC)
     for certificate in certificates:
         problems = [("problem", problem) for problem in find_problems(certificate, known)]
@@ -106,6 +106,13 @@ def _show(words: Sequence[str], ca: str) -> None:
             print(f"{label + ':':10} {value}")
         if certificate is not certificates[-1]:
             print()
+
+
+def _may_be_trusted(certificate: x509.Certificate, ca: x509.Certificate) -> bool:
+    """Return whether `certificate` is `ca` or comes from it. With an obsolete hash, only the names can be compared."""
+    if obsolete_hash(certificate) and certificate.issuer == ca.subject:
+        return True
+    return certificate == ca or is_issued_by(ca, certificate)
 
 
 def _read_certificates(file: str) -> list[x509.Certificate]:

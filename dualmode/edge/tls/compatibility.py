@@ -39,7 +39,18 @@ def find_problems(certificate: x509.Certificate, others: Sequence[x509.Certifica
         problems.extend(_purpose_problems(certificate))
         problems.extend(_issuer_problems(certificate, others))
         problems.extend(_duplicate_name_problems(certificate, others))
+        # OpenSSL does not check the signature of a root.
+        if (weak_hash := obsolete_hash(certificate)) and certificate.subject != certificate.issuer:
+            problems.append(f"OpenSSL rejects its {weak_hash} signature; reissue it with SHA-256")
     return problems
+
+
+def obsolete_hash(certificate: x509.Certificate) -> str:
+    """Return the name of the signature's hash if it is too weak to be verified, and otherwise ""."""
+    with suppress(*PARSE_ERRORS):
+        if (algorithm := certificate.signature_hash_algorithm) is not None and algorithm.name in ("sha1", "md5"):
+            return algorithm.name.upper()
+    return ""
 
 
 def _key_problems(certificate: x509.Certificate) -> Iterator[str]:

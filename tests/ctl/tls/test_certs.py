@@ -13,10 +13,12 @@ from pathlib import Path
 
 import pytest
 from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import padding, rsa
 
 from dualmode.ctl.tls.certificates import load_pair, make_ca
 from dualmode.ctl.tls.certs import main
-from tests.edge.tls.shapes import with_three_letter_country
+from tests.edge.tls.shapes import IS_CA, issue, with_three_letter_country
 
 
 @pytest.fixture
@@ -37,6 +39,29 @@ def test_show_reports_a_certificate_from_another_ca(directory, capsys, ca, is_si
     assert _create(directory) == _create(directory.with_name("other")) == 0
     main(["show", "--ca", str(directory.with_name(ca) / "ca.pem"), str(directory / "peer.pem")])
     assert ("problem:   no CA in" in capsys.readouterr().out) != is_signed
+
+
+def _signed_with_sha1(certificate: x509.Certificate, key: rsa.RSAPrivateKey) -> str:
+    """Return the PEM text of an RSA-signed certificate with a SHA-1 signature, which `cryptography` does not issue."""
+    sha256, sha1 = bytes.fromhex("2a864886f70d01010b"), bytes.fromhex("2a864886f70d010105")  # the algorithms' IDs
+    signature = key.sign(certificate.tbs_certificate_bytes.replace(sha256, sha1), padding.PKCS1v15(), hashes.SHA1())
+    der = certificate.public_bytes(serialization.Encoding.DER)
+    return ssl.DER_cert_to_PEM_cert(der.replace(sha256, sha1).replace(certificate.signature, signature))
+
+
+def test_show_names_a_sha1_signature_unless_it_is_a_roots_own(tmp_path, capsys) -> None:
+    ca = issue("ca", None, IS_CA, key=rsa.generate_private_key(65537, 2048))
+    (tmp_path / "ca").write_text(_signed_with_sha1(ca.certificate, ca.key))
+    (tmp_path / "leaf").write_text(_signed_with_sha1(issue("leaf", ca).certificate, ca.key))
+    (tmp_path / "other").write_bytes(issue("other", None, IS_CA).pem)
+
+    def problems(ca_name, name):
+        assert main(["show", "--ca", str(tmp_path / ca_name), str(tmp_path / name)]) == 0
+        return [line[11:] for line in capsys.readouterr().out.splitlines() if line.startswith("problem:")]
+
+    assert problems("ca", "leaf") == ["OpenSSL rejects its SHA1 signature; reissue it with SHA-256"]
+    assert problems("ca", "ca") == []
+    assert problems("other", "leaf")[1].startswith("no CA in")
 
 
 def test_the_first_call_creates_all_files(directory: Path) -> None:
