@@ -20,6 +20,8 @@ from dualmode.peer.failures import Failure
 
 #: A member that does not respond in this time is reported. A dualmode member itself waits 1.5 s for a hung peer.
 _TIMEOUT_SECONDS: Final = 2.5
+#: The limit for all calls to one member. It leaves time to report a member whose read times out for lack of a quorum.
+_URL_SECONDS: Final = _TIMEOUT_SECONDS + 1
 #: How long a result is reused, counted from the start of its queries.
 _CACHE_SECONDS: Final = 1.5
 #: A member that responds with one of these is running.
@@ -38,6 +40,7 @@ class Survey:
         self._session = session
         self._token = ""
         self._login_at = 0.0
+        self._is_login_due = False
         self._lock = trio.Lock()
         self._cached: dict[str, Any] = {}
         self._cached_at, self._cached_token = -math.inf, ""
@@ -46,17 +49,26 @@ class Survey:
         """Return the result of `describe`. `token` replaces the session's credentials. Raises StartError."""
         async with self._lock:
             if (now := trio.current_time()) >= self._cached_at + _CACHE_SECONDS or token != self._cached_token:
-                outcomes = await self._observe(token or self._token)
-                needs_login = not token and any(_needs_login(one, bool(self._token)) for one in outcomes.values())
-                if needs_login and await self._log_in():
-                    outcomes = await self._observe(self._token)
+                outcomes = await (self._observe(token) if token else self._observe_as_user())
                 given_urls = list(map(self._session.url_of, self._session.endpoints))
                 self._cached, self._cached_at, self._cached_token = describe(outcomes, given_urls), now, token
             return self._cached
 
+    async def _observe_as_user(self) -> Outcomes:
+        """Observe with the session's credentials. A login does not delay the news that a member has timed out."""
+        if self._is_login_due:
+            await self._log_in()
+        began = trio.current_time()
+        outcomes = await self._observe(self._token)
+        needs_login = any(_needs_login(one, bool(self._token)) for one in outcomes.values())
+        self._is_login_due = needs_login and trio.current_time() >= began + _TIMEOUT_SECONDS
+        if needs_login and not self._is_login_due and await self._log_in():
+            return await self._observe(self._token)
+        return outcomes
+
     async def _observe(self, token: str) -> Outcomes:
         changes = {"user": "", "password": "", "auth_jwt_token": token, "command_timeout": _TIMEOUT_SECONDS}
-        return await diagnose_members(ConcurrentSession(self._session.options.with_changes(**changes)))
+        return await diagnose_members(ConcurrentSession(self._session.options.with_changes(**changes)), _URL_SECONDS)
 
     async def _log_in(self) -> bool:
         """Try to get a new token, and return whether that has worked."""

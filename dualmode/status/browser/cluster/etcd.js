@@ -4,6 +4,8 @@
 
 const SURVEY_TIMEOUT_SECONDS = 15;
 
+const fetchSurvey = () => statusPage("/status/survey", SURVEY_TIMEOUT_SECONDS);
+
 const hexId = id => id && id !== "0" ? BigInt(id).toString(16) : "";
 
 // The last member list, which still has the names when no member responds.
@@ -25,9 +27,10 @@ async function fetchOwnView() {
 }
 
 // Return the cluster in the form of /status/members. `failure` is why that page failed, unless it does not exist.
-async function fetchSurveyedCluster(failure) {
+// `survey` is the response to /status/survey, if that has already been requested.
+async function fetchSurveyedCluster(failure, survey) {
   const ownView = failure ? { failure } : fetchOwnView().catch(error => { if (needsSignIn(error)) throw error; return { failure: error }; });
-  const [own, { urls, members: surveyed, findings }] = await Promise.all([ownView, statusPage("/status/survey", SURVEY_TIMEOUT_SECONDS)]);
+  const [own, { urls, members: surveyed, findings }] = await Promise.all([ownView, survey ?? fetchSurvey()]);
   const listed = own.members ?? (surveyed.length ? surveyed.map(it => ({ ...it, role: it.is_voter ? "voter" : "learner" })) : lastListed);
   const members = listed.length ? listed.map(it => withOutcome(own.members ? it : unchecked(it), urls))
     : urls.map(it => withOutcome({ id: "", name: it.url, role: "voter", client_urls: [it.url] }, urls));

@@ -3,15 +3,22 @@
 
 const STATUS_TIMEOUT_SECONDS = 2;
 
+// Whether the previous round needed the survey. The next one then starts it without waiting for a frozen member.
+let needsSurvey = false;
+
 // Return {member_id, leader, fault, alarms, members, calls, syncs, sync_seconds} from /status/members.
 async function fetchCluster() {
+  const survey = needsSurvey ? fetchSurvey() : null;
+  survey?.catch(() => {}); // It may turn out not to be needed.
+  needsSurvey = false;
   try {
     const cluster = await statusPage("/status/members", STATUS_TIMEOUT_SECONDS);
     lastListed = cluster.members;
     return cluster;
   } catch (error) {
     const isEtcd = error instanceof ServerError && error.status === 404;
-    if (secret && !needsSignIn(error)) return fetchSurveyedCluster(isEtcd ? null : error);
+    needsSurvey = Boolean(secret) && !needsSignIn(error);
+    if (needsSurvey) return fetchSurveyedCluster(isEtcd ? null : error, survey);
     if (isEtcd) return fetchOwnView();
     throw error;
   }
