@@ -392,7 +392,9 @@ class Cluster:
 
     async def _authenticate(self, deadline: float) -> Pairs:
         from dualmode.api import etcdserverpb as pb
+        from dualmode.client.core.misplaced_secrets import check_password
 
+        check_password(self._password)
         request = pb.AuthenticateRequest(name=self._user, password=self._password)
         seconds = max(deadline - monotonic(), _SHORTEST_ATTEMPT_SECONDS)
         try:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import Final
 
 from dualmode.client.core.endpoints import endpoint_url
@@ -52,3 +53,14 @@ def check_files(files: Mapping[str, str]) -> None:
             raise StartError(
                 f"{name} names no existing file; check the path, which is hidden here in case it is a secret"
             )
+
+
+def check_password(password: object) -> None:
+    """Raise UnicodeError if a request cannot carry `password`. The codec's own error would contain it."""
+    with suppress(UnicodeError):
+        if isinstance(password, str):
+            password.encode()
+        elif isinstance(password, bytes):
+            password.decode()
+        return
+    raise UnicodeError("the password is not valid UTF-8; check the encoding of the file or variable that it came from")

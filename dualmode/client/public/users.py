@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from dualmode.api import authpb
 from dualmode.api import etcdserverpb as pb
+from dualmode.client.core.misplaced_secrets import check_password
 from dualmode.client.values import Permission, Text, interval
 
 #: In the order of `authpb.Permission.Type`.
@@ -21,6 +22,7 @@ class AsyncUsers:
         self._call = call
 
     async def _do(self, method: str, timeout: float | None, **fields: Any) -> Any:
+        check_password(fields.get("password"))
         name = method if method.startswith("Auth") else f"Auth{method}"
         request, response_class = getattr(pb, f"{name}Request")(**fields), getattr(pb, f"{name}Response")
         path = f"/etcdserverpb.Auth/{method}"

@@ -148,3 +148,13 @@ def test_an_encrypted_key_works_with_its_passphrase(tls_etcd, certificates, tmp_
 def test_a_member_starts_without_the_files_that_only_its_clients_read():
     with dualmode.Member(client_cert_file="later", client_key_file="later-key") as member, member.client() as etcd:
         assert etcd.get("key") is None
+
+
+@pytest.mark.parametrize("password", [f"{PASSWORD}\udcff", PASSWORD.encode() + b"\xff"])
+def test_a_password_that_is_not_utf8_is_not_quoted(password, shared_member, certificates):
+    with shared_member.client() as etcd, shared_member.client(user="root", password=password) as user:
+        texts = [disclosed(call, "anna", password) for call in (etcd.users.add, etcd.users.change_password)]
+        texts.append(disclosed(user.get, "key"))
+    assert all("password is not valid UTF-8" in text and PASSWORD not in text for text in texts)
+    files = {"cert_file": certificates.client_certificate, "key_file": certificates.client_key}
+    assert PASSWORD not in disclosed(dualmode.Client, URL, **files, key_password=password)
