@@ -33,7 +33,9 @@ start_job() {
     job=$!
 }
 end() { kill -$1 $2; wait $2 || true; }
-prometheus --config.file=prometheus.yml --web.listen-address=127.0.0.1:9090 2>prometheus.log &
+# Debian's default storage is outside this directory, and would show the alerts of an earlier run.
+prometheus --config.file=prometheus.yml --storage.tsdb.path=series \\
+    --web.listen-address=127.0.0.1:9090 2>prometheus.log &
 """
 MOVE_LEADER = """
 dualmode ctl move-leader $(dualmode ctl endpoint status | awk -F ', ' '$5 == "false" {id = $2} END {print id}'); healthy
