@@ -100,9 +100,8 @@ class Plan:
     def check_tls_files(self) -> None:
         """Raise `StartError` for a missing TLS file whose name may be a password, which the member would log."""
         given = {name: path for name, path in self.options.items() if name.endswith(_TLS_FILES) and type(path) is str}
-        given = {
-            name: path for name, path in given.items() if not name.startswith("client_")
-        }  # It starts without them.
+        # A member starts without client_cert_file and client_key_file, which only its clients need.
+        given = {name: path for name, path in given.items() if not name.startswith("client_")}
         directory = self.working_directory or ""
         if missing := {name: path for name, path in given.items() if not os.path.exists(os.path.join(directory, path))}:
             from dualmode.client.core.misplaced_secrets import check_files  # deferred: it would delay every start
