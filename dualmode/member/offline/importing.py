@@ -20,7 +20,7 @@ from dualmode.member.directory import store_directories
 from dualmode.member.directory.log_snapshot import LogSnapshot
 from dualmode.member.directory.open_member import Bootstrap, OpenMember, open_member
 from dualmode.member.offline.copying import copy_files
-from dualmode.member.offline.dependent_entries import first_dependent_entry
+from dualmode.member.offline.dependent_entries import first_dependent_entry, mixes_alarms_and_writes
 from dualmode.member.offline.etcd_data import EtcdData, open_etcd_data
 from dualmode.member.offline.etcd_membership import import_membership
 from dualmode.member.offline.restoring import (
@@ -31,8 +31,10 @@ from dualmode.member.offline.restoring import (
 )
 from dualmode.member.state import missing_checks, requests
 from dualmode.member.state.cluster.membership import Membership
+from dualmode.member.state.doubts import Doubts
+from dualmode.peer.identity_headers import release_of
 from dualmode.peer.member import Member
-from dualmode.raft import EntryType
+from dualmode.raft import Entry, EntryType
 from dualmode.storage.backend import Backend
 from dualmode.storage.bbolt.load import LoadedDatabase, load
 from dualmode.storage.engines.choice import AUTO
@@ -95,6 +97,10 @@ def import_data(
         try:
             members, waiting = Membership(opened.store), check_entries(opened, data.meta.consistent_index)
             peers = [member for member in members.members() if member.id != opened.member_id]
+            if peers and release_of(members.cluster_version) < (3, 5) and mixes_alarms_and_writes(_unapplied(opened)):
+                opened.store.begin_batch()
+                Doubts(opened.store).note_repeated_entries()
+                opened.store.end_batch(opened.store.applied_index, opened.store.applied_term)
             assume_checks(opened.store, _omitted_checks(opened, data, find_releases(peers) if find_releases else []))
             version = members.cluster_version if members.knows_releases else None
             return Imported(loaded, len(members), opened.member_id, opened.cluster_id, waiting, version, data.v2_keys)
@@ -110,9 +116,7 @@ def _omitted_checks(opened: OpenMember, data: EtcdData, peer_releases: list[str]
     """
     if peer_releases:
         return missing_in_any(peer_releases)
-    store, log = opened.store, opened.raft_storage
-    first, end = store.applied_index + 1, log.last_index() + 1
-    if index := first_dependent_entry(store, store.leases, log.entries(first, end) if first < end else ()):
+    if index := first_dependent_entry(opened.store, opened.store.leases, _unapplied(opened)):
         # etcd 3.4 saves its applied index only with a change, or with a log snapshot.
         raise StartError(
             f"cannot convert etcd's data: etcd has yet to apply entry {index} of its log, the result depends on "
@@ -122,6 +126,11 @@ def _omitted_checks(opened: OpenMember, data: EtcdData, peer_releases: list[str]
     found = (missing_checks.read(entry.data) for entry in reversed(data.applied_entries))
     logged, _ = next(filter(None, found), (0, 0))
     return logged
+
+
+def _unapplied(opened: OpenMember) -> list[Entry]:
+    first, end = opened.store.applied_index + 1, opened.raft_storage.last_index() + 1
+    return opened.raft_storage.entries(first, end) if first < end else []
 
 
 def check_entries(opened: OpenMember, consistent_index: int) -> int:

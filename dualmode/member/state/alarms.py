@@ -26,7 +26,7 @@ _BUCKET: Final = b"alarm"
 _IN_FORCE: Final = (b"cluster", b"alarmInForce")
 _GET, _ACTIVATE, _DEACTIVATE = 0, 1, 2
 _ANY: Final = 0
-_CHANGES_DATA: Final = frozenset(
+CHANGES_DATA: Final = frozenset(
     (
         requests.PUT,
         requests.DELETE_RANGE,
@@ -86,7 +86,7 @@ class Alarms:
         `grows` is whether the request may add data. `types` are the alarm types to enforce, by default all raised ones.
         """
         types = self.types if types is None else types
-        if kind in _CHANGES_DATA and CORRUPT in types:
+        if kind in CHANGES_DATA and CORRUPT in types:
             return errors.CORRUPT()
         if grows and NOSPACE in types:
             return errors.NO_SPACE()

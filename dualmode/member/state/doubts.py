@@ -78,6 +78,10 @@ class Doubts:
         self.cast_count += is_assumed
         self._store(self._flags | _DEPENDENT_ENTRY | (subject if is_assumed else 0))
 
+    def note_repeated_entries(self) -> None:
+        """Record that entries which etcd has already applied may have another result when they are repeated."""
+        self._store(self._flags | DATA)
+
     def note_later_revision(self, auth_revision: int) -> None:
         """Record that an entry was authorized at an auth revision that this member has not reached."""
         if auth_revision != self._claimed_revision:

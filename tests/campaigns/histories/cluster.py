@@ -51,6 +51,7 @@ class Cluster:
         self.mislabelled = set()
         #: The member ID and the kind of each alarm that the operator has ever raised.
         self.raised = set()
+        self.has_run_dualmode = False
         self._flags = flags
         self._names = 0
         self._tokens = {}

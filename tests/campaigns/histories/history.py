@@ -66,7 +66,7 @@ class _History:
         versions = checks.cluster_versions(self.cluster)
         step.stop(list(self.cluster.nodes), is_killed=step.chance(0.5))
         state, writes = self._ask_oracle(versions)
-        self.result.outcome = FAILED
+        self.result.outcome, self.cluster.has_run_dualmode = FAILED, True
         moves = [self._first_move(step)]
         self._check(state, versions, writes)
         refusals = step.refusals

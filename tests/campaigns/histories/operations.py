@@ -87,6 +87,11 @@ class Step:
         self.rng.choice((self.put, self.delete, self.transact))()
         if self.chance(0.6):
             self.send("Alarm", action="DEACTIVATE", **alarm)
+        if self.cluster.has_run_dualmode:
+            # A restarted etcd 3.4 would repeat these requests under other alarms, and leave the others. A change of the
+            # roles makes it save its position. Until the first move, the oracle shows what such a restart does.
+            self.send("RoleAdd", name="position")
+            self.send("RoleDelete", role="position")
 
     # Accounts
 

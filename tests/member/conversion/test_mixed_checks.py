@@ -5,7 +5,8 @@ import pytest
 from dualmode.api import authpb
 from tests.campaigns.comparison.programs import ETCD as PATCHED_ETCD
 from tests.harness.cluster import ROOT_PASSWORD, Cluster
-from tests.harness.servers import ETCD_CRASH_FLAGS, make_certificates
+from tests.harness.grpc_client import error_of
+from tests.harness.servers import DEBIAN_ETCD, ETCD_CRASH_FLAGS, make_certificates
 from tests.harness.waiting import eventually
 from tests.member.conversion.sites import create_empty_log
 
@@ -126,3 +127,29 @@ def test_a_member_that_replays_the_log_of_an_upgraded_etcd_refuses_to_serve_and_
     restart_as(cluster, "m1", "dualmode")
     join(cluster, "d2", "m1").running.wait_ready()
     assert_writes_reach(cluster, "d2", "m1")
+
+
+@pytest.mark.skipif(not DEBIAN_ETCD.exists(), reason="needs Debian's etcd-server")
+@pytest.mark.parametrize("is_repeated", [True, False])
+def test_a_member_serves_no_write_that_etcd_3_4_refused_during_an_alarm(cluster, is_repeated):
+    """etcd 3.4 saves the end of the alarm, but not its position in the log. After a restart, it applies the write."""
+    cluster.start_new(dict.fromkeys(("m1", "m2", "m3"), "etcd-3.4"))
+    client, member = cluster.connect(cluster.members["m3"]), cluster.members["m3"]
+    if not client.Status().version.startswith("3.4."):
+        pytest.skip("needs etcd 3.4")
+    client.Put(key=b"kept")
+    client.Alarm(action="ACTIVATE", memberID=member.id, alarm="NOSPACE")
+    if is_repeated:
+        client.DeleteRange(key=b"kept")  # This saves a position at which the alarm is raised.
+    assert error_of(client.Put, key=b"refused")
+    client.Alarm(action="DEACTIVATE", memberID=member.id, alarm="NOSPACE")
+    cluster.stop("m3")
+    member.program = "dualmode"
+    cluster.launch(member)
+    outcomes = ("this member serves no clients", "ready to serve client requests")
+    eventually(lambda: any(one in member.running.log_since_launch() for one in outcomes), "the member decides")
+    if is_repeated:
+        assert outcomes[1] not in member.running.log_since_launch()
+    else:
+        member.running.wait_ready()
+        assert [kv.key for kv in cluster.connect(member).Range(key=b"a", range_end=b"z").kvs] == [b"kept"]
