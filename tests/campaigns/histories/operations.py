@@ -174,8 +174,12 @@ class Step:
 
     def _enable_tokens(self, node):
         """Restart an etcd that rejects all simple tokens until then, if it has joined by a snapshot."""
-        if node.release.version == (3, 5, 1) and self.cluster.token(self.cluster.settle()):
-            self.cluster.stop([node], is_killed=False)
+        if node.release.version != (3, 5, 1):
+            return
+        # Only its log can tell, because a learner cannot be queried without a token.
+        self.cluster.until(lambda: "ready to serve client" in node.process.log_since_launch(), f"{node} serves")
+        if "applied snapshot" in node.process.log_since_launch():
+            node.stop(is_killed=False)
             self.cluster.start([node])
 
     def remove_member(self):
