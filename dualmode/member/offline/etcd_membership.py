@@ -44,9 +44,14 @@ def import_membership(rows: BucketRows, data: EtcdData) -> Membership:
         return _copy_listed(database, rows)
     membership = Membership(rows)
     _restore(membership, at_base, data)
+    changes = {
+        one.index: ConfChange.decode(one.data) for one in data.applied_entries if one.type == EntryType.CONF_CHANGE
+    }
+    last_added_at = {change.node_id: index for index, change in changes.items() if _is_addition(change)}
     for entry in data.applied_entries:
-        if entry.type == EntryType.CONF_CHANGE:
-            _replay_change(membership, ConfChange.decode(entry.data), listed, data)
+        if (change := changes.get(entry.index)) is not None:
+            is_retried = last_added_at.get(change.node_id, 0) > entry.index
+            _replay_change(membership, change, is_retried, listed, data)
         elif entry.type == EntryType.NORMAL and entry.data:
             _replay_request(membership, entry.data)
     return membership
@@ -92,14 +97,26 @@ def _restore(membership: Membership, state: v2_store.ClusterState, data: EtcdDat
         membership.set_cluster_version(state.version)
 
 
-def _replay_change(membership: Membership, change: ConfChange, listed: Membership, data: EtcdData) -> None:
+def _is_addition(change: ConfChange) -> bool:
+    is_promotion = b'"isPromote":true' in change.context
+    return change.type in (ConfChangeType.ADD_NODE, ConfChangeType.ADD_LEARNER_NODE) and not is_promotion
+
+
+def _replay_change(
+    membership: Membership, change: ConfChange, is_retried: bool, listed: Membership, data: EtcdData
+) -> None:
     """Apply a membership change, or reject it as etcd did.
 
     Two outcomes depend on etcd's options or release. The database may lack a change, but never has one that was
     rejected, so it can prove that etcd accepted a further learner, or kept a learner's role in an update.
+
+    `is_retried` is set if the member is added again later. A retry within one second has the same ID, so the database
+    may then list the result of that.
     """
     row = listed.get(change.node_id)
-    membership.max_learners = sys.maxsize if row or listed.is_removed(change.node_id) else _MAX_LEARNERS
+    is_listed = row is not None or listed.is_removed(change.node_id)
+    was_accepted = row is not None and row.is_learner if is_retried else is_listed
+    membership.max_learners = sys.maxsize if was_accepted else _MAX_LEARNERS
     has_kept_role = change.type == ConfChangeType.UPDATE_NODE and _shows_kept_role(row, change, data)
     membership.forgets_learners = lambda: not has_kept_role
     change_members(membership, change)

@@ -18,6 +18,8 @@ MOVED = ("http://moved:2380",)
 VOTER = Member(7, ("http://other:2380",))
 LEARNER = replace(VOTER, is_learner=True)
 SECOND_LEARNER = Member(8, ("http://second:2380",), is_learner=True)
+#: etcd derives an ID from the URLs and the second, so a prompt retry has the ID of the rejected attempt.
+RETRIED_VOTER = replace(SECOND_LEARNER, is_learner=False)
 MOVED_VOTER = replace(VOTER, peer_urls=MOVED)
 MOVED_LEARNER = replace(LEARNER, peer_urls=MOVED)
 #: etcd before 3.5.31 lists it as a voter and refuses to promote it, although it remains a learner to Raft.
@@ -56,6 +58,27 @@ def imported(etcd):
             [LEARNER, SECOND_LEARNER],
             [],
             id="a raised limit on learners",
+        ),
+        pytest.param(
+            [ADD_LEARNER, ADD_SECOND, add_change(6, RETRIED_VOTER)],
+            {"others": [RETRIED_VOTER]},
+            [LEARNER, RETRIED_VOTER],
+            [],
+            id="a rejected learner that is added as a voter",
+        ),
+        pytest.param(
+            [ADD_LEARNER, ADD_SECOND, add_change(6, RETRIED_VOTER)],
+            {"others": [SECOND_LEARNER]},
+            [LEARNER, SECOND_LEARNER],
+            [],
+            id="a further learner that cannot be added again",
+        ),
+        pytest.param(
+            [ADD_LEARNER, ADD_SECOND, promote_change(6, 8)],
+            {"others": [RETRIED_VOTER]},
+            [LEARNER, RETRIED_VOTER],
+            [],
+            id="a further learner that is promoted",
         ),
         pytest.param([ADD_LEARNER, MOVE], {"others": [MOVED_VOTER]}, [FORGOTTEN_LEARNER], [], id="learner, 3.5.30"),
         pytest.param([ADD_LEARNER, MOVE], {"others": [LEARNER]}, [FORGOTTEN_LEARNER], [], id="learner, 3.5.1"),
