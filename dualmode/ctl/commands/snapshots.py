@@ -215,6 +215,11 @@ def _export(data_dirs: DataDirs, words: tuple[str, ...], wal_dir: Path | None) -
             f"warning: the member had not recorded the last {exported.unconfirmed_entries} entries as committed; they "
             "are included because they may have been acknowledged"
         )
+    if exported.has_doubts:
+        print_status(
+            "warning: this member's users or keys may differ from the other members', which have not confirmed how it "
+            "applied etcd's log; prefer a snapshot of another member"
+        )
     print(f"Snapshot saved at {file}")
 
 

@@ -29,6 +29,7 @@ from dualmode.member.state import requests
 from dualmode.member.state.alarms import Alarms
 from dualmode.member.state.applier import Applier
 from dualmode.member.state.cluster.membership import Membership
+from dualmode.member.state.doubts import Doubts
 from dualmode.member.state.headers import ResponseHeaders
 from dualmode.raft import EntryType
 from dualmode.runtime import platform
@@ -54,6 +55,8 @@ class Exported:
     replayed_entries: int
     #: Those of them that a member of a larger cluster had not recorded as committed.
     unconfirmed_entries: int
+    #: Whether the member doubts that it has applied etcd's entries as its peers have.
+    has_doubts: bool = False
 
 
 def export_member(member_dir: Path, wal_dir: Path, target: Path, progress: ProgressCallback) -> Exported:
@@ -77,14 +80,14 @@ def export_member(member_dir: Path, wal_dir: Path, target: Path, progress: Progr
                 _apply_log(opened, progress)
                 kept_version = version_to_pass_on(member_dir, Membership(opened.store).cluster_version)
                 write_database(opened, file, progress, is_snapshot=True, kept_version=kept_version)
-                state = opened.store.state
+                state, has_doubts = opened.store.state, Doubts(opened.store).is_unconfirmed
             finally:
                 opened.close()
             file.replace(target)
             sync_directory(target.parent)
     except OSError as error:
         raise StorageError(f"cannot export to {target}: {error.strerror}") from error
-    return Exported(state.revision, state.record_count, last - applied, last - committed)
+    return Exported(state.revision, state.record_count, last - applied, last - committed, has_doubts)
 
 
 def _apply_log(opened: OpenMember, progress: ProgressCallback) -> None:

@@ -6,6 +6,7 @@ from contextlib import closing
 import pytest
 
 from dualmode.errors import StartError
+from dualmode.main import main
 from dualmode.member.conversion.records import read_returned
 from dualmode.member.conversion.to_etcd import convert_to_etcd
 from dualmode.member.directory.open_member import Bootstrap, open_member
@@ -41,7 +42,7 @@ def test_the_database_the_v2_store_and_raft_agree_on_the_members(tmp_path):
         assert decode_conf_state(data.meta.conf_state) == data.base.conf_state == ConfState((MEMBER.id,), (8,))
 
 
-def test_a_member_that_its_peers_have_not_confirmed_is_not_given_to_etcd(tmp_path):
+def test_a_member_that_its_peers_have_not_confirmed_is_not_given_to_etcd_and_its_export_warns(tmp_path, capsys):
     etcd, member_dir = EtcdDir(tmp_path / "etcd"), tmp_path / "data" / "member"
     etcd.write(10, 10, 10)
     import_data_dir(etcd.path, member_dir.parent)
@@ -52,6 +53,8 @@ def test_a_member_that_its_peers_have_not_confirmed_is_not_given_to_etcd(tmp_pat
     with pytest.raises(StartError, match=f"may differ .* member remove {MEMBER.id:x}"):
         convert_to_etcd(member_dir, member_dir / "wal", lambda *_: None)
     assert not (member_dir / "snap" / "db").is_file()
+    assert main(["snapshot", "export", str(member_dir.parent), str(tmp_path / "file.db")], {}) == 0
+    assert "warning: this member's users or keys may differ" in capsys.readouterr().err
 
 
 def test_peers_are_notified_where_they_are_after_the_unapplied_changes_that_will_be_accepted(tmp_path):
