@@ -224,8 +224,8 @@ class Agreement:
         own_id = self._replica.node.id
         remedy = (
             f"Remove this member with `dualmode ctl member remove {own_id:x}`, and move its data directory aside. "
-            "Then convert an etcd member in place, and make it the leader while you add further members, which gives "
-            "them a snapshot instead of etcd's old entries."
+            "Then put any key, so that etcd saves its position in the log. Convert an etcd member in place, and make "
+            "it the leader while you add further members, which gives them a snapshot instead of etcd's old entries."
         )
         if not verdict.outvoted:
             remedy = f"It keeps trying. If the cause lasts while all members run: {remedy}"
