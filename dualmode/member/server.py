@@ -380,7 +380,9 @@ class MemberServer:
     def _make_administration_services(self) -> None:
         settings, replica, accounts = self.settings, self.replica, self.management.accounts
         passwords = Passwords(settings.auth.bcrypt_cost, VerifiedPasswords(secrets.token_bytes(32)))
-        self.announcer = Announcer(replica, self.request_ids.next, self.peers.server_version)
+        self.announcer = Announcer(
+            replica, self.request_ids.next, self.peers.server_version, self.settings.highest_cluster_version
+        )
         self.etcd_members = EtcdMembers(replica, self.peer_client, self.peers, self.request_ids.next)
         self.auth = AuthService(
             replica, accounts, self.access, self.management.tokens, passwords, self.announcer.has_old_members

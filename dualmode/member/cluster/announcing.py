@@ -2,7 +2,8 @@
 
 etcd 3.4 understands these updates only as v2 store writes and etcd 3.7 only as v3 requests; each crashes on the other
 form. 3.5 and 3.6 accept both. The cluster version determines the form. A new cluster has no version yet, so the member
-briefly waits to learn its peers' releases and uses the v2 form only if one of them needs it.
+briefly waits to learn its peers' releases and uses the v2 form only if one of them needs it. A member that will hold
+the version at 3.4 uses it anyway, because that etcd may later replay the entry.
 """
 
 from __future__ import annotations
@@ -32,7 +33,11 @@ class Announcer:
     """The publisher of a member's attributes and of the cluster version."""
 
     def __init__(
-        self, replica: Replica, next_request_id: Callable[[], int], server_version: Callable[[int], str | None]
+        self,
+        replica: Replica,
+        next_request_id: Callable[[], int],
+        server_version: Callable[[int], str | None],
+        highest_cluster_version: str = "",
     ) -> None:
         """Create the announcer.
 
@@ -41,6 +46,7 @@ class Announcer:
         self._replica = replica
         self._next_request_id = next_request_id
         self._server_version = server_version
+        self._keeps_3_4 = highest_cluster_version == "3.4"
 
     async def publish(self, name: str, client_urls: Sequence[str]) -> None:
         """Publish this member's name and client URLs, retrying until the entry is applied locally."""
@@ -97,11 +103,11 @@ class Announcer:
         _log.info("the downgrade is complete")
 
     async def has_old_members(self) -> bool:
-        """Return whether any member is older than 3.5. Without a cluster version, wait briefly to find out."""
+        """Return whether any member may be older than 3.5. Without a cluster version, wait briefly to find out."""
         membership = self._replica.applier.membership
         if membership.knows_releases:
             return membership.has_old_members
-        return await is_any_before_3_5(membership, self._replica.node.id, self._server_version)
+        return self._keeps_3_4 or await is_any_before_3_5(membership, self._replica.node.id, self._server_version)
 
     async def _announce(self, request: RequestMessage, path: str, value: str) -> None:
         reply = AwaitableReply()

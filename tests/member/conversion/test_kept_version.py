@@ -125,3 +125,12 @@ def test_a_member_warns_of_plain_passwords_until_the_version_is_raised_as_advise
         assert "plain text" not in site.process.log_since_launch()
     log = b"".join(path.read_bytes() for path in site.wal_dir.glob("*.wal"))
     assert (b"first-secret" in log, b"second-secret" in log) == (True, False)
+
+
+@pytest.mark.skipif(not DEBIAN_ETCD.exists(), reason="needs Debian's etcd-server")
+def test_etcd_3_4_can_replay_what_members_publish_before_they_have_applied_that_version(tmp_path):
+    with Cluster(tmp_path, ("--strict-reconfig-check=false",), has_relays=False) as cluster:
+        cluster.start_new({"m1": "dualmode", "m2": "dualmode"}, ("--highest-cluster-version=3.4",))
+        eventually(lambda: versions(cluster.members["m1"].peer_url)[1] == "3.4.0", "the cluster has a version")
+        joined = cluster.add("m3", "etcd-3.4")
+        assert cluster.connect(joined).Put(key=b"a").header.revision == 2
