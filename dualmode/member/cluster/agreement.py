@@ -2,7 +2,7 @@
 
 etcd drops a write that was authorized at a lower auth revision than its own, without telling the member that
 acknowledges it. So the auth revisions are compared whenever the users change in a cluster with etcd members. The keys
-and the member lists are compared only if an entry has put them in doubt (`state.doubts`), because that reads every
+and the member lists are compared only if a replay has put them in doubt (`state.doubts`), because that reads every
 member's whole store.
 
 The majority of this member and the voters without doubts is taken to be right. A starting member that it does not

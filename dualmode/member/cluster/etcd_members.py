@@ -278,10 +278,21 @@ async def query_versions(client: PeerClient, urls: Iterable[str]) -> list[dict[s
     return responses
 
 
-def assume_checks(store: Store, checks: int) -> None:
-    """Make a member that is not running catch up without `checks`, and doubt the result. Raises `StorageError`."""
+def can_compare_keys(releases: Iterable[str]) -> bool:
+    """Return whether all these releases of etcd give their peers the hash of their keys."""
+    return not any(is_before(release, 3, 4, 4) for release in releases)
+
+
+def assume_checks(store: Store, checks: int, doubts_keys: bool = False) -> None:
+    """Make a member that is not running catch up without `checks`. Raises `StorageError`.
+
+    It doubts the result if an entry depends on the checks, or with `doubts_keys`.
+    """
     store.begin_batch()
     missing_checks.MissingChecks(store).assume(checks)
-    Doubts(store).set_catching_up(True)
+    doubts = Doubts(store)
+    doubts.set_catching_up(True)
+    if doubts_keys:
+        doubts.note_uncertain_replay()
     store.end_batch(store.applied_index, store.applied_term)
     store.backend.flush()  # Closing the member would not report a full disk.

@@ -18,6 +18,7 @@ from dualmode.member.auth.assembly import check_token_settings
 from dualmode.member.auth.service import HASHING_REMEDY
 from dualmode.member.cluster.etcd_members import (
     assume_checks,
+    can_compare_keys,
     etcd_releases_in,
     missing_in_any,
     query_releases,
@@ -104,7 +105,10 @@ async def learn_from_peers(settings: MemberSettings, data: Opened, client: PeerC
     if found := [fields[kept_version.PEER_FIELD] for fields in responses if kept_version.PEER_FIELD in fields]:
         kept_version.inherit_kept_version(settings.member_dir, min(found, key=release_of))
     if not cluster.unattended:  # Such a member has no etcd peers.
-        assume_checks(data.member.store, missing_in_any(etcd_releases_in(responses)))
+        releases = etcd_releases_in(responses)
+        # Several bugs of etcd leave keys that do not follow from its log. A snapshot resolves the doubt, so comparing
+        # costs no more than the replay.
+        assume_checks(data.member.store, missing_in_any(releases), bool(releases) and can_compare_keys(releases))
 
 
 def with_kept_version(settings: MemberSettings, opened: OpenMember) -> CoreSettings:

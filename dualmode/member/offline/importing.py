@@ -15,7 +15,7 @@ from google.protobuf.message import DecodeError
 
 from dualmode.config.option import Mode
 from dualmode.errors import StartError, StorageError
-from dualmode.member.cluster.etcd_members import assume_checks, missing_in_any
+from dualmode.member.cluster.etcd_members import assume_checks, can_compare_keys, missing_in_any
 from dualmode.member.directory import store_directories
 from dualmode.member.directory.log_snapshot import LogSnapshot
 from dualmode.member.directory.open_member import Bootstrap, OpenMember, open_member
@@ -31,7 +31,6 @@ from dualmode.member.offline.restoring import (
 )
 from dualmode.member.state import missing_checks, requests
 from dualmode.member.state.cluster.membership import Membership
-from dualmode.member.state.doubts import Doubts
 from dualmode.peer.identity_headers import release_of
 from dualmode.peer.member import Member
 from dualmode.raft import Entry, EntryType
@@ -97,11 +96,10 @@ def import_data(
         try:
             members, waiting = Membership(opened.store), check_entries(opened, data.meta.consistent_index)
             peers = [member for member in members.members() if member.id != opened.member_id]
-            if peers and release_of(members.cluster_version) < (3, 5) and mixes_alarms_and_writes(_unapplied(opened)):
-                opened.store.begin_batch()
-                Doubts(opened.store).note_repeated_entries()
-                opened.store.end_batch(opened.store.applied_index, opened.store.applied_term)
-            assume_checks(opened.store, _omitted_checks(opened, data, find_releases(peers) if find_releases else []))
+            releases = find_releases(peers) if find_releases else []
+            may_repeat = release_of(members.cluster_version) < (3, 5) and mixes_alarms_and_writes(_unapplied(opened))
+            doubts_keys = bool(peers) and may_repeat and can_compare_keys(releases)
+            assume_checks(opened.store, _omitted_checks(opened, data, releases), doubts_keys)
             version = members.cluster_version if members.knows_releases else None
             return Imported(loaded, len(members), opened.member_id, opened.cluster_id, waiting, version, data.v2_keys)
         finally:

@@ -78,8 +78,8 @@ class Doubts:
         self.cast_count += is_assumed
         self._store(self._flags | _DEPENDENT_ENTRY | (subject if is_assumed else 0))
 
-    def note_repeated_entries(self) -> None:
-        """Record that entries which etcd has already applied may have another result when they are repeated."""
+    def note_uncertain_replay(self) -> None:
+        """Record that etcd's keys may not be what the next entries produce, because of a fault in that etcd."""
         self._store(self._flags | DATA)
 
     def note_later_revision(self, auth_revision: int) -> None:

@@ -15,6 +15,8 @@ pytestmark = [pytest.mark.slow, pytest.mark.full]
 #: etcd 3.5.1 accepts both, although the user may not write the key, and the range is empty.
 NESTED_PUT = [{"request_txn": {"success": [{"request_put": {"key": b"a", "value": b"written"}}]}}]
 EMPTY_RANGE = authpb.Permission(key=b"/app/", range_end=b"/app/")
+SERVES = "ready to serve client requests"
+OUTCOMES = (SERVES, "this member serves no clients")
 
 
 @pytest.fixture
@@ -119,7 +121,7 @@ def test_a_member_that_replays_the_log_of_an_upgraded_etcd_refuses_to_serve_and_
     restart_as(cluster, "m1", str(PATCHED_ETCD))
     refused = join(cluster, "d1", "m1")
     eventually(lambda: "the auth revisions differ" in refused.running.log_since_launch(), "the member refuses")
-    assert "ready to serve client requests" not in refused.running.log_since_launch()
+    assert SERVES not in refused.running.log_since_launch()
     assert f"member remove {refused.id:x}" in refused.running.log_since_launch()
     cluster.change_membership("member", "remove", f"{refused.id:x}", via="m1")
     refused.running.wait_for_exit()
@@ -146,10 +148,27 @@ def test_a_member_serves_no_write_that_etcd_3_4_refused_during_an_alarm(cluster,
     cluster.stop("m3")
     member.program = "dualmode"
     cluster.launch(member)
-    outcomes = ("this member serves no clients", "ready to serve client requests")
-    eventually(lambda: any(one in member.running.log_since_launch() for one in outcomes), "the member decides")
+    eventually(lambda: any(one in member.running.log_since_launch() for one in OUTCOMES), "the member decides")
     if is_repeated:
-        assert outcomes[1] not in member.running.log_since_launch()
+        assert SERVES not in member.running.log_since_launch()
     else:
         member.running.wait_ready()
         assert [kv.key for kv in cluster.connect(member).Range(key=b"a", range_end=b"z").kvs] == [b"kept"]
+
+
+@pytest.mark.skipif(not DEBIAN_ETCD.exists(), reason="needs Debian's etcd-server")
+def test_a_joining_member_refuses_to_serve_if_the_keys_of_etcd_do_not_follow_from_its_log(cluster):
+    """After a restart, etcd 3.4 repeats a put that it has refused, and finds the lease that was granted afterwards."""
+    cluster.start_new({"m1": "etcd-3.4"})
+    client = cluster.connect(cluster.members["m1"])
+    if not client.Status().version.startswith("3.4."):
+        pytest.skip("needs etcd 3.4")
+    assert error_of(client.Put, key=b"refused", lease=7)
+    client.LeaseGrant(ID=7, TTL=3600)
+    restart_as(cluster, "m1", "etcd-3.4")
+    client, refused = cluster.connect(cluster.members["m1"]), cluster.prepare("d1", "dualmode")
+    assert client.Range(key=b"refused").count == 1
+    client.MemberAdd(peerURLs=[refused.peer_url])
+    cluster.launch(refused, cluster.initial_cluster())
+    eventually(lambda: any(one in refused.running.log_since_launch() for one in OUTCOMES), "the member decides")
+    assert SERVES not in refused.running.log_since_launch()
