@@ -100,7 +100,12 @@ class Peering:
             compaction_interval_seconds=member.settings.compact_hash_check_seconds,
         )
         self.agreement = Agreement(
-            self._replica, self.client, self.checks, lambda: self.etcd_members.has_etcd_peers, self.hand_over
+            self._replica,
+            self.client,
+            self.checks,
+            lambda: self.etcd_members.has_etcd_peers,
+            self.hand_over,
+            member.log_compactor.take_now,
         )
         self._replica.peer_messages.must_wait = self.etcd_members.must_wait
         self._replica.applier.doubts.are_checks_recorded = self.etcd_members.are_checks_recorded

@@ -75,7 +75,10 @@ def verdict_on(own_id: int, values: Mapping[int, int], failures: Mapping[int, st
 
 
 class Agreement:
-    """One member's comparisons with its peers. `has_etcd_peers` returns whether a peer is known to run etcd."""
+    """One member's comparisons with its peers.
+
+    `has_etcd_peers` returns whether a peer is known to run etcd, and `flush` makes the store durable.
+    """
 
     def __init__(
         self,
@@ -84,12 +87,14 @@ class Agreement:
         comparisons: Comparisons,
         has_etcd_peers: Callable[[], bool],
         hand_over: Callable[[], Awaitable[None]],
+        flush: Callable[[], Awaitable[None]],
     ) -> None:
         self._replica = replica
         self._client = client
         self._comparisons = comparisons
         self._has_etcd_peers = has_etcd_peers
         self._hand_over = hand_over
+        self._flush = flush
         self._accounts = replica.applier.accounts
         self._doubts = replica.applier.doubts
         #: What `_occasion` was when the peers last confirmed this member.
@@ -169,6 +174,7 @@ class Agreement:
             await self._replica.applying.until_writable()
             if cast_count == self._doubts.cast_count:
                 self._replica.applying.in_batch(lambda _: self._doubts.resolve())
+                await self._flush()  # Otherwise a crash would restore the doubts, which refuse the way back to etcd.
                 _log.info("the peers have confirmed how this member applied the log")
         if on_users.is_confirmed:
             self._confirmed = occasion

@@ -77,8 +77,7 @@ class LegacyEntryCompactor:
         entries = storage.entries(first, storage.last_index() + 1) if storage.last_index() >= first else []
         last = last_unreadable(entries, version)
         if last:
-            self._compactor.shorten()
-            await self._compactor.wait_until_taken()
+            await self._compactor.take_now()
             if self._compactor.newest.index < last:
                 return  # The store has not applied them yet; retry later.
             if storage.first_index() <= last:

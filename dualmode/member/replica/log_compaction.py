@@ -171,6 +171,11 @@ class LogCompactor:
                 self._due = None
                 self._taken.set()
 
+    async def take_now(self) -> None:
+        """Take a log snapshot if an entry was applied since the last one, and wait until the store is flushed."""
+        self.shorten()
+        await self.wait_until_taken()
+
     async def wait_until_taken(self) -> None:
         """Wait until no log snapshot is pending."""
         while self._due is not None:

@@ -16,12 +16,13 @@ _ADVICE = re.compile(r"start etcd once(?: with `(.*?)`)?")
 #: What a new member logs if it may have replayed etcd's entries differently, and what it adds while that can pass.
 _UNCONFIRMED, _TRYING = "this member serves no clients", "It keeps trying"
 _PATIENCE_SECONDS = 20
+_IN_DOUBT = "Start the member, and repeat this once it serves clients"
 
 
 class Move(Step):
     """One move, on a cluster that is running unless the method says otherwise."""
 
-    #: How many conversions and joins dualmode has refused.
+    #: How many conversions, in either direction, and joins dualmode has refused.
     refusals = 0
 
     def convert_stopped(self, nodes):
@@ -68,10 +69,21 @@ class Move(Step):
         self.convert_stopped(self._some(is_dualmode=False))
 
     def go_back(self):
-        nodes = self._some(is_dualmode=True)
+        """Convert some members for etcd. One that is refused first serves again, as it is advised to."""
+        refused = self._go_back_stopped(self._some(is_dualmode=True))
+        self.refusals += len(refused)
+        for node in refused:
+            self.stop([node], is_killed=False)
+            if self._go_back_stopped([node]):
+                raise BrokenError(f"back-to-etcd has refused {node} again after its advice was followed")
+
+    def _go_back_stopped(self, nodes):
+        """Convert and start stopped members, and return those that were refused."""
         self.note(f"go back to etcd on {', '.join(node.name for node in nodes)}")
         for node in nodes:
-            output = self._back_to_etcd(node)
+            if _IN_DOUBT in (output := self._back_to_etcd(node)):
+                self.note(f"  refused: start {node}")
+                continue
             # A peer notices the end of a connection a moment later. The command's advice is to repeat it.
             if "still connected" in output:
                 self.cluster.until(lambda node=node: "still connected" not in self._back_to_etcd(node), "the notice")
@@ -80,6 +92,7 @@ class Move(Step):
                 raise BrokenError(f"{node} cannot go back to {node.release}: {allowed[0]}")
             node.is_dualmode = False
         self.cluster.start(nodes)
+        return [node for node in nodes if node.is_dualmode]
 
     def _back_to_etcd(self, node):
         log = self.cluster.directory / f"{node.name}-back.log"
@@ -89,7 +102,7 @@ class Move(Step):
             code = process.wait(TIMEOUT_SECONDS)
         finally:
             process.kill()
-        if code:
+        if code and _IN_DOUBT not in log.read_text():
             raise BrokenError(f"back-to-etcd has failed on {node}: {last_words(log.read_text())}")
         return log.read_text()
 

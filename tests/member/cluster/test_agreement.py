@@ -55,7 +55,12 @@ class MixedCluster(Cluster):
         for member in self.others:
             member.replica.applier.missing_checks.checks = ALL_CHECKS
         self.agreement = Agreement(
-            follower.replica, self.peers, self.checks_of(follower), lambda: True, self._hand_over
+            follower.replica,
+            self.peers,
+            self.checks_of(follower),
+            lambda: True,
+            self._hand_over,
+            follower.log_compactor.take_now,
         )
 
     async def _hand_over(self):

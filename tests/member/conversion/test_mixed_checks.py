@@ -8,7 +8,7 @@ from tests.harness.cluster import ROOT_PASSWORD, Cluster
 from tests.harness.grpc_client import error_of
 from tests.harness.servers import DEBIAN_ETCD, ETCD_CRASH_FLAGS, make_certificates
 from tests.harness.waiting import eventually
-from tests.member.conversion.sites import create_empty_log
+from tests.member.conversion.sites import back_to_etcd, create_empty_log
 
 pytestmark = [pytest.mark.slow, pytest.mark.full]
 
@@ -86,6 +86,19 @@ def test_a_member_whose_first_start_was_interrupted_still_assumes_the_checks_of_
     cluster.root.RoleGrantPermission(name="app", perm=EMPTY_RANGE)
     join(cluster, "d1", "m1", was_interrupted=True).running.wait_ready()
     assert_writes_reach(cluster, "d1", "m1")
+
+
+def test_a_confirmed_member_can_go_back_to_etcd_after_a_kill(cluster):
+    cluster.start_new({"m1": "etcd"})
+    joined = cluster.prepare("d1", "dualmode", ("--highest-cluster-version=3.5",))
+    cluster.connect(cluster.members["m1"]).MemberAdd(peerURLs=[joined.peer_url])
+    cluster.launch(joined, cluster.initial_cluster())
+    joined.running.wait_ready()
+    cluster.kill("d1")
+    back_to_etcd(f"--data-dir={joined.directory}")
+    joined.program, joined.flags = "etcd", ()
+    cluster.restart("d1")
+    assert cluster.connect(joined).Put(key=b"a").header.revision == 2
 
 
 def test_a_member_compares_the_users_if_clients_and_peers_have_separate_cas(tmp_path):
