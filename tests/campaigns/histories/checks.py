@@ -38,7 +38,7 @@ def differences(expected, actual):
 
 
 def _read(cluster, node, is_voter):
-    """Return what a member serves. A learner serves only keys."""
+    """Return what a member serves. A learner serves only keys and metrics."""
 
     def call(method, **fields):
         return cluster.call(node, method, **fields)
@@ -47,7 +47,7 @@ def _read(cluster, node, is_voter):
     for revision in sorted({state["revision"] * quarter // 4 or 1 for quarter in (1, 2, 3, 4)}):
         state[f"keys at {revision}"] = _keys_at(call, revision)
     if not is_voter:
-        return state
+        return state | {"auth revision": node.metric("etcd_debugging_auth_revision")}
     for member in call("MemberList").members:
         role = "mislabelled" if member.ID in cluster.mislabelled else "learner" if member.isLearner else "voter"
         state[f"member {member.ID:x}"] = (member.name, role, sorted(member.peerURLs), list(member.clientURLs))

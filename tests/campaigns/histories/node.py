@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import http.client
 import json
+import re
 
 from tests.harness.forked import start_child
 from tests.harness.grpc_client import Client
@@ -96,6 +97,10 @@ class Node:
     def is_leader(self):
         """Return whether the member leads. Unlike `Status`, this needs no login, and therefore no quorum."""
         return "\netcd_server_is_leader 1" in _get(f"127.0.0.1:{self.port}", "/metrics")
+
+    def metric(self, name):
+        """Return the value of an integer metric without labels."""
+        return int(float(re.search(rf"^{name} (\S+)$", _get(f"127.0.0.1:{self.port}", "/metrics"), re.MULTILINE)[1]))
 
     def files(self):
         """Return the size and the time of the last change of each file."""
