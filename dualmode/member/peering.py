@@ -44,14 +44,6 @@ _TIMEOUT_NOW: Final = MessageType.TIMEOUT_NOW
 _log = log.get("member")
 
 
-def _warn_of_ambiguous_grant(role: str) -> None:
-    _log.error(
-        "a grant may have withdrawn access on some members only, because several of the role's ranges start at its key",
-        role=role,
-        remedy="revoke that range with `dualmode ctl role revoke-permission`, and then grant it again",
-    )
-
-
 class Peering:
     """A member's interaction with its peers. `run` owns the tasks, and `removed` is set if the member is removed."""
 
@@ -109,7 +101,7 @@ class Peering:
         )
         self._replica.peer_messages.must_wait = self.etcd_members.must_wait
         self._replica.applier.doubts.are_checks_recorded = self.etcd_members.are_checks_recorded
-        self._replica.applier.doubts.on_ambiguous_grant = _warn_of_ambiguous_grant
+        self._replica.applier.doubts.has_etcd_peers = lambda: self.etcd_members.has_etcd_peers
         self._peer_service = MemberPeerService(
             self._replica,
             member.cluster,

@@ -13,6 +13,7 @@ CORRUPT alarm.
 from __future__ import annotations
 
 import math
+import shlex
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final, Protocol
@@ -24,6 +25,7 @@ from dualmode.member.cluster.auth_revisions import describe_difference, read_aut
 from dualmode.member.cluster.corruption import UNKNOWN_MEMBER, outvoted_members
 from dualmode.member.cluster.peer_queries import from_any, query_peers
 from dualmode.member.replica.replica import Replica
+from dualmode.member.state.doubts import Grant
 from dualmode.peer.client import PeerClient
 from dualmode.peer.member import Member
 from dualmode.raft.quorum import quorum_of
@@ -123,6 +125,8 @@ class Agreement:
             with trio.move_on_after(_pause_seconds(backoff, began)):
                 await self._keep_following()
         conditions.release(Problem.UNCONFIRMED_DATA)
+        # Without an etcd peer, there may be no other member through which the operator could revoke.
+        await self._wait_for_revocations(self._has_etcd_peers)
         self._is_serving.set()
 
     async def run(self) -> None:
@@ -130,6 +134,7 @@ class Agreement:
         await self._is_serving.wait()
         backoff, failing_since = Backoff(CHECK_INTERVAL_SECONDS, _LONGEST_PAUSE_SECONDS), math.inf
         while True:
+            await self._wait_for_revocations(lambda: True)
             began = trio.current_time()
             if not self._doubts.about_users:
                 failing_since = math.inf
@@ -226,6 +231,18 @@ class Agreement:
             await self._hand_over()
             await trio.sleep(CHECK_INTERVAL_SECONDS)
 
+    async def _wait_for_revocations(self, may_wait: Callable[[], bool]) -> None:
+        """Report the ambiguous grants one by one, until all are revoked or `may_wait` returns False."""
+        reported = None
+        while self._doubts.ambiguous_grants and may_wait():
+            if reported != (grant := self._doubts.ambiguous_grants[0]):
+                reason, remedy = _describe_grant(reported := grant)
+                _log.error("this member acknowledges no request that changes data", error=reason, remedy=remedy)
+                conditions.hold(Problem.UNCONFIRMED_DATA, reason, remedy)
+            await trio.sleep(CHECK_INTERVAL_SECONDS)
+        if reported is not None:
+            conditions.release(Problem.UNCONFIRMED_DATA)
+
     def _report(self, verdict: Verdict) -> None:
         own_id = self._replica.node.id
         remedy = (
@@ -243,6 +260,18 @@ class Agreement:
             remedy=remedy,
         )
         conditions.hold(Problem.UNCONFIRMED_DATA, verdict.reason, remedy)
+
+
+def _describe_grant(grant: Grant) -> tuple[str, str]:
+    """Return the problem with an ambiguous grant, and its remedy."""
+    role, key, end = grant
+    ending = ["--from-key"] if end == b"\0" else [end.decode(errors="backslashreplace")] if end else []
+    words = shlex.join([role, key.decode(errors="backslashreplace"), *ending])
+    return (
+        f"a grant may have withdrawn access on some members only, because several ranges of the role {role} start at "
+        "its key",
+        f"Run `dualmode ctl role revoke-permission {words}`, preferably through an etcd member, and grant it again.",
+    )
 
 
 def _roles(members: Iterable[Member]) -> set[tuple[int, bool]]:

@@ -80,13 +80,14 @@ def export_member(member_dir: Path, wal_dir: Path, target: Path, progress: Progr
                 _apply_log(opened, progress)
                 kept_version = version_to_pass_on(member_dir, Membership(opened.store).cluster_version)
                 write_database(opened, file, progress, is_snapshot=True, kept_version=kept_version)
-                state, has_doubts = opened.store.state, Doubts(opened.store).is_unconfirmed
+                state, doubts = opened.store.state, Doubts(opened.store)
             finally:
                 opened.close()
             file.replace(target)
             sync_directory(target.parent)
     except OSError as error:
         raise StorageError(f"cannot export to {target}: {error.strerror}") from error
+    has_doubts = doubts.is_unconfirmed or bool(doubts.ambiguous_grants)
     return Exported(state.revision, state.record_count, last - applied, last - committed, has_doubts)
 
 

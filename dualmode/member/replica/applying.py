@@ -199,7 +199,8 @@ class BatchApplier:
 
     def _response(self, proposal: Proposal, outcome: bytes | RpcError) -> tuple[Reply, bytes | RpcError]:
         """Return the response to a proposal. A user's is withheld if the peers may have authorized it differently."""
-        if self._applier.doubts.about_users and proposal.caller is not ANONYMOUS:
+        doubts = self._applier.doubts
+        if (doubts.about_users or doubts.ambiguous_grants) and proposal.caller is not ANONYMOUS:
             return proposal.reply, _UNCONFIRMED()
         return proposal.reply, outcome
 

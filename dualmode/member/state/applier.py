@@ -272,10 +272,10 @@ class Applier:
     def _role_grant_permission(self, request: etcdserverpb.AuthRoleGrantPermissionRequest) -> bytes:
         if is_empty_grant(request) and not self._is_since_3_6():
             self.doubts.note_dependent_entry(USERS)
-        elif depends_on_order(self.accounts.role(request.name), request.perm):
-            self.doubts.note_dependent_entry(USERS)
-            self.doubts.on_ambiguous_grant(request.name)
         check_grant(request, allows_empty_range=bool(self.missing_checks.checks & PERMITTED_KEYS))
+        if depends_on_order(self.accounts.role(request.name), request.perm):
+            self.doubts.note_dependent_entry(USERS)
+            self.doubts.note_ambiguous_grant((request.name, request.perm.key, request.perm.range_end))
         self._management.grant_permission(request)
         return self._header_field()
 
@@ -284,6 +284,10 @@ class Applier:
 
         def effect(request: Any) -> bytes:
             change(request)
+            if isinstance(request, etcdserverpb.AuthRoleRevokePermissionRequest):
+                self.doubts.note_revocation(request.role, (request.role, request.key, request.range_end))
+            elif isinstance(request, etcdserverpb.AuthRoleDeleteRequest):
+                self.doubts.note_revocation(request.role, None)
             return self._header_field()
 
         return effect

@@ -8,6 +8,7 @@ and never changes the result of an entry.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable
 from typing import Final
 
@@ -23,6 +24,10 @@ _DEPENDENT_ENTRY: Final = 8
 
 _BUCKET: Final = b"dualmode"
 _ROW: Final = b"doubts"
+_GRANTS_ROW: Final = b"ambiguousGrants"
+
+#: A role, and the key and the range end of one of its permissions.
+Grant = tuple[str, bytes, bytes]
 
 
 class Doubts:
@@ -44,8 +49,9 @@ class Doubts:
         #: Whether a token carries the auth revision of the moment at which it is used. A JWT carries that of the login,
         #: which can have been before a restore or in another cluster.
         self.are_tokens_current = False
-        #: Called with the name of a role whose permissions may now differ between members.
-        self.on_ambiguous_grant: Callable[[str], None] = lambda role: None
+        self.has_etcd_peers: Callable[[], bool] = lambda: False
+        #: The ranges to which etcd may give other access. No comparison can show that, so only revoking them ends it.
+        self.ambiguous_grants: list[Grant] = []
         self.load()
 
     @property
@@ -66,6 +72,8 @@ class Doubts:
     def load(self) -> None:
         """Read the record, at start-up or after a snapshot, which replaces the data that was in doubt."""
         self._take(int(self._rows.bucket_get(_BUCKET, _ROW) or 0) | self._flags & _CATCHING_UP)
+        stored = json.loads(self._rows.bucket_get(_BUCKET, _GRANTS_ROW) or b"[]")
+        self.ambiguous_grants = [(role, bytes.fromhex(key), bytes.fromhex(end)) for role, key, end in stored]
 
     def set_catching_up(self, is_catching_up: bool) -> None:
         """Record whether the next entries were applied by other members before this one could observe them."""
@@ -81,6 +89,18 @@ class Doubts:
     def note_uncertain_replay(self) -> None:
         """Record that etcd's keys may not be what the next entries produce, because of a fault in that etcd."""
         self._store(self._flags | DATA)
+
+    def note_ambiguous_grant(self, grant: Grant) -> None:
+        """Record a grant whose effect depends on the order in which etcd keeps the role, if an etcd has applied it."""
+        # A joining member knows none of its peers yet, but doubts its keys if they run etcd.
+        if (self.has_etcd_peers() or (self.is_catching_up and self.about_data)) and grant not in self.ambiguous_grants:
+            self._store_grants([*self.ambiguous_grants, grant])
+
+    def note_revocation(self, role: str, revoked: Grant | None) -> None:
+        """Record that a range was revoked from `role`, or with None that the role was deleted."""
+        left = [one for one in self.ambiguous_grants if one[0] != role or revoked not in (None, one)]
+        if left != self.ambiguous_grants:
+            self._store_grants(left)
 
     def note_later_revision(self, auth_revision: int) -> None:
         """Record that an entry was authorized at an auth revision that this member has not reached."""
@@ -99,6 +119,11 @@ class Doubts:
         if flags != self._flags:
             self._rows.bucket_put(_BUCKET, _ROW, b"%d" % flags)
             self._take(flags)
+
+    def _store_grants(self, grants: list[Grant]) -> None:
+        encoded = json.dumps([(role, key.hex(), end.hex()) for role, key, end in grants])
+        self._rows.bucket_put(_BUCKET, _GRANTS_ROW, encoded.encode())
+        self.ambiguous_grants = grants
 
     def _take(self, flags: int) -> None:
         self._flags = flags

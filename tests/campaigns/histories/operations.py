@@ -15,6 +15,7 @@ NOSPACE, CORRUPT = 1, 2
 #: No lease expires during a history.
 _TTL_SECONDS = 36_000
 _MAX_MEMBERS = 4
+_STABLY_SORTED_PERMISSIONS = 6
 
 
 class Step:
@@ -121,7 +122,15 @@ class Step:
     def grant(self):
         role = self.rng.choice(USERS if self.chance(0.8) else ROLES)
         for _ in range(self.rng.choice((1, 1, 2, 3, 16 if self.has_one_release else 1))):
-            self.send("RoleGrantPermission", name=role, perm=self._permission())
+            permission, node = self._permission(), self.rng.choice(self.cluster.voters())
+            granted, bounds = self.cluster.granted[role], {"key": permission.key, "range_end": permission.range_end}
+            if not self.send("RoleGrantPermission", ROOT, node, name=role, perm=permission):
+                continue
+            if len(granted) >= _STABLY_SORTED_PERMISSIONS and bounds in granted:
+                # That may have had another effect on dualmode, which then stops until the operator does this.
+                self.send("RoleRevokePermission", ROOT, node, role=role, **bounds)
+                self.send("RoleGrantPermission", ROOT, node, name=role, perm=permission)
+            granted.append(bounds)
 
     def revoke(self):
         permission = self._permission()

@@ -185,3 +185,26 @@ def test_a_joining_member_refuses_to_serve_if_the_keys_of_etcd_do_not_follow_fro
     cluster.launch(refused, cluster.initial_cluster())
     eventually(lambda: any(one in refused.running.log_since_launch() for one in OUTCOMES), "the member decides")
     assert SERVES not in refused.running.log_since_launch()
+
+
+@pytest.mark.parametrize("is_running", [False, True])
+def test_a_grant_whose_effect_depends_on_the_order_of_a_role_stops_a_member_until_it_is_revoked(cluster, is_running):
+    start_etcd(cluster, "m1")
+    root = cluster.connect(cluster.members["m1"]).log_in("root", ROOT_PASSWORD)
+    if is_running:
+        (joined := join(cluster, "d1", "m1")).running.wait_ready()
+    for key, end in [(b"/a b", b""), (b"/a b", b"/b"), *((b"/other/%d" % number, b"") for number in range(12))]:
+        root.RoleGrantPermission(name="app", perm={"permType": "READWRITE", "key": key, "range_end": end})
+    root.RoleGrantPermission(name="app", perm={"permType": "READ", "key": b"/a b", "range_end": b"/b"})
+    if not is_running:
+        joined = join(cluster, "d1", "m1")
+    log = joined.running.log_since_launch
+    eventually(lambda: "`dualmode ctl role revoke-permission app '/a b' /b`" in log(), "the member gives its advice")
+    if is_running:
+        assert "the outcome is unknown" in str(error_of(app(cluster, "d1").Put, key=b"/app/a"))
+    else:
+        assert SERVES not in log()
+    cluster.ctl("role", "revoke-permission", "app", "/a b", "/b", via="m1")
+    joined.running.wait_ready()
+    assert_writes_reach(cluster, "d1", "m1")
+    assert not root.Alarm().alarms

@@ -29,10 +29,15 @@ def grant(kind, key, range_end=b"", role="reader"):
     return requests.AUTH_ROLE_GRANT_PERMISSION, request, "root"
 
 
+def revoke(key, range_end=b""):
+    request = pb.AuthRoleRevokePermissionRequest(role="reader", key=key, range_end=range_end)
+    return requests.AUTH_ROLE_REVOKE_PERMISSION, request, "root"
+
+
 ALARM = requests.ALARM, pb.AlarmRequest(action=1, memberID=1, alarm=NOSPACE), "root"
 SHARE_LEASE = requests.PUT, pb.PutRequest(key=b"secret", lease=7), "root"
 NESTED_WRITE = txn({"request_txn": {"success": [put(b"w")]}})
-REVOKE = requests.AUTH_ROLE_REVOKE_PERMISSION, pb.AuthRoleRevokePermissionRequest(role="reader", key=b"w"), "root"
+REVOKE = revoke(b"w")
 TWO_RANGES = [grant(READWRITE, b"k"), grant(READWRITE, b"k", b"l")]
 LARGE_ROLE = [*TWO_RANGES, *(grant(READ, b"other%d" % number) for number in range(5))]
 
@@ -132,3 +137,20 @@ def test_an_empty_range_casts_no_doubt_once_every_release_refuses_it(auth):
     applier.doubts.are_checks_recorded = lambda: False
     apply(auth, [grant(READ, b"a", b"a")])
     assert not applier.doubts.is_unconfirmed
+
+
+@pytest.mark.parametrize(
+    ("has_etcd_peers", "later", "expected"),
+    [
+        (False, [], []),
+        (True, [], [("reader", b"k", b"")]),
+        (True, [revoke(b"k", b"l"), grant(READWRITE, b"k")], [("reader", b"k", b"")]),
+        (True, [revoke(b"k")], []),
+        (True, [(requests.AUTH_ROLE_DELETE, pb.AuthRoleDeleteRequest(role="reader"), "root")], []),
+    ],
+)
+def test_a_grant_that_etcd_may_apply_differently_is_stored_until_it_is_revoked(auth, has_etcd_peers, later, expected):
+    doubts = auth.harness.applier.doubts
+    doubts.has_etcd_peers = lambda: has_etcd_peers
+    apply(auth, [*LARGE_ROLE, grant(READ, b"k"), *later])
+    assert doubts.ambiguous_grants == Doubts(auth.harness.store).ambiguous_grants == expected
