@@ -18,6 +18,7 @@ pytest.importorskip("rocksdict")
 from dualmode.errors import CorruptionError, StorageError
 from dualmode.limits import MIN_STORE_OPEN_FILES
 from dualmode.storage.backend import Backend
+from dualmode.storage.engines.rocksdb.options import STORE_MANIFEST_BYTES
 from tests.harness.waiting import eventually
 from tests.storage.engines.writing import put_rows
 from tests.storage.open_files import open_file_count
@@ -257,15 +258,15 @@ def test_a_lazy_read_keeps_its_upper_bound_alive(backend: Backend, read: Callabl
     assert list(keys) == [b"K1"]
 
 
-def test_the_manifest_does_not_grow_with_the_number_of_flushes(tmp_path, monkeypatch):
-    monkeypatch.setattr("dualmode.storage.engines.rocksdb.options.STORE_MANIFEST_BYTES", 4096)
+def test_the_manifest_does_not_grow_with_the_number_of_flushes(tmp_path):
+    key = b"K" * (STORE_MANIFEST_BYTES // 40)  # The MANIFEST has the first and the last key of each new file.
     with closing(Backend.open(tmp_path / "store")) as backend:
-        for number in range(60):
-            put_rows(backend, {b"key": b"%d" % number})
+        for number in range(50):
+            put_rows(backend, {key: b"%d" % number})
             backend.flush()
         (tmp_path / "image").mkdir()
         backend.shared_files().link_into(tmp_path / "image")
     [manifest] = (tmp_path / "image").glob("MANIFEST-*")
-    assert manifest.stat().st_size < 2 * 4096
+    assert manifest.stat().st_size < 2 * STORE_MANIFEST_BYTES
     with closing(Backend.open(tmp_path / "image")) as image:
-        assert image.get(b"key") == b"59"
+        assert image.get(key) == b"49"
