@@ -265,13 +265,22 @@ class Agreement:
 def _describe_grant(grant: Grant) -> tuple[str, str]:
     """Return the problem with an ambiguous grant, and its remedy."""
     role, key, end = grant
-    ending = ["--from-key"] if end == b"\0" else [end.decode(errors="backslashreplace")] if end else []
-    words = shlex.join([role, key.decode(errors="backslashreplace"), *ending])
+    ending = ["--from-key"] if end == b"\0" else [_quoted(end)] if end else []
+    words = " ".join([shlex.quote(role), _quoted(key), *ending])
     return (
         f"a grant may have withdrawn access on some members only, because several ranges of the role {role} start at "
         "its key",
-        f"Run `dualmode ctl role revoke-permission {words}`, preferably through an etcd member, and grant it again.",
+        f"Run `dualmode ctl role revoke-permission {words}`, preferably through an etcd member, and grant it again. "
+        "If no member serves clients, first restart this one.",
     )
+
+
+def _quoted(key: bytes) -> str:
+    """Return `key` as a word for bash."""
+    try:
+        return shlex.quote(key.decode())
+    except UnicodeDecodeError:
+        return "$'" + "".join(f"\\x{byte:02x}" for byte in key) + "'"
 
 
 def _roles(members: Iterable[Member]) -> set[tuple[int, bool]]:
