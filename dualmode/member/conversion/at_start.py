@@ -123,8 +123,7 @@ def with_kept_version(settings: MemberSettings, opened: OpenMember) -> CoreSetti
 
 def _logged_version(opened: OpenMember) -> str | None:
     """Return the cluster version at the end of the log, which a crash can leave ahead of the store's."""
-    first, end = opened.store.applied_index + 1, opened.raft_storage.last_index() + 1
-    unapplied = opened.raft_storage.entries(first, end) if first < end else []
+    unapplied = opened.unapplied_entries()
     return next(filter(None, map(set_version, reversed(unapplied))), Membership(opened.store).cluster_version)
 
 

@@ -23,7 +23,7 @@ from dualmode.member.state import identity
 from dualmode.member.state.cluster.conf_changes import add_member_entry
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.peer.member import Member
-from dualmode.raft import ConfState, HardState, MemoryStorage
+from dualmode.raft import ConfState, Entry, HardState, MemoryStorage
 from dualmode.runtime import log
 from dualmode.runtime.frozen import frozen
 from dualmode.storage.backend import Backend
@@ -77,6 +77,11 @@ class OpenMember:
     def backend(self) -> Backend:
         """The store's current backend, which changes when a snapshot from the leader is installed."""
         return self.store.backend
+
+    def unapplied_entries(self) -> list[Entry]:
+        """Return the log's entries after the store's applied index, whether or not they are committed."""
+        first, end = self.store.applied_index + 1, self.raft_storage.last_index() + 1
+        return self.raft_storage.entries(first, end) if first < end else []
 
     def close(self) -> None:
         """Close the log, so that nothing more is appended, then flush and close the store.

@@ -33,7 +33,7 @@ from dualmode.member.state import missing_checks, requests
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.peer.identity_headers import release_of
 from dualmode.peer.member import Member
-from dualmode.raft import Entry, EntryType
+from dualmode.raft import EntryType
 from dualmode.storage.backend import Backend
 from dualmode.storage.bbolt.load import LoadedDatabase, load
 from dualmode.storage.engines.choice import AUTO
@@ -97,7 +97,8 @@ def import_data(
             members, waiting = Membership(opened.store), check_entries(opened, data.meta.consistent_index)
             peers = [member for member in members.members() if member.id != opened.member_id]
             releases = find_releases(peers) if find_releases else []
-            may_repeat = release_of(members.cluster_version) < (3, 5) and mixes_alarms_and_writes(_unapplied(opened))
+            is_3_4 = release_of(members.cluster_version) < (3, 5)
+            may_repeat = is_3_4 and mixes_alarms_and_writes(opened.unapplied_entries())
             doubts_keys = bool(peers) and may_repeat and can_compare_keys(releases)
             assume_checks(opened.store, _omitted_checks(opened, data, releases), doubts_keys)
             version = members.cluster_version if members.knows_releases else None
@@ -114,7 +115,7 @@ def _omitted_checks(opened: OpenMember, data: EtcdData, peer_releases: list[str]
     """
     if peer_releases:
         return missing_in_any(peer_releases)
-    if index := first_dependent_entry(opened.store, opened.store.leases, _unapplied(opened)):
+    if index := first_dependent_entry(opened.store, opened.store.leases, opened.unapplied_entries()):
         # etcd 3.4 saves its applied index only with a change, or with a log snapshot.
         raise StartError(
             f"cannot convert etcd's data: etcd has yet to apply entry {index} of its log, the result depends on "
@@ -124,11 +125,6 @@ def _omitted_checks(opened: OpenMember, data: EtcdData, peer_releases: list[str]
     found = (missing_checks.read(entry.data) for entry in reversed(data.applied_entries))
     logged, _ = next(filter(None, found), (0, 0))
     return logged
-
-
-def _unapplied(opened: OpenMember) -> list[Entry]:
-    first, end = opened.store.applied_index + 1, opened.raft_storage.last_index() + 1
-    return opened.raft_storage.entries(first, end) if first < end else []
 
 
 def check_entries(opened: OpenMember, consistent_index: int) -> int:
