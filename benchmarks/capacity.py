@@ -2,12 +2,13 @@
 
 Under the load of `control_plane.py`, one member with mutual TLS goes through three compactions and a fourth turnover,
 a second member joins, and a backup is saved. The run fails if a call fails, a lease expires, an election is held, a
-member exceeds its memory limit or a hash differs. It needs about three times the store's size on disk.
+member exceeds its memory limit or a hash differs. With pods, it needs about twice the store's size on disk.
 """
 
 from __future__ import annotations
 
 import contextlib
+import shutil
 import subprocess
 import tempfile
 import threading
@@ -107,7 +108,9 @@ class _Run:
         return revision, expected
 
     def restore(self, revision: int, expected: int) -> None:
-        """Restore the backup, and compare its hash at `revision`."""
+        """Restore the backup after the loss of both members, and compare its hash at `revision`."""
+        for lost in self._cluster.members.values():
+            shutil.rmtree(lost.directory)
         self._cluster.members.clear()
         member, began = self._cluster.prepare("restored", member_command(self._build)), time.monotonic()
         command = [*snapshot_tool(self._build), "snapshot", "restore", str(self._cluster.directory / "backup.db")]
