@@ -90,15 +90,21 @@ WATCHERS_PER_STREAM: Final = 100_000
 
 #: The table and blob files that the store may always keep open. They are among the descriptors that a server reserves.
 MIN_STORE_OPEN_FILES: Final = 64
-#: Enough for a store of 8 GB, in which each 16 MiB can have a table file and a blob file.
-MAX_STORE_OPEN_FILES: Final = 1024
+#: Enough for a store of 50 GB, in which each 16 MiB can have a table file and a blob file. An open file takes about
+#: 2 kB of memory, and opening one costs as much as four reads.
+MAX_STORE_OPEN_FILES: Final = 8192
 _USUAL_DESCRIPTOR_LIMIT: Final = 1024
+#: Up to this limit the store gets at most `_SCARCE_STORE_OPEN_FILES`, so that 10,000 connections fit.
+_AMPLE_DESCRIPTOR_LIMIT: Final = 12 * 1024
+_SCARCE_STORE_OPEN_FILES: Final = 1024
 
 
 def store_open_files(descriptor_limit: int) -> int:
-    """Return how many files the store may keep open: its minimum plus a quarter of the descriptors above 1,024."""
+    """Return how many files the store may keep open, if the process may have `descriptor_limit` descriptors."""
     spare = max(0, descriptor_limit - _USUAL_DESCRIPTOR_LIMIT)
-    return min(MIN_STORE_OPEN_FILES + spare // 4, MAX_STORE_OPEN_FILES)
+    ample = max(0, descriptor_limit - _AMPLE_DESCRIPTOR_LIMIT)
+    files = min(MIN_STORE_OPEN_FILES + spare // 4, _SCARCE_STORE_OPEN_FILES) + ample // 2
+    return min(files, MAX_STORE_OPEN_FILES)
 
 
 # --- Cluster -------------------------------------------------------------------------------------------------
