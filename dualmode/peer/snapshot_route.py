@@ -26,7 +26,7 @@ from dualmode.peer.identity_headers import response_fields
 from dualmode.peer.responses import JSON, REMOVED_BODY, check_sender, error, respond
 from dualmode.peer.transport import PeerTransport
 from dualmode.raft import Message, MessageType
-from dualmode.runtime import log, platform
+from dualmode.runtime import log, platform, systemd
 from dualmode.runtime.waking import Signal
 from dualmode.storage.failures import OUT_OF_SPACE
 from dualmode.storage.file_archive import ArchiveError, Unpacker
@@ -148,7 +148,7 @@ class _IncomingSnapshot:
                 respond(self._link, self._stream_id, 403, REMOVED_BODY, JSON, more)
                 return
             peer = self._transport.peers.get(message.sender)
-            with nullcontext() if peer is None else peer.counters.received_snapshots.counting():
+            with systemd.long_work(), nullcontext() if peer is None else peer.counters.received_snapshots.counting():
                 await self._take(message, rest)
         except _UnusableError as failure:
             _log.warning("cannot use the snapshot from the leader, which will send another", error=str(failure))

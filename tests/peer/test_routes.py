@@ -19,6 +19,7 @@ from dualmode.peer.identity_headers import request_fields
 from dualmode.peer.interface import PEER_BODY_BYTES, MemberIdentity
 from dualmode.peer.snapshot_route import PEER_SNAPSHOT_MESSAGE_BYTES
 from dualmode.raft import Message, MessageType, Snapshot, SnapshotMetadata
+from tests.harness.notifications import EXTENSION, receiving_notifications
 from tests.peer.fakes import CLUSTER, A, B, PeerNode, running_peer
 
 PEER = MemberIdentity(B, CLUSTER, ("http://127.0.0.1:1",), "3.6.0")
@@ -201,6 +202,15 @@ async def test_a_snapshot_that_arrives_one_byte_at_a_time_is_received_intact(nod
     assert received.snapshot == state
     assert content == b"database"
     assert (node.transport.snapshot_save_seconds.count, node.transport.snapshot_sync_seconds.count) == (1, 1)
+
+
+async def test_a_snapshot_extends_the_start_timeout(node, monkeypatch):
+    state = Snapshot(b"{}", SnapshotMetadata(index=4, term=2))
+    message = encode_message(Message(MessageType.SNAPSHOT, to=A, sender=B, term=3, snapshot=state))
+    body = len(message).to_bytes(8, "big") + message + b"database"
+    with receiving_notifications(monkeypatch) as take:
+        assert (await http_request(node, "POST", "/raft/snapshot", body, **peer_headers())).status_code == 204
+        assert take() == [EXTENSION]
 
 
 async def test_a_snapshot_fails_if_its_directory_is_missing(node: PeerNode) -> None:

@@ -34,8 +34,6 @@ from dualmode.peer.identity_headers import release_of
 from dualmode.runtime import log, systemd
 
 _PROGRESS_SECONDS: Final = 2.0
-#: How long systemd waits after each sign of progress. It allows for one stage of 8 GB on a slow disk.
-_STAGE_TIMEOUT_SECONDS: Final = 600
 
 _log = log.get("member")
 
@@ -51,7 +49,8 @@ async def convert(settings: MemberSettings, client: PeerClient, locks: ExitStack
         return
     arguments = (settings.member_dir, settings.wal_dir, settings.storage_engine, _Progress(), locks)
     find_releases = partial(trio.from_thread.run, partial(query_releases, client))
-    converted = await trio.to_thread.run_sync(convert_from_etcd, *arguments, find_releases)
+    with systemd.long_work():
+        converted = await trio.to_thread.run_sync(convert_from_etcd, *arguments, find_releases)
     for lease in sorted(converted.imported.loaded.lost_leases):
         _log.warning("some keys will not expire, because their lease does not exist", lease=f"{lease:x}")
     log_conversion(settings, converted.originals)
@@ -92,7 +91,6 @@ class _Progress:
         if count is None or time.monotonic() - self._reported_at >= _PROGRESS_SECONDS:
             self._reported_at = time.monotonic()
             _log.info("converting etcd's data", stage=stage, done=count or 0)
-            systemd.extend_timeout(_STAGE_TIMEOUT_SECONDS)
 
 
 async def learn_from_peers(settings: MemberSettings, data: Opened, client: PeerClient) -> None:

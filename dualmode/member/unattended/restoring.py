@@ -25,7 +25,7 @@ from dualmode.errors import StartError
 from dualmode.member.directory.open_member import Bootstrap
 from dualmode.member.offline.restoring import RestorePlan, restore_snapshot
 from dualmode.member.unattended.repairs import move_files
-from dualmode.runtime import log
+from dualmode.runtime import log, systemd
 from dualmode.runtime.directories import make_private_directory, sync_directory, write_durably
 from dualmode.storage.failures import classify
 
@@ -64,7 +64,8 @@ class Restorer:
         none although `needs_backup` is set.
         """
         try:
-            past, state = await trio.to_thread.run_sync(self._find_newest, abandon_on_cancel=True)
+            with systemd.long_work():  # This downloads and verifies the backup.
+                past, state = await trio.to_thread.run_sync(self._find_newest, abandon_on_cancel=True)
         except AmbiguousBackupsError as error:
             raise AmbiguousBackupsError(f"{error}. Select one with --restore-candidate NAME") from None
         except NoBackupsError as error:
@@ -113,7 +114,8 @@ class Restorer:
                 self.discard()
                 raise
 
-        await trio.to_thread.run_sync(restore)
+        with systemd.long_work():
+            await trio.to_thread.run_sync(restore)
         return True
 
     def _find_newest(self) -> tuple[Past, PastState]:

@@ -220,8 +220,9 @@ def test_a_long_conversion_extends_the_start_timeout_is_alive_and_can_be_stopped
         systemd.bind(f"\0{address}")
         systemd.settimeout(60)
         with site.launch(DUALMODE, f"--listen-metrics-urls={url}") as process:
-            while not systemd.recv(4096).startswith(b"EXTEND_TIMEOUT_USEC="):
-                pass
+            for _ in range(2):  # The extension is renewed.
+                while not systemd.recv(4096).startswith(b"EXTEND_TIMEOUT_USEC="):
+                    pass
             with (site.member_dir / "to-etcd.json").open("w"), httpx.Client(trust_env=False, timeout=60) as http:
                 assert [http.get(url + path).status_code for path in ("/livez", "/readyz")] == [200, 503]
                 os.kill(process.pid, signal.SIGTERM)

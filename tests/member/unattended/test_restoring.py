@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from dualmode import Member
 from dualmode.backups.errors import LocationError, NoBackupsError
 from dualmode.config.load import load
 from dualmode.config.option import Mode
@@ -14,6 +15,7 @@ from dualmode.config.settings import MemberSettings
 from dualmode.errors import StartError
 from dualmode.member.directory.open_member import Bootstrap
 from dualmode.member.unattended.restoring import Restorer
+from tests.harness.notifications import EXTENSION, receiving_notifications
 
 
 def make_restorer(location: str, data_dir: Path) -> Restorer:
@@ -40,6 +42,16 @@ def test_a_location_without_backups_is_a_first_installation_unless_that_is_forbi
     assert trio.run(restorer.stage, bootstrap, False) is False
     with pytest.raises(NoBackupsError, match="has no backups, and --cluster-forbid-empty is set"):
         trio.run(restorer.stage, bootstrap, True)
+
+
+@pytest.mark.slow
+def test_a_restore_extends_the_start_timeout(tmp_path, monkeypatch):
+    with Member() as member, member.client() as client:
+        client.snapshot(tmp_path / "snapshot.db")
+    restorer = make_restorer(str(tmp_path / "snapshot.db"), tmp_path / "data")
+    with receiving_notifications(monkeypatch) as take:
+        assert trio.run(restorer.stage, Bootstrap("m1", {"m1": ("http://localhost:2380",)}, "token")) is True
+        assert take() == [EXTENSION] * 2  # for the download, and for the restore
 
 
 @pytest.mark.parametrize(
