@@ -1,13 +1,17 @@
 """Whether a store of a given size, half of it history, can be served, copied to a new member and restored.
 
-Under the load of `control_plane.py`, one member with mutual TLS goes through three compactions and a fourth turnover,
-a second member joins, and a backup is saved. The run fails if a call fails, a lease expires, an election is held, a
-member exceeds its memory limit or a hash differs. With pods, it needs about twice the store's size on disk.
+One member with mutual TLS is filled, and each object is rewritten once. All further steps run under the load of
+`control_plane.py`. Twice, a tenth of the history is compacted while the load adds as much. Then a backup is saved, a
+second member joins, and the whole history is compacted. Finally the backup is restored.
+
+The run fails if a call fails, a lease expires, an election is held, a member exceeds its memory limit or a hash
+differs. With pods, it needs about twice the store's size on disk.
 """
 
 from __future__ import annotations
 
 import contextlib
+import math
 import shutil
 import subprocess
 import tempfile
@@ -15,6 +19,7 @@ import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -33,7 +38,6 @@ from tests.harness.programs import BUILDS, label, member_command, snapshot_tool
 from tests.harness.servers import make_certificates
 
 _MEMORY_LIMIT_MIB: Final = 1024
-_COMPACTIONS: Final = 3
 #: Kubernetes' API servers hold leases of 15 s.
 _LEASE_SECONDS: Final = 15
 _TIMEOUT_SECONDS: Final = 4 * 3600
@@ -69,6 +73,16 @@ def _hash_of(member: ClusterMember, revision: int) -> int:
         return int(client.call("/etcdserverpb.Maintenance/HashKV", request, pb.HashKVResponse).hash)
 
 
+def _hashes(members: list[ClusterMember], revision: int) -> list[int]:
+    with ThreadPoolExecutor(len(members)) as pool:
+        return list(pool.map(partial(_hash_of, revision=revision), members))
+
+
+def _compact(client: Client, revision: int) -> None:
+    request = pb.CompactionRequest(revision=revision, physical=True)
+    client.call("/etcdserverpb.KV/Compact", request, pb.CompactionResponse)
+
+
 class _Run:
     """The steps of the scenario, and their figures by row name."""
 
@@ -83,24 +97,23 @@ class _Run:
     def serve(self, per_second: float) -> tuple[int, int]:
         """Run the steps under load, and return the revision and the hash that the backup must have."""
         load, is_lost = self._load, threading.Event()
-        with (
-            _connect(self._first) as client,
-            client.lease(_LEASE_SECONDS, on_lost=is_lost.set),
-            load.connected(per_second),
-        ):
-            term = client.status().raft_term
-            for number in range(1, _COMPACTIONS + 1):
-                self._record(f"Turnover {number}, p99 ms", load.turn_over().p99_ms)
-            full_revision = client.status().revision + len(load.keys)
-            self._under_load("Last turnover", lambda: _wait_for_revision(self._first, full_revision))
-            self._record("Size of the store, MB", client.status().db_size_bytes / MB)
-            self._record("Disk without WAL, MB", costs.disk_mib(self._first.directory, "wal") * 2**20 / MB)
-            second = self._under_load("Join", lambda: self._join(client))
-            revision = client.status().revision
-            expected = self._under_load("HashKV", lambda: _hash_of(self._first, revision))
-            found = self._under_load("HashKV of the new member", lambda: _hash_of(second, revision))
-            _require(found == expected, "the new member has another hash")
-            self._under_load("Backup", lambda: client.snapshot(self._cluster.directory / "backup.db"))
+        with _connect(self._first) as client, client.lease(_LEASE_SECONDS, on_lost=is_lost.set):
+            term, first_revision, began = client.status().raft_term, load.revision, time.monotonic()
+            load.rewrite()
+            self._record("Rewrite, s", time.monotonic() - began)
+            tenth = (load.revision - first_revision) / 10
+            with load.connected(per_second):
+                for number in (1, 2):
+                    compact = partial(_compact, client, first_revision + math.ceil(number * tenth))
+                    self._under_load(f"Compaction {number}, of a tenth", compact, len(load.keys) // 10)
+                self._record("Size of the store, MB", client.status().db_size_bytes / MB)
+                self._record("Disk without WAL, MB", costs.disk_mib(self._first.directory, "wal") * 2**20 / MB)
+                revision = load.revision
+                self._under_load("Backup", lambda: client.snapshot(self._cluster.directory / "backup.db"))
+                second = self._under_load("Join", lambda: self._join(client))
+                expected, found = self._under_load("HashKV of both", lambda: _hashes([self._first, second], revision))
+                _require(found == expected, "the new member has another hash")
+                self._under_load("Compaction 3, of all history", partial(_compact, client, load.revision))
             _require(not is_lost.is_set(), "a lease has expired")
             _require(client.status().raft_term == term, "an election was held")
         for member in (second, self._first):
@@ -134,13 +147,17 @@ class _Run:
         self._cluster.promote(member.name)
         return member
 
-    def _under_load(self, name: str, work: Callable[[], Outcome]) -> Outcome:
+    def _under_load(self, name: str, work: Callable[[], Outcome], min_updates: int = 0) -> Outcome:
+        def timed() -> tuple[Outcome, float]:
+            began = time.monotonic()
+            return work(), time.monotonic() - began
+
         pool = ThreadPoolExecutor(1)
-        future = pool.submit(work)
+        future = pool.submit(timed)
         pool.shutdown(wait=False)  # If the load fails, `work` ends only once the members are stopped.
-        result = self._load.update(future.done)
-        outcome = future.result()
-        self._record(f"{name}, s", result.seconds)
+        result = self._load.update(future.done, min_updates)
+        outcome, seconds = future.result()
+        self._record(f"{name}, s", seconds)
         self._record(f"{name}, p99 ms", result.p99_ms)
         return outcome
 
@@ -160,7 +177,7 @@ class _Run:
 @values_option("pods")
 @click.option("--build", type=click.Choice(list(BUILDS)), default="compiled", help="The build of dualmode.")
 @click.option("--megabytes", type=click.IntRange(2), default=30_000, help="Size of the store, with its history.")
-@click.option("--per-second", default=500.0, help="Updates per second. 0 means as many as possible.")
+@click.option("--per-second", default=300.0, help="Updates per second. 0 means as many as possible.")
 def main(values: str, build: str, megabytes: int, per_second: float) -> Measured:
     """Serve a store of a given size under load, add a member and restore a backup. Exit with status 1 on a failure."""
     flags = ("--quota-backend-bytes=-1", f"--memory-limit-bytes={_MEMORY_LIMIT_MIB << 20}")

@@ -35,12 +35,22 @@ class ControlPlane:
         self._revisions = write_all(members[0].target, self.keys, values, self._context)
         self._session: Session | None = None
 
+    @property
+    def revision(self) -> int:
+        """The revision of the last acknowledged write."""
+        return max(self._revisions.values())
+
+    def rewrite(self) -> None:
+        """Add the history of a turnover quickly, outside `connected`: in large transactions that nothing watches."""
+        keys = Random(3).sample(self.keys, len(self.keys))
+        self._revisions = write_all(self._members[0].target, keys, self._values, self._context)
+
     @contextlib.contextmanager
     def connected(self, per_second: float) -> Iterator[None]:
         """Let the block call `update` and `turn_over`. With a rate of 0, updates run as fast as possible."""
         targets, numbers = [member.target for member in self._members], itertools.count()
         watch = pb.WatchCreateRequest(key=PREFIX, range_end=END, prev_kv=True)
-        watch.start_revision = max(self._revisions.values()) + 1  # A follower may still be applying the objects.
+        watch.start_revision = self.revision + 1  # A follower may still be applying the objects.
         with Session(
             targets,
             lambda: self._updates(next(numbers)),
@@ -52,18 +62,17 @@ class ControlPlane:
             self._session.watch([[watch]] * len(targets), len(targets))
             yield
 
-    def update(self, is_done: Callable[[], bool]) -> Result:
+    def update(self, is_done: Callable[[], bool], min_updates: int = 0) -> Result:
         """Update objects until `is_done` returns True. Raises `LoadFailedError` if a call fails or an event is lost."""
-        assert self._session is not None, "call this inside `connected`"
-        return self._session.run(is_done)
+        session = self._session
+        assert session is not None, "call this inside `connected`"
+        return session.run(lambda: session.started >= min_updates and is_done())
 
     def turn_over(self) -> Result:
         """Run one turnover, and request the compaction of its history."""
-        session = self._session
-        assert session is not None, "call this inside `connected`"
-        result = self.update(lambda: session.started >= len(self.keys))
+        result = self.update(lambda: True, len(self.keys))
         with connect(self._members[0]) as client:
-            client.call("Compact", pb.CompactionRequest(revision=max(self._revisions.values())), _TIMEOUT_SECONDS)
+            client.call("Compact", pb.CompactionRequest(revision=self.revision), _TIMEOUT_SECONDS)
         return result
 
     def _updates(self, number: int) -> Script:
