@@ -13,6 +13,7 @@ therefore also record it in the store's `FailureLatch`, which the member checks 
 
 from __future__ import annotations
 
+import copy
 import errno
 from contextlib import suppress
 from pathlib import Path
@@ -82,6 +83,7 @@ class FailureLatch:
         """If `persists`, corruption is also recorded in the store's directory, so that a restart does not forget it."""
         self._directory = directory
         self._persists = persists
+        #: A copy that is never raised. A traceback would keep cursors alive, and with them RocksDB's lock.
         self._fatal: StorageError | None = None
 
     def record(self, operation: str, error: Exception) -> StorageError:
@@ -111,7 +113,7 @@ class FailureLatch:
     def check(self) -> None:
         """Raise the fatal error, if one was recorded."""
         if self._fatal is not None:
-            raise self._fatal
+            raise copy.copy(self._fatal)
 
     def _keep(self, failure: StorageError) -> None:
         if self._fatal is not None:
@@ -119,4 +121,4 @@ class FailureLatch:
         if self._persists and isinstance(failure, CorruptionError):
             with suppress(OSError):  # the member exits in any case
                 (self._directory / CORRUPTION_MARKER).write_text(f"{failure}\n", encoding="utf-8")
-        self._fatal = failure
+        self._fatal = copy.copy(failure)

@@ -1,8 +1,9 @@
 """A store's own files become the same store as a converted snapshot, or are refused."""
 
+import gc
 import os
 import shutil
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from random import Random
 
 import pytest
@@ -184,6 +185,22 @@ def flip(path, offset):
     content = bytearray(path.read_bytes())
     content[offset] ^= 0x10
     path.write_bytes(content)
+
+
+def test_intact_files_are_accepted_right_after_damaged_ones(leader):
+    """The error refers to a cursor, which holds RocksDB's lock on the path. A member rarely collects garbage."""
+    damaged = leader.image()
+    blobs = max(damaged.glob("*.blob"), key=lambda path: path.stat().st_size)
+    for offset in range(1000, blobs.stat().st_size, 10_000):
+        flip(blobs, offset)
+    gc.disable()
+    try:
+        with suppress(StorageError):
+            leader.adopt(damaged)
+            pytest.fail("the damage was installed")
+        assert leader.adopt(leader.image()) == leader.message()
+    finally:
+        gc.enable()
 
 
 @pytest.mark.parametrize("is_loaded", [False, True])
