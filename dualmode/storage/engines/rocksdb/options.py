@@ -23,6 +23,7 @@ from rocksdict import (
 from dualmode import limits
 from dualmode.runtime import platform
 from dualmode.storage import disk_space
+from dualmode.storage.engines.rocksdb.manifest import check_record_types
 from dualmode.storage.engines.rocksdb.memtable_flushing import STORE_HELD_MEMTABLE_BYTES, STORE_MEMTABLE_BYTES
 from dualmode.storage.engines.rocksdb.tombstones import STORE_DELETION_WINDOW_ROWS
 from dualmode.storage.layout import BLOB_BYTES
@@ -95,6 +96,8 @@ def open_families(directory: Path, read_only: bool) -> Families:
     """Open the existing families of the database in `directory`. Unless `read_only`, create the database if needed."""
     path = str(directory)
     exists = (directory / "CURRENT").exists()
+    if exists:
+        check_record_types(directory)
     names = [name for name in Rdict.list_cf(path) if name != "default"] if exists else []
     cache = Cache(STORE_CACHE_BYTES)
     options = {RECORDS: _options_of_records(read_only, cache), MARKS: _options_of_marks()}

@@ -71,6 +71,24 @@ def test_a_damaged_block_is_an_error_and_never_a_partial_result(tmp_path: Path) 
     backend.close()
 
 
+@pytest.mark.timeout(60, method="thread")
+@pytest.mark.parametrize("record_type", [5, 6, 7, 8, 11, 131])
+@pytest.mark.parametrize("block", [0, 1])
+def test_a_manifest_on_which_rocksdb_would_loop_forever_is_refused(
+    tmp_path: Path, record_type: int, block: int
+) -> None:
+    with closing(Backend.open(tmp_path / "store")) as backend:
+        put_rows(backend, {b"K" * 40_000: b""})  # The MANIFEST has the first and the last key of each file.
+        backend.flush()
+    [manifest] = (tmp_path / "store").glob("MANIFEST-*")
+    content = bytearray(manifest.read_bytes())
+    content[block * 32 * 1024 + 6] = record_type
+    manifest.write_bytes(content)
+    for read_only in (True, False):
+        with pytest.raises(CorruptionError, match=manifest.name):
+            Backend.open(tmp_path / "store", read_only)
+
+
 def test_corruption_found_in_another_thread_is_raised_by_the_next_recovery_check(tmp_path: Path) -> None:
     """The member polls `has_recovered`, which raises any fatal error that another thread has recorded."""
     backend = open_damaged_store(tmp_path / "store")
