@@ -10,9 +10,11 @@ do missing store files that the log cannot replace, and a log that ends before t
 
 from __future__ import annotations
 
-from contextlib import suppress
+from contextlib import closing, suppress
 from functools import partial
+from itertools import count
 from pathlib import Path
+from typing import Final
 
 from dualmode.api import etcdserverpb
 from dualmode.errors import CorruptionError, IncompleteDataError, StartError, StorageError
@@ -27,9 +29,14 @@ from dualmode.runtime.frozen import frozen
 from dualmode.storage.backend import Backend
 from dualmode.storage.engines.choice import engine_of
 from dualmode.storage.failures import CORRUPTION_MARKER, REPLACE_OR_RESTORE, classify, corruption
+from dualmode.storage.mvcc import rows
 from dualmode.storage.mvcc.store import Store
+from dualmode.storage.mvcc.verification import verify_keys
 from dualmode.storage.wal import Recovered, WriteAheadLog
 from dualmode.storage.wal.disk_calls import DiskCalls
+
+#: The steps of `verify_keys` between two log lines: about two gigabytes, or a million small rows.
+_PROGRESS_STEPS: Final = 2000
 
 _log = log.get("member")
 
@@ -177,7 +184,15 @@ def _verify_if_marked(store: Store) -> None:
     if not marker.exists():
         return
     _log.warning("an earlier run found corruption; verifying the whole store", marker=str(marker))
-    store.verify(lambda count: _log.info("still verifying the store", rows=count))
+    store.verify(lambda read: _log.info("still verifying the store", rows=read))
+    steps = count(1)
+
+    def report_progress() -> None:
+        if next(steps) % _PROGRESS_STEPS == 0:
+            _log.info("still verifying the store's keys")
+
+    with closing(store.backend.view(rows.RECORDS)) as view:
+        verify_keys(view, report_progress)
     try:
         marker.unlink()
     except OSError as error:

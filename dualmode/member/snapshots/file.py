@@ -30,6 +30,7 @@ from dualmode.storage.bbolt.writer import Writer
 from dualmode.storage.disk_space import free_bytes
 from dualmode.storage.mvcc import rows
 from dualmode.storage.mvcc.store import Store
+from dualmode.storage.mvcc.verification import verify_keys
 from dualmode.storage.view import View
 
 #: How long the thread releases the GIL. A busy event loop gets at least a third of the time.
@@ -126,6 +127,8 @@ def _write(
             platform.sync_data(file.fileno())
         pause()
 
+    # The receiver computes its digest from the file, so only the sender can tell that a record is damaged.
+    verify_keys(view, pause)
     dump(view, conf_state, writer, sync_and_pause, readable_by)
     size = file.seek(0, 2)
     file.seek(0)

@@ -1,18 +1,20 @@
-"""The check of a store that another member has written, before this member relies on it.
+"""The checks of a store whose rows pass from one member to another.
 
-Reading a row verifies the checksum of its block. That does not show damage which the other member has written, so the
+Reading a row verifies the checksum of its block. That does not show damage from before the block was written, so the
 rows must also add up to the store's counters and digest.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import closing
 from typing import Final
 
 from dualmode.storage.layout import END, RECORDS_FROM
 from dualmode.storage.mvcc import keyvalue, large_records, rows
-from dualmode.storage.mvcc.digest import Digest, checksum_of
+from dualmode.storage.mvcc.digest import Digest, checksum_of, stored_digest
 from dualmode.storage.mvcc.store import Store
+from dualmode.storage.view import View
 
 #: The limits of the rows that are read between two pauses.
 _STEP_ROWS: Final = 512
@@ -22,8 +24,8 @@ _STEP_BYTES: Final = 1024 * 1024
 class _Totals:
     """What the rows of a store add up to."""
 
-    def __init__(self, store: Store) -> None:
-        self._backend = store.backend
+    def __init__(self, get_many: Callable[[list[bytes]], list[bytes | None]]) -> None:
+        self._get_many = get_many
         self.records = self.record_bytes = self.versions = self.heads = 0
         #: The records that are the newest of a live key, and their digest.
         self.live_records = 0
@@ -39,13 +41,21 @@ class _Totals:
     def add_records(self, chunk: list[tuple[bytes, bytes]]) -> None:
         """Count records. Looking up their heads, rather than the reverse, reads the bulk of the store in order."""
         keys = [keyvalue.key_of(record) for _, record in chunk]
-        heads = self._backend.get_many([rows.HEAD + key for key in keys])
+        heads = self._get_many([rows.HEAD + key for key in keys])
         self.records += len(chunk)
         for (row, record), key, head in zip(chunk, keys, heads, strict=True):
             self.record_bytes += len(row) - 1 + len(record) + rows.RECORD_OVERHEAD_BYTES
             if head and (head == record or _refers_to(head, key, row, record)):
                 self.live_records += 1
                 self.digest.replace(None, record)
+
+    def difference_of_keys(self, stored: Digest) -> str:
+        """Return how the live records differ from the heads or from the store's digest, or "" if they do not."""
+        if self.live_records != self.heads:
+            return f"the store has {self.live_records} keys with their newest record instead of {self.heads}"
+        if stored.is_complete and stored.value != self.digest.value:
+            return "the keys do not match the store's digest"
+        return ""
 
 
 def _refers_to(head: bytes, key: bytes, row: bytes, record: bytes) -> bool:
@@ -60,31 +70,43 @@ def verify_rows(store: Store, pause: Callable[[], None]) -> None:
 
     `pause` is called every few hundred rows.
     """
-    totals, state = _Totals(store), store.state
-    _read(store, b"", RECORDS_FROM, totals.add_rows, pause)
-    _read(store, RECORDS_FROM, END, totals.add_records, pause)
+    backend, state = store.backend, store.state
+    totals = _Totals(backend.get_many)
+    for low, high, add in ((b"", RECORDS_FROM, totals.add_rows), (RECORDS_FROM, END, totals.add_records)):
+        with closing(backend.view((low, high))) as view:
+            _read(view, low, high, add, pause)
     comparisons = [
         ("records", totals.records, state.record_count),
         ("bytes of records", totals.record_bytes, state.record_bytes),
         ("history rows", totals.versions, state.record_count),
-        ("keys with their newest record", totals.live_records, totals.heads),
     ]
     for what, found, expected in comparisons:
         if found != expected:
-            raise store.backend.report_corruption(f"the store has {found} {what} instead of {expected}")
-    if store.digest.is_complete and store.digest.value != totals.digest.value:
-        raise store.backend.report_corruption("the keys do not match the store's digest")
+            raise backend.report_corruption(f"the store has {found} {what} instead of {expected}")
+    if difference := totals.difference_of_keys(store.digest):
+        raise backend.report_corruption(difference)
     store.digest = totals.digest
 
 
+def verify_keys(view: View, pause: Callable[[], None]) -> None:
+    """Check that the records of a view yield its live keys and its digest. Raises `StorageError`.
+
+    `pause` is called every few hundred rows.
+    """
+    stored = view.get(rows.STATE)
+    if stored is None:
+        return
+    state, totals = rows.StoreState.decode(stored), _Totals(lambda heads: [view.get(head) for head in heads])
+    _read(view, rows.HEAD, rows.HEAD_END, totals.add_rows, pause)
+    _read(view, rows.REVISION, rows.revision_row(state.revision + 1, 0), totals.add_records, pause)
+    if difference := totals.difference_of_keys(stored_digest(view.get(rows.DIGEST), state)):
+        raise view.report_corruption(difference)
+
+
 def _read(
-    store: Store, low: bytes, high: bytes, add: Callable[[list[tuple[bytes, bytes]]], None], pause: Callable[[], None]
+    view: View, low: bytes, high: bytes, add: Callable[[list[tuple[bytes, bytes]]], None], pause: Callable[[], None]
 ) -> None:
-    view = store.backend.view((low, high))
-    try:
-        while chunk := view.rows(low, high, _STEP_ROWS, _STEP_BYTES):
-            add(chunk)
-            low = chunk[-1][0] + b"\0"
-            pause()
-    finally:
-        view.close()
+    while chunk := view.rows(low, high, _STEP_ROWS, _STEP_BYTES):
+        add(chunk)
+        low = chunk[-1][0] + b"\0"
+        pause()
