@@ -78,6 +78,9 @@ class SnapshotSource(Protocol):
     def chunks(self) -> AsyncIterator[bytes]:
         """Yield the database in chunks. This may be called only once."""
 
+    def note_delivery(self) -> None:
+        """Note that the peer has accepted the snapshot."""
+
     def note_refusal(self) -> None:
         """Note that the peer has responded with an error, other than a lack of space for the store's files."""
 

@@ -317,6 +317,7 @@ class PeerTransport:
                 raise
             if response.status_code == 204:
                 _log.info("sent database snapshot", to=f"{message.to:x}")
+                source.note_delivery()
                 return
             if response.status_code != 507:
                 source.note_refusal()

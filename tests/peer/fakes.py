@@ -216,7 +216,7 @@ class FakeSnapshotSource:
 
     def __init__(self, *chunks: bytes | Exception) -> None:
         self._chunks = chunks
-        self.is_store_files = self.is_refused = self.is_closed = False
+        self.is_store_files = self.is_delivered = self.is_refused = self.is_closed = False
         self.store_bytes = 0
 
     async def chunks(self) -> AsyncIterator[bytes]:
@@ -225,6 +225,9 @@ class FakeSnapshotSource:
             if isinstance(chunk, Exception):
                 raise chunk
             yield chunk
+
+    def note_delivery(self) -> None:
+        self.is_delivered = True
 
     def note_refusal(self) -> None:
         self.is_refused = True

@@ -435,6 +435,7 @@ async def test_a_stores_files_arrive_and_are_refused_only_if_a_database_could_do
         a.transport.send_snapshot(snapshot_message(A, B), source := store_files(tmp_path, content))
         await until(lambda: a.receiver.snapshots)
         assert (a.receiver.snapshots, source.is_refused) == ([(B, error is None)], is_refused)
+        assert source.is_delivered == (error is None)
         assert [data for _, data in b.receiver.received] == ([] if error else [content])
         assert list(b.snapshot_dir.iterdir()) == []
 

@@ -4,8 +4,9 @@ Raft only names the peer. The snapshot shows the store, and its applied index, a
 after that index is retained until the follower has caught up.
 
 A peer that reports this member's format gets the store's own files (`store_files.py`), and any other a database in
-etcd's format (`file.py`). So does, once, a peer that has refused the files. If they were damaged, the conversion either
-finds that here, which stops this member, or does not need the damaged rows.
+etcd's format (`file.py`). So does, once, a peer that has refused the files, or has failed to get them several times. If
+they were damaged, the conversion either finds that here, which stops this member, or does not need the damaged rows. If
+they were too large for the peer's disk, it leaves out their garbage.
 """
 
 from __future__ import annotations
@@ -38,6 +39,8 @@ from dualmode.runtime.waking import WakeUp
 
 #: The least time between two images. Each flushes the store, and Raft asks again as soon as a transfer has failed.
 IMAGE_INTERVAL_SECONDS: Final = 1.0
+#: The failed transfers of the files after which a peer is sent a database. A refusal counts as that many.
+_MAX_FAILURES: Final = 3
 
 _log = log.get("snapshot")
 
@@ -58,12 +61,16 @@ class Source:
     run_blocking: RunBlocking
     is_store_files: bool
     store_bytes: int
+    on_delivery: Callable[[], object]
     on_refusal: Callable[[], None]
     release: Callable[[], None]
 
     async def chunks(self) -> AsyncIterator[bytes]:
         while chunk := await self.run_blocking(self.read):
             yield chunk
+
+    def note_delivery(self) -> None:
+        self.on_delivery()
 
     def note_refusal(self) -> None:
         if self.is_store_files:
@@ -97,8 +104,8 @@ class SnapshotSender:
         self._store_guard = store_guard
         self._images = (snapshot_dir / f"image-{number}" for number in count())
         self._next_image_at = -math.inf
-        #: The peers that have refused the store's files, and have not been sent a database since.
-        self._refusing: set[int] = set()
+        #: The transfers of the store's files that each peer has not confirmed, since it was last sent a database.
+        self._failures: dict[int, int] = {}
         #: The owners of the files that are no longer needed.
         self._released: list[ExitStack] = []
         self._has_stopped = False
@@ -165,8 +172,17 @@ class SnapshotSender:
         _log.info(
             "sending database snapshot", to=f"{peer:x}", snapshot_index=index, bytes=size_bytes, store_files=has_files
         )
-        on_refusal, release = partial(self._refusing.add, peer), partial(self._release, stack)
-        source = Source(read, self._run_blocking, has_files, replica.store.total_size, on_refusal, release)
+        if has_files:
+            self._failures[peer] = self._failures.get(peer, 0) + 1
+        source = Source(
+            read,
+            self._run_blocking,
+            has_files,
+            replica.store.total_size,
+            on_delivery=partial(self._failures.pop, peer, None),
+            on_refusal=partial(self._failures.update, {peer: _MAX_FAILURES}),
+            release=partial(self._release, stack),
+        )
         self._peers.send_snapshot(message, source)
         if replica.is_leader and replica.store.applied_index == index:
             # An etcd 3.7 that joins by snapshot can hang until the next entry arrives, and an idle cluster sends none.
@@ -174,8 +190,8 @@ class SnapshotSender:
                 replica.pending.propose_encoded(b"", 0, None, AwaitableReply())
 
     async def _accepts_files(self, peer: int) -> bool:
-        if peer in self._refusing:
-            self._refusing.remove(peer)
+        if self._failures.get(peer, 0) >= _MAX_FAILURES:
+            del self._failures[peer]
             return False
         own_format = store_files.format_of(self._replica.store.backend)
         return bool(own_format) and await self._peers.file_format(peer) == own_format

@@ -305,6 +305,8 @@ class SimulatedTransport:
         try:
             chunks = [chunk async for chunk in source.chunks()]
             is_accepted = await self._transfer(message, b"".join(chunks), source)
+            if is_accepted:
+                source.note_delivery()
         except OSError as error:
             self._network.trace.note("snapshot given up", error.strerror or "")
         finally:

@@ -26,18 +26,31 @@ async def test_only_a_peer_with_the_same_format_gets_the_files(tmp_path):
                 assert source.is_store_files == (reported == own)
 
 
-async def test_a_refusal_of_the_files_is_followed_by_one_database(tmp_path, monkeypatch):
+@pytest.mark.parametrize(
+    ("outcomes", "expected"),
+    [
+        ("delivered refused refused delivered", "files files database files"),
+        ("failed failed failed failed failed", "files files files database files"),
+        ("failed failed delivered failed failed delivered", "files files files files files files"),
+    ],
+)
+async def test_a_refusal_or_three_failures_of_the_files_are_followed_by_one_database(
+    tmp_path, monkeypatch, outcomes, expected
+):
+    """A receiver without space for the leader's garbage closes the connection, which can lose its response."""
     monkeypatch.setattr(sender, "IMAGE_INTERVAL_SECONDS", 0)
     kinds = []
     async with running_member(tmp_path) as member, running_sender(member, format_of(member.store.backend)) as sending:
-        for is_refused in (False, True, True, False):
+        for outcome in outcomes.split():
             _, source = await sending.request()
-            kinds.append(source.is_store_files)
-            if is_refused:
+            kinds.append("files" if source.is_store_files else "database")
+            if outcome == "refused":
                 source.note_refusal()
+            elif outcome == "delivered":
+                source.note_delivery()
             source.close()
         await until(lambda: not os.listdir(sending.snapshot_dir))
-    assert kinds == [True, True, False, True]
+    assert kinds == expected.split()
 
 
 @pytest.mark.slow
