@@ -19,7 +19,10 @@ from typing import Any
 import grpc
 import pytest
 
+from dualmode.member.directory import store_directories
+from dualmode.member.directory.start_checks import StoredState
 from dualmode.storage.backend import Backend
+from dualmode.storage.failures import CORRUPTION_MARKER
 from dualmode.storage.layout import FORMAT, STATE_ROW
 from tests.harness.processes import ServerProcess, free_port, is_http_ok
 from tests.harness.servers import DUALMODE
@@ -180,3 +183,13 @@ def test_a_member_starts_with_a_log_snapshot_that_has_no_wal_record(tmp_path: Pa
 def test_a_member_whose_log_snapshot_lacks_its_peers_does_not_elect_itself(tmp_path: Path) -> None:
     """The archived directory's Raft snapshot omits the other members. Leading alone would split the cluster."""
     assert not elects_itself("format1/damaged-no-members", tmp_path)
+
+
+@pytest.mark.parametrize("name", [*SINGLE_MEMBER, *OF_THREE])
+def test_the_verification_after_a_corruption_finds_none_in_an_intact_directory(name: str, tmp_path: Path) -> None:
+    unstarted_member(name, tmp_path, lambda *_: True)
+    directory = store_directories.current(tmp_path / name / "member")
+    Backend.open(directory).close()  # Every release that writes the marker migrates the store first.
+    (directory / CORRUPTION_MARKER).touch()
+    assert StoredState.read(directory).exists
+    assert not (directory / CORRUPTION_MARKER).exists()
