@@ -12,13 +12,15 @@ start. RocksDB would report a deleted file as corruption.
 
 from __future__ import annotations
 
+import copy
 import math
 import shutil
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
+from functools import wraps
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final, ParamSpec, TypeVar
 
 import trio
 from google.protobuf.message import DecodeError
@@ -48,6 +50,7 @@ SNAPSHOT_FULL_RETRY_SECONDS: Final = 1.0
 REPLACED_STORE_CHECK_SECONDS: Final = 1.0
 
 _log = log.get("snapshot")
+Arguments = ParamSpec("Arguments")
 Result = TypeVar("Result")
 
 
@@ -192,6 +195,24 @@ def _delete(replaced: Backend) -> None:
     shutil.rmtree(replaced.directory, ignore_errors=True)
 
 
+def _without_tracebacks(load: Callable[Arguments, Result]) -> Callable[Arguments, Result]:
+    """Make `load` raise only a copy of its `StorageError`.
+
+    The frames in a traceback would keep RocksDB's lock and the space of deleted files until a garbage collection.
+    """
+
+    @wraps(load)
+    def run(*arguments: Arguments.args, **keywords: Arguments.kwargs) -> Result:
+        try:
+            return load(*arguments, **keywords)
+        except StorageError as error:
+            failure = copy.copy(error)
+        raise failure
+
+    return run
+
+
+@_without_tracebacks
 def make_incoming(member_dir: Path, snapshot: Snapshot, file: Path, terms: bytes = b"", engine: str = AUTO) -> None:
     """Create the complete store for `snapshot` atomically. Runs in a thread; raises `StorageError`.
 
@@ -204,6 +225,7 @@ def make_incoming(member_dir: Path, snapshot: Snapshot, file: Path, terms: bytes
             loading.rename(incoming)
 
 
+@_without_tracebacks
 def make_incoming_from_files(
     member_dir: Path, message: Message, image: Path, own: Backend, pause: Callable[[], None] = lambda: None
 ) -> Message:

@@ -98,11 +98,9 @@ def adopt(directory: Path, message: Message, own: Backend, pause: Callable[[], N
             backend.flush()
     except CorruptionError as error:  # Its remedy is for a member's own store.
         detail = str(error).removesuffix(f"; {REPLACE_OR_RESTORE}")
-    else:
-        sync_directory(directory)
-        return message
-    # As this error's context, the first one would keep a cursor alive, and with it RocksDB's lock on `directory`.
-    raise StorageError(f"the leader's files are damaged: {detail}")
+        raise StorageError(f"the leader's files are damaged: {detail}") from None
+    sync_directory(directory)
+    return message
 
 
 def _check_files(directory: Path, own_format: str, files: SharedFiles | None) -> None:
