@@ -166,7 +166,7 @@ class _IncomingSnapshot:
         self._link.respond(self._stream_id, Fields((b":status", b"204"), *more), b"")
 
     def _status_of(self, is_disk_full: bool) -> int:
-        """Return the status of a failure. A leader must not convert its store for a disk that its files do not fit."""
+        """Return the status of a failure. 507 tells the leader that its files are not suspected of damage."""
         return 507 if is_disk_full and self._new_writer is Unpacker else 500
 
     async def _take(self, message: Message, rest: bytes) -> None:

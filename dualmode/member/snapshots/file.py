@@ -74,26 +74,33 @@ class SnapshotFiles:
         self.seconds = Histogram(exponential_buckets(0.01, 2, 17))
 
     async def make(
-        self, stack: ExitStack, conf_state: Callable[[], ConfState], readable_by: tuple[int, int] | None
+        self,
+        stack: ExitStack,
+        conf_state: Callable[[], ConfState],
+        readable_by: tuple[int, int] | None,
+        verifies_keys: bool = False,
     ) -> tuple[IO[bytes], int]:
         """Write a snapshot, and return the file, positioned at its start, and its size in bytes. `stack` closes it.
 
-        The snapshot shows the store at the moment `conf_state` is called. See `dump` for `readable_by`. Raises
-        `NoSpaceError` if there is too little disk space, and `StorageError` for other failures.
+        The snapshot shows the store at the moment `conf_state` is called. See `dump` for `readable_by`.
+        `verifies_keys` first compares the records with the store's digest, which can take ten times as long as the
+        rest. Raises `NoSpaceError` if there is too little disk space, and `StorageError` for other failures.
         """
         async with self._lock:
             self._check_free_space()
             started = time.monotonic()
-            result = await self._make(stack, conf_state(), readable_by)
+            result = await self._make(stack, conf_state(), readable_by, verifies_keys)
             self.seconds.observe(time.monotonic() - started)
             return result
 
     async def _make(
-        self, stack: ExitStack, conf_state: ConfState, readable_by: tuple[int, int] | None
+        self, stack: ExitStack, conf_state: ConfState, readable_by: tuple[int, int] | None, verifies_keys: bool
     ) -> tuple[IO[bytes], int]:
         encoded = encode_conf_state(conf_state)
         view = self._store.backend.view(rows.RECORDS)
         try:
+            if verifies_keys:
+                await self._run_blocking(verify_keys, view, self._pause)
             file = tempfile.TemporaryFile(dir=self._directory, buffering=limits.SNAPSHOT_READ_BYTES)  # noqa: SIM115
             stack.enter_context(file)
             return file, await self._run_blocking(_write, view, encoded, file, self._pause, readable_by)
@@ -127,8 +134,6 @@ def _write(
             platform.sync_data(file.fileno())
         pause()
 
-    # The receiver computes its digest from the file, so only the sender can tell that a record is damaged.
-    verify_keys(view, pause)
     dump(view, conf_state, writer, sync_and_pause, readable_by)
     size = file.seek(0, 2)
     file.seek(0)

@@ -104,7 +104,7 @@ class SnapshotSender:
         self._store_guard = store_guard
         self._images = (snapshot_dir / f"image-{number}" for number in count())
         self._next_image_at = -math.inf
-        #: The transfers of the store's files that each peer has not confirmed, since it was last sent a database.
+        #: The transfers of the store's files to each peer since its last database. A delivery removes the peer.
         self._failures: dict[int, int] = {}
         #: The owners of the files that are no longer needed.
         self._released: list[ExitStack] = []
@@ -191,7 +191,7 @@ class SnapshotSender:
 
     async def _accepts_files(self, peer: int) -> bool:
         if self._failures.get(peer, 0) >= _MAX_FAILURES:
-            del self._failures[peer]
+            self._failures[peer] = 0
             return False
         own_format = store_files.format_of(self._replica.store.backend)
         return bool(own_format) and await self._peers.file_format(peer) == own_format
@@ -221,7 +221,8 @@ class SnapshotSender:
             message = self._begin(message)
             return self._replica.conf_state
 
-        file, size_bytes = await self._files.make(stack, begin, None)
+        # The peer may have found a damaged record in the files. In a database it could not, for lack of the digest.
+        file, size_bytes = await self._files.make(stack, begin, None, verifies_keys=message.to in self._failures)
         return _Made(message, partial(file.read, limits.SNAPSHOT_READ_BYTES), size_bytes)
 
     def _begin(self, message: Message) -> Message:

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from contextlib import closing
 from typing import Final
 
+from dualmode.api.key_range import prefix_end
 from dualmode.storage.layout import END, RECORDS_FROM
 from dualmode.storage.mvcc import keyvalue, large_records, rows
 from dualmode.storage.mvcc.digest import Digest, checksum_of, stored_digest
@@ -96,11 +97,21 @@ def verify_keys(view: View, pause: Callable[[], None]) -> None:
     stored = view.get(rows.STATE)
     if stored is None:
         return
-    state, totals = rows.StoreState.decode(stored), _Totals(lambda heads: [view.get(head) for head in heads])
+    state = rows.StoreState.decode(stored)
+    totals = _Totals(lambda heads: [_head_in(view, head, state.revision) for head in heads])
     _read(view, rows.HEAD, rows.HEAD_END, totals.add_rows, pause)
     _read(view, rows.REVISION, rows.revision_row(state.revision + 1, 0), totals.add_records, pause)
     if difference := totals.difference_of_keys(stored_digest(view.get(rows.DIGEST), state)):
         raise view.report_corruption(difference)
+
+
+def _head_in(view: View, row: bytes, revision: int) -> bytes | None:
+    """Return a head, but ask the key's history first: a seek to a deleted row steps over all that follow it."""
+    key = row[len(rows.HEAD) :]
+    start, end = rows.history_row(key, revision + 1, 0) + b"\0", prefix_end(rows.history_prefix(key))
+    for _, deletion_mark in view.rows(start, end, 1):
+        return None if deletion_mark else view.get(row)
+    return None
 
 
 def _read(

@@ -11,17 +11,13 @@ from typing import Any
 import pytest
 import trio
 
-from dualmode.api import etcdserverpb as pb
-from dualmode.errors import CorruptionError, NoSpaceError, StorageError
-from dualmode.member.directory.start_checks import StoredState
+from dualmode.errors import NoSpaceError, StorageError
 from dualmode.member.replica.environment import run_in_thread
 from dualmode.member.server import MemberServer
 from dualmode.member.snapshots.file import SnapshotFiles
 from dualmode.storage.bbolt.check import check
 from dualmode.storage.bbolt.reader import BboltFile
-from dualmode.storage.mvcc import rows
-from tests.member.harness import running_member, submit
-from tests.storage.engines.writing import put_rows
+from tests.member.harness import running_member
 
 
 def names_in(directory: Path) -> list[str]:
@@ -46,28 +42,6 @@ async def test_the_snapshot_file_is_complete_and_unlinked(tmp_path: Path) -> Non
         names = names_in(tmp_path)
         check(BboltFile(await make_snapshot(member)))
         assert names_in(tmp_path) == names
-
-
-@pytest.mark.parametrize("size_bytes", [10, 3000])
-async def test_a_value_that_was_damaged_before_it_was_written_is_not_sent_and_prevents_the_next_start(
-    tmp_path: Path, size_bytes: int
-) -> None:
-    """A receiver cannot notice it, because it computes its digest from what it gets."""
-
-    async def damage_and_send() -> None:
-        async with running_member(tmp_path) as member:
-            await submit(member, pb.PutRequest(key=b"victim", value=b"v" * size_bytes))
-            backend, row = member.store.backend, rows.revision_row(member.store.revision, 0)
-            put_rows(backend, {row: backend.get(row)[:-1] + b"w"})
-            backend.flush()
-            with pytest.raises(CorruptionError, match="with their newest record"):
-                await make_snapshot(member)
-            await trio.sleep(30)
-
-    with pytest.RaisesGroup(CorruptionError, flatten_subgroups=True):
-        await damage_and_send()
-    with pytest.raises(CorruptionError, match="with their newest record"):
-        StoredState.read(tmp_path / "member" / "store")
 
 
 async def test_cancellation_stops_snapshot_creation(tmp_path: Path) -> None:

@@ -7,11 +7,15 @@ import pytest
 import trio
 
 from dualmode.api import etcdserverpb as pb
+from dualmode.errors import CorruptionError
+from dualmode.member.directory.start_checks import StoredState
 from dualmode.member.snapshots import sender
 from dualmode.member.snapshots.store_files import format_of
+from dualmode.storage.mvcc import rows
 from tests.harness.waiting import until
 from tests.member.harness import running_member, submit
 from tests.member.snapshots.sending import running_sender
+from tests.storage.engines.writing import put_rows
 
 pytestmark = pytest.mark.rocksdb
 
@@ -51,6 +55,25 @@ async def test_a_refusal_or_three_failures_of_the_files_are_followed_by_one_data
             source.close()
         await until(lambda: not os.listdir(sending.snapshot_dir))
     assert kinds == expected.split()
+
+
+@pytest.mark.parametrize("size_bytes", [10, 3000])
+async def test_a_damaged_value_in_refused_files_is_not_converted_and_prevents_the_next_start(tmp_path, size_bytes):
+    async def damage_and_send():
+        async with running_member(tmp_path) as member:
+            await submit(member, pb.PutRequest(key=b"victim", value=b"v" * size_bytes))
+            backend, row = member.store.backend, rows.revision_row(member.store.revision, 0)
+            put_rows(backend, {row: backend.get(row)[:-1] + b"w"})
+            async with running_sender(member, format_of(backend)) as sending:
+                _, source = await sending.request()
+                source.note_refusal()
+                source.close()
+                await sending.request()
+
+    with pytest.RaisesGroup(CorruptionError, flatten_subgroups=True):
+        await damage_and_send()
+    with pytest.raises(CorruptionError, match="with their newest record"):
+        StoredState.read(tmp_path / "member" / "store")
 
 
 @pytest.mark.slow

@@ -1,14 +1,16 @@
 """A store's own files become the same store as a converted snapshot, or are refused."""
 
+import errno
 import gc
 import os
 import shutil
 from contextlib import ExitStack, closing, suppress
+from pathlib import Path
 from random import Random
 
 import pytest
 
-from dualmode.errors import StorageError
+from dualmode.errors import NoSpaceError, StorageError
 from dualmode.member.directory import store_directories, term_starts
 from dualmode.member.directory.log_snapshot import LogSnapshot
 from dualmode.member.snapshots import store_files
@@ -17,12 +19,14 @@ from dualmode.member.snapshots.receiver import make_incoming, make_incoming_from
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.peer.member import Member
 from dualmode.raft import ConfState, Message, MessageType
+from dualmode.runtime import platform
 from dualmode.storage.backend import Backend
 from dualmode.storage.bbolt.dump import dump
 from dualmode.storage.bbolt.writer import Writer
 from dualmode.storage.layout import END
 from dualmode.storage.mvcc import keyvalue, rows
 from dualmode.storage.mvcc.store import Store
+from dualmode.storage.mvcc.verification import verify_keys
 from tests.storage.archives import unpack
 from tests.storage.engines.writing import delete_range, put_rows
 
@@ -181,6 +185,24 @@ def test_a_value_that_was_damaged_before_the_leader_wrote_it_is_noticed(leader, 
     leader.assert_refused(leader.image(), "with their newest record")
 
 
+@pytest.mark.plain
+def test_the_check_of_the_keys_never_seeks_to_a_deleted_one(leader):
+    """Each such seek steps over all later deleted keys, so that 8,000 of them would take a quarter of a minute."""
+    with closing(leader.backend.view(rows.RECORDS)) as view:
+        found = []
+
+        class Recording:
+            rows = view.rows
+
+            def get(self, row):
+                found.append(view.get(row))
+                return found[-1]
+
+        assert leader.store.state.record_count > len(view.rows(rows.HEAD, rows.HEAD_END))
+        verify_keys(Recording(), lambda: None)
+    assert None not in found
+
+
 def flip(path, offset):
     content = bytearray(path.read_bytes())
     content[offset] ^= 0x10
@@ -201,6 +223,20 @@ def test_intact_files_are_accepted_right_after_damaged_ones(leader):
         assert leader.adopt(leader.image()) == leader.message()
     finally:
         gc.enable()
+
+
+def test_the_error_of_a_failed_load_keeps_no_deleted_file_open(leader, tmp_path, monkeypatch):
+    def fail(descriptor):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    snapshot = leader.message().snapshot
+    with closing(leader.backend.view(rows.RECORDS)) as view, (tmp_path / "db").open("w+b") as file:
+        dump(view, encode_conf_state(snapshot.metadata.conf_state), Writer(file), readable_by=None)
+    monkeypatch.setattr(platform, "sync_data", fail)
+    with pytest.raises(NoSpaceError) as kept:
+        make_incoming(leader.member_dir, snapshot, tmp_path / "db")
+    paths = [os.path.realpath(link) for link in Path("/proc/self/fd").iterdir()]
+    assert not [path for path in paths if path.startswith(str(leader.member_dir))], kept
 
 
 @pytest.mark.parametrize("is_loaded", [False, True])
