@@ -136,14 +136,14 @@ class _Run:
         self._keys, self._rng = make_keys(megabytes * MB // values.mean_bytes), Random(2)
         self._figures: dict[str, float] = {}
 
-    def measure(self, has_maintenance: bool) -> dict[str, float]:
+    def measure(self, has_maintenance: bool, has_snapshot: bool) -> dict[str, float]:
         """Run the steps, and return their figures by row name."""
         self._start(self._member, state="new")
         with _connect(self._member) as client:
             self._fill(client)
             self._requests(client)
             if has_maintenance:
-                self._maintenance(client)
+                self._maintenance(client, has_snapshot)
         self._cluster.stop(self._member.name)
         self._start(self._member)
         self._record("Restart as a single member, CPU s", _cpu_seconds(self._member))
@@ -208,13 +208,20 @@ class _Run:
         self._record("Heap memory, MB", costs.heap_mib(self._member.running.pid) * _MB_PER_MIB)
         self._record("Peak resident memory, MB", costs.peak_mib(self._member.running.pid) * _MB_PER_MIB)
 
-    def _maintenance(self, client: Client) -> None:
-        snapshot, restored = self._cluster.directory / "snapshot.db", self._cluster.directory / "restored"
+    def _maintenance(self, client: Client, has_snapshot: bool) -> None:
         with self._cost(f"Compact {2 * _OPERATIONS:,} revisions, CPU s"):
             _compact(client)
         self._record("Disk without WAL, MB", costs.disk_mib(self._member.directory, "wal") * _MB_PER_MIB)
         with self._cost("HashKV, CPU s"):
             client.call("/etcdserverpb.Maintenance/HashKV", pb.HashKVRequest(), pb.HashKVResponse)
+        if has_snapshot:
+            self._save_and_restore(client)
+        with self._cost("Defragment, CPU s"):
+            client.defragment(_TIMEOUT_SECONDS)
+        self._record("Disk after defragmenting, MB", costs.disk_mib(self._member.directory, "wal") * _MB_PER_MIB)
+
+    def _save_and_restore(self, client: Client) -> None:
+        snapshot, restored = self._cluster.directory / "snapshot.db", self._cluster.directory / "restored"
         with self._cost("Snapshot save, CPU s"):
             client.snapshot(snapshot)
         before = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
@@ -223,9 +230,6 @@ class _Run:
         self._record("Snapshot restore, CPU s", sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - before)
         shutil.rmtree(restored)
         snapshot.unlink()
-        with self._cost("Defragment, CPU s"):
-            client.defragment(_TIMEOUT_SECONDS)
-        self._record("Disk after defragmenting, MB", costs.disk_mib(self._member.directory, "wal") * _MB_PER_MIB)
 
     def _add_learner(self) -> ClusterMember:
         leader, learner = self._member, self._cluster.prepare("second", member_command(self._program))
@@ -254,7 +258,12 @@ class _Run:
 
 
 def measure(
-    program: str, megabytes: int, has_maintenance: bool, flags: Sequence[str] = (), values: str = "noise"
+    program: str,
+    megabytes: int,
+    has_maintenance: bool,
+    flags: Sequence[str] = (),
+    values: str = "noise",
+    has_snapshot: bool = True,
 ) -> dict[str, float]:
     """Return the figures of one program by row name. Its members and its `snapshot restore` get `flags`."""
     click.echo(" ".join([label(program), *flags]), err=True)
@@ -263,7 +272,7 @@ def measure(
         tempfile.TemporaryDirectory(prefix="bench-") as root,
         Cluster(Path(root), (f"--quota-backend-bytes={32 << 30}", *flags), has_relays=False) as cluster,
     ):
-        return _Run(program, cluster, megabytes, flags, VALUES[values]).measure(has_maintenance)
+        return _Run(program, cluster, megabytes, flags, VALUES[values]).measure(has_maintenance, has_snapshot)
 
 
 @click.command()
@@ -277,12 +286,21 @@ def measure(
     default=True,
     help="Measure a small compaction, HashKV, a snapshot's save and restore, and defragmentation.",
 )
-def main(programs: list[str], values: str, megabytes: int, has_maintenance: bool) -> Measured:
+@click.option(
+    "--snapshot/--no-snapshot",
+    "has_snapshot",
+    default=True,
+    help="Include the snapshot in the maintenance. It needs the most time and disk space.",
+)
+def main(programs: list[str], values: str, megabytes: int, has_maintenance: bool, has_snapshot: bool) -> Measured:
     """Measure requests, maintenance and restarts with a large Kubernetes-shaped store."""
     for program in programs:
-        if has_maintenance and not shutil.which(tool := snapshot_tool(program)[0]):
+        if has_maintenance and has_snapshot and not shutil.which(tool := snapshot_tool(program)[0]):
             raise click.UsageError(f"{tool} is missing; it is needed to measure a snapshot restore")
-    columns = {label(program): measure(program, megabytes, has_maintenance, values=values) for program in programs}
+    columns = {
+        label(program): measure(program, megabytes, has_maintenance, values=values, has_snapshot=has_snapshot)
+        for program in programs
+    }
     return transposed(columns), f"{megabytes:,} MB of {values}; one run"
 
 
