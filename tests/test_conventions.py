@@ -21,7 +21,6 @@ RAISED_ONCE = {
     "member/replica/log_writer.py: self._error",
     "member/replica/replica.py: self._error",
     "peer/inbound_stream.py: self._error",
-    "storage/failures.py: self._fatal",
 }
 
 
