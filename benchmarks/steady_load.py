@@ -6,6 +6,7 @@ each compaction. etcd makes no such comparisons by default.
 
 from __future__ import annotations
 
+import os
 import tempfile
 import time
 from pathlib import Path
@@ -41,6 +42,8 @@ def _measure(program: str, values: str, megabytes: int, turnovers: int, per_seco
         pids = dict(zip(("Leader", "Follower 1", "Follower 2"), (one.process.pid for one in members), strict=True))
         load = ControlPlane(members, VALUES[values], megabytes)
         before = {name: (settled_cpu_seconds(pid), costs.written_bytes(pid)) for name, pid in pids.items()}
+        os.sync()
+        device_bytes = costs.device_written_bytes(Path(root))
         with load.connected(per_second):
             results = [load.turn_over() for _ in range(turnovers)]
             results.append(load.update(lambda: True))  # A compaction is checked only after another write.
@@ -50,9 +53,13 @@ def _measure(program: str, values: str, megabytes: int, turnovers: int, per_seco
         updates, figures = sum(result.operations for result in results), {}
         for name, pid in pids.items():
             figures[f"{name}, CPU µs per update"] = (settled_cpu_seconds(pid) - before[name][0]) * 1e6 / updates
+        updated_bytes = updates * VALUES[values].mean_bytes
         for name, pid in pids.items():
-            written_bytes = costs.written_bytes(pid) - before[name][1]
-            figures[f"{name}, disk writes per byte"] = written_bytes / updates / VALUES[values].mean_bytes
+            figures[f"{name}, dirtied cache per byte"] = (costs.written_bytes(pid) - before[name][1]) / updated_bytes
+        if device_bytes:
+            os.sync()
+            written_bytes = costs.device_written_bytes(Path(root)) - device_bytes
+            figures["Mean of the members, disk writes per byte"] = written_bytes / len(pids) / updated_bytes
         figures["Largest peak resident memory, MiB"] = max(map(costs.peak_mib, pids.values()))
         figures["p99 of the slowest turnover, ms"] = max(result.p99_ms for result in results[:-1])
         return figures

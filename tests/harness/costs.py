@@ -38,8 +38,18 @@ def forget_peak(pid: int) -> None:
 
 
 def written_bytes(pid: int) -> int:
-    """Return the bytes that a process has written to storage."""
+    """Return the size of the cached pages that a process has dirtied.
+
+    Linux counts a large folio in full, although it writes only the changed blocks to the disk.
+    """
     return _field(pid, "io", "write_bytes")
+
+
+def device_written_bytes(directory: Path) -> int:
+    """Return the bytes that all processes have written to the block device of `directory`, or 0 if it has none."""
+    device = directory.stat().st_dev
+    statistics = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
+    return int(statistics.read_text().split()[6]) * 512 if statistics.exists() else 0
 
 
 def disk_mib(directory: Path, without: str = "") -> float:
