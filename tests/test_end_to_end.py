@@ -113,7 +113,7 @@ def test_a_snapshot_restores_to_a_member_with_the_same_keys(deployment, tmp_path
         assert etcd.get("app/saved").text == "1"
 
 
-@pytest.mark.parametrize("failure", ["kill", "isolate"])
+@pytest.mark.parametrize("failure", ["kill", pytest.param("isolate", marks=pytest.mark.slow)])
 def test_data_survives_the_loss_of_the_leader(deployment, failure):
     cluster, key = deployment.cluster, f"app/{failure}"
     deployment.output(deployment.proxy_url, "put", key, "before")

@@ -59,6 +59,7 @@ def test_clients_do_not_delay_a_stop_and_survive_a_restart(tmp_path: Path) -> No
         assert [event.text for event in (events.next(30), events.next(30)) if event is not None] == ["1", "2"]
 
 
+@pytest.mark.slow
 def test_a_temporary_member_leaves_no_files() -> None:
     member = dualmode.Member()
     directory = member._plan.directory

@@ -133,6 +133,7 @@ def kill_repeatedly(engine, tmp_path, after_kill):
     assert revision > KILLS
 
 
+@pytest.mark.slow
 def test_an_open_view_keeps_only_the_rows_that_it_sees_on_disk(backend):
     def overwrite():
         content = {b"K%03d" % number: os.urandom(2000) for number in range(500)}

@@ -62,6 +62,7 @@ def test_a_frozen_first_endpoint_is_skipped(
     run(program)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("words", [["get", "a"], ["put", "a", "b"]])
 def test_ctl_skips_a_frozen_first_endpoint(etcd: Server, silent: socket.socket, words: list[str]) -> None:
     assert main(["ctl", f"--endpoints={address_of(silent)},{etcd.target}", "--command-timeout=30s", *words], {}) == 0

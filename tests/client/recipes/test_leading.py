@@ -107,6 +107,7 @@ def test_a_partitioned_leader_is_stopped_while_its_lease_has_time_left_and_leads
     run(program)
 
 
+@pytest.mark.slow
 @on_every_driver
 def test_the_function_is_stopped_by_the_clock_with_a_fifth_of_the_ttl_left(run, shared_member, monkeypatch):
     """The lease's clock jumps, as after a suspension. The function may still write while it stops."""

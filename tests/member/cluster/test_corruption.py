@@ -186,6 +186,7 @@ async def test_a_member_whose_hash_differs_from_its_reachable_peers_does_not_sta
     await cluster.checks_of(cluster.follower).check_at_start()
 
 
+@pytest.mark.slow
 async def test_a_starting_member_queries_a_second_peer_only_if_the_first_does_not_confirm_it(cluster: Cluster) -> None:
     """The start is refused only if one peer's hash differs and no peer's hash is the same."""
 
@@ -251,6 +252,7 @@ async def test_a_large_store_with_another_value_does_not_start(
         await cluster.checks_of(cluster.follower).check_at_start()
 
 
+@pytest.mark.slow
 async def test_a_follower_that_fails_to_return_a_hash_is_logged_without_an_alarm(cluster: Cluster) -> None:
     def fail(found: KvHash) -> KvHash:
         raise PeerError("500 block checksum mismatch")

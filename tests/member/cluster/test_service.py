@@ -48,6 +48,7 @@ async def test_removing_the_last_voter_is_not_proposed_even_without_strict_check
         assert all(entry.type == EntryType.NORMAL for entry in log.scan(first_index, log.last_index() + 1))
 
 
+@pytest.mark.slow
 async def test_a_response_lists_the_members_as_its_own_change_left_them(tmp_path: Path) -> None:
     """A member that lags applies the update and the later removal in one batch, before it responds."""
     async with running_group(tmp_path) as group, trio.open_nursery() as nursery:

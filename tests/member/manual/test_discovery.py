@@ -118,6 +118,7 @@ async def test_three_members_discover_each_other_through_etcd(start: object, tmp
             await members_by_service("m4", 4, ["http://10.0.0.4:2380"], settings)
 
 
+@pytest.mark.slow
 @pytest.mark.interop
 async def test_an_invalid_cluster_size_is_rejected(tmp_path: Path) -> None:
     with start_dualmode(tmp_path) as server:
@@ -128,6 +129,7 @@ async def test_an_invalid_cluster_size_is_rejected(tmp_path: Path) -> None:
             await members_by_service("m0", 1, ["http://10.0.0.1:2380"], settings)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_auth_enabled", [False, True])
 async def test_a_discovery_user_works_whether_or_not_the_service_requires_one(is_auth_enabled: bool) -> None:
     with dualmode.Member(bcrypt_cost=4) as service:

@@ -79,6 +79,7 @@ async def test_a_data_dir_of_etcd_3_7_is_imported_with_its_cluster_and_storage_v
         assert member.opened.store.get(b"k10") is not None
 
 
+@pytest.mark.slow
 def test_the_disabled_checks_are_those_of_the_last_such_entry_that_etcd_has_skipped(etcd, target):
     etcd.write(12, 10, 10)
     wal, _ = WriteAheadLog.open(etcd.wal_dir, 0, 0)
@@ -143,6 +144,7 @@ def test_a_missing_snap_file_does_not_fail_the_import_while_the_log_is_complete(
     import_data_dir(etcd.path, target)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("content", [b"", b"\xff\xff", snappb.snapshot(crc=1, data=b"x").SerializeToString()])
 @pytest.mark.parametrize("has_older_file", [False, True])
 def test_a_damaged_snapshot_file_is_skipped_as_etcd_skips_it(etcd, target, content, has_older_file):

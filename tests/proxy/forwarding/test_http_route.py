@@ -315,6 +315,7 @@ async def test_a_chunked_body_is_forwarded() -> None:
             assert member.requests[-1].get(b"x-hop") is None
 
 
+@pytest.mark.slow
 async def test_a_request_fails_when_its_endpoint_is_lost() -> None:
     async with proxied() as (address, (member,), upstreams):
         stream = await dial(address)

@@ -45,6 +45,7 @@ def test_a_backlog_takes_no_more_memory_than_it_is_charged(send):
     assert 0 < taken_bytes <= budget.standing.used_bytes
 
 
+@pytest.mark.slow
 @with_any_event
 def test_a_backlog_does_not_lengthen_the_garbage_collections_that_stop_all_clients(send):
     output = stalled_output(MemoryBudget(0))

@@ -14,6 +14,7 @@ from tests.campaigns.sim import system_calls
 from tests.campaigns.sim.disk import Disk
 from tests.campaigns.sim.rows import in_place_of_rocksdb
 from tests.storage.engines.writing import ENGINES, delete_range, put_rows
+from tests.tiers import full_except
 
 
 @pytest.fixture(params=[*ENGINES, "sqlite-with-tiny-limits", pytest.param("simulated", marks=pytest.mark.plain)])
@@ -80,7 +81,7 @@ def check_reads(rng, reader, model):
         assert reader.count_page(low, high, limit) == (len(first), first[-1][0] if len(first) == limit > 0 else None)
 
 
-@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.full) for seed in range(2, 30))])
+@pytest.mark.parametrize("seed", full_except(range(30), 0))
 def test_the_store_and_its_views_agree_with_a_dictionary(open_backend, seed):
     rng, model = Random(seed), {}
     for _ in range(2):

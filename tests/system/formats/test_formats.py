@@ -185,6 +185,7 @@ def test_a_member_whose_log_snapshot_lacks_its_peers_does_not_elect_itself(tmp_p
     assert not elects_itself("format1/damaged-no-members", tmp_path)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [*SINGLE_MEMBER, *OF_THREE])
 def test_the_verification_after_a_corruption_finds_none_in_an_intact_directory(name: str, tmp_path: Path) -> None:
     unstarted_member(name, tmp_path, lambda *_: True)

@@ -100,6 +100,7 @@ def test_corruption_found_in_another_thread_is_raised_by_the_next_recovery_check
     backend.close()
 
 
+@pytest.mark.slow
 def test_corruption_found_by_a_rocksdb_compaction_is_not_mistaken_for_a_full_disk(tmp_path: Path) -> None:
     backend = open_damaged_store(tmp_path / "store")
     for operation in (lambda: backend.compact(b"", b"R"), lambda: backend.has_recovered, backend.flush):
@@ -276,6 +277,7 @@ def test_a_lazy_read_keeps_its_upper_bound_alive(backend: Backend, read: Callabl
     assert list(keys) == [b"K1"]
 
 
+@pytest.mark.slow
 def test_the_manifest_does_not_grow_with_the_number_of_flushes(tmp_path):
     key = b"K" * (STORE_MANIFEST_BYTES // 40)  # The MANIFEST has the first and the last key of each new file.
     with closing(Backend.open(tmp_path / "store")) as backend:
