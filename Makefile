@@ -94,8 +94,8 @@ test: $(READY_DEV) ## run the fast tests (ARGS="tests/http -k head" selects some
 test-slow: $(READY_DEV) ## run the slow tests of CI's first tier
 	$(BIN)/python $(PYTEST) $(NAMED_PLUGINS) -m "slow and not full" $(ARGS)
 
-test-incidents: $(READY_DEV) ## run only the simulated incidents among them, on one core
-	$(BIN)/python -m pytest -q $(NAMED_PLUGINS) -m "not full" tests/campaigns/sim/program/test_incidents.py
+test-incidents: $(READY_DEV) ## run only the whole program's simulated incidents and seeds among them, on one core
+	$(BIN)/python -m pytest -q $(NAMED_PLUGINS) -m "not full" $(addprefix tests/campaigns/sim/program/,test_incidents.py test_runs.py)
 
 # These keep a core busy each, and more of them at a time would starve their members.
 test-full: JOBS = $(CORES)
