@@ -63,12 +63,14 @@ print("ended")
     assert run_program(WITHOUT_PIDFD + program, tmp_path) == ["ended"]
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("flags", [["-O"], ["-OO"], ["-W", "error", "-X", "dev"]], ids=" ".join)
 def test_embedding_works_with_interpreter_flags(flags: list[str], tmp_path: Path) -> None:
     """`PROGRAM` starts and uses a member, then prints "used". Its asserts are rewritten because -O removes them."""
     assert run_program(PROGRAM.replace("assert ", "_ = "), tmp_path, *flags) == ["used"]
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("exit_statement", ["sys.exit()", "os._exit(0)", "raise KeyboardInterrupt"])
 def test_a_forked_child_does_not_close_its_parents_resources(exit_statement: str, tmp_path: Path) -> None:
     program = f"""
@@ -111,6 +113,7 @@ with dualmode.Member() as member:
     assert run_program(program, tmp_path) == ["still running"]
 
 
+@pytest.mark.full
 def test_forked_pool_workers_can_use_the_parents_client_and_start_their_own_members(tmp_path: Path) -> None:
     program = """
 import multiprocessing

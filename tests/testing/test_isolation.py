@@ -23,7 +23,7 @@ def test_replays(etcd):
 """
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_a_leaked_watch_does_not_pass_a_compaction_on_to_later_tests(tmp_path: Path) -> None:
     output = run_pytest(LEAKED_WATCH, tmp_path)
     assert "3 passed" in output, output

@@ -272,7 +272,7 @@ def test_a_test_sees_no_history_of_earlier_tests(tmp_path: Path) -> None:
     assert "2 passed" in output, output
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("text", "count"), [(LASTING_WATCH, 3), (LASTING_WATCH_OF_ANOTHER_CLIENT, 2)], ids=["dualmode", "another client"]
 )
@@ -281,7 +281,7 @@ def test_a_long_lived_watch_survives_the_reset_between_tests(text: str, count: i
     assert f"{count} passed" in output, output
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize("option", ["", "--etcd-endpoints", "--dualmode-endpoints"])
 def test_a_project_can_read_the_endpoints_under_the_former_name_etcd_endpoints(option: str, tmp_path: Path) -> None:
     output = run_pytest(

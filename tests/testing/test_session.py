@@ -88,6 +88,7 @@ def test_an_existing_etcd_is_left_empty(ending, tmp_path):
         assert (etcd.count(""), etcd.leases(), etcd.users.names()) == (0, [], [])
 
 
+@pytest.mark.full
 def test_fixtures_with_session_scope_can_build_on_the_member(tmp_path):
     output = run_pytest(APPLICATION, tmp_path)
     assert "7 passed" in output, output
@@ -103,6 +104,7 @@ def test_the_sessions_member_alone_is_not_emptied_between_tests(is_external, tmp
         assert (etcd.status().revision, etcd.count("")) == (3 if is_external else 1, 0)
 
 
+@pytest.mark.full
 def test_a_failed_test_reports_what_its_members_logged_during_it(tmp_path):
     output = run_pytest(FAILURES, tmp_path)
     single, rest = output.split("_ test_fails_with_a_cluster _")

@@ -57,6 +57,7 @@ def check_commands(url, member, tmp_path):
     assert run_backup("restore", url, "--data-dir", tmp_path / "restored") == 0
 
 
+@pytest.mark.full
 def test_seaweedfs(member, tmp_path, monkeypatch):
     identity = {"name": "test", "credentials": [{"accessKey": "key", "secretKey": "secret"}], "actions": ["Admin"]}
     (tmp_path / "s3.json").write_text(json.dumps({"identities": [identity]}))
@@ -76,6 +77,7 @@ def test_seaweedfs(member, tmp_path, monkeypatch):
         check_commands("s3://backups/cluster", member, tmp_path)
 
 
+@pytest.mark.full
 def test_azurite(member, tmp_path, monkeypatch):
     port, key = free_port(), b"test-key"
     endpoint, encoded_key = f"http://127.0.0.1:{port}/account", base64.b64encode(key).decode()

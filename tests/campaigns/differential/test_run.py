@@ -24,7 +24,7 @@ def test_etcd_3_4_and_3_5_respond_alike_to_random_requests(etcd: Server, debian_
 
 
 # Odd seeds compare hashes of the whole store. Even seeds attach leases whose IDs the servers chose.
-@pytest.mark.parametrize("seed", full_except([11, 12, 13, 14], 11, 12))
+@pytest.mark.parametrize("seed", full_except([11, 12, 13, 14], 11))
 def test_dualmode_and_etcd_respond_alike_to_random_requests(etcd: Server, dualmode: Server, seed: int) -> None:
     assert_no_difference(etcd, dualmode, seed)
 

@@ -29,9 +29,12 @@ from tests.tiers import full_except
 #: The simulation replaces methods of the members' classes, which compiled code does not allow.
 pytestmark = pytest.mark.plain
 
+#: These take more than half of the time of all 27.
+_LONG_SEEDS = {4, 9, 10, 11, 19, 21, 23, 25, 26}
+
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(27))
+@pytest.mark.parametrize("seed", full_except(range(27), *set(range(27)) - _LONG_SEEDS))
 def test_a_seeded_simulation_violates_no_invariant(seed: int) -> None:
     outcome = run_seed(seed)
     assert outcome.violation is None, describe_failure(outcome)

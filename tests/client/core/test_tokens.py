@@ -28,6 +28,7 @@ def _lead(client):
         wait_until(lambda: loop.is_leading, 20, "it leads")
 
 
+@pytest.mark.full
 def test_clients_return_after_etcd_has_lost_the_log_index_in_their_tokens(tmp_path):
     """A restored etcd holds each call until its log reaches that index."""
     uses = [lambda client: client.get("key"), lambda client: client.put("key", "new"), _watch, _register, _lead]

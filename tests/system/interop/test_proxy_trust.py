@@ -46,6 +46,7 @@ def test_an_advertised_address_of_another_cluster_is_not_used(tmp_path: Path) ->
             client.close()
 
 
+@pytest.mark.full
 def test_a_proxy_that_does_not_follow_serves_another_cluster_only_after_a_restart(tmp_path: Path) -> None:
     flags = ("--follow-new-cluster=false",)
     with start_etcd(tmp_path) as configured, start_proxy(tmp_path, configured.url, flags=flags) as proxy:

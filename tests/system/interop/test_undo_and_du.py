@@ -335,7 +335,7 @@ def test_a_missing_permission_or_wrong_password_prints_a_one_line_error(tmp_path
             assert [expected in line for line in errors] == [True] * bool(status), errors
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_changes_ends_through_etcds_proxy_which_ignores_progress_requests(server_pool, tmp_path, capsys):
     """The last revision is outside the range, so no event marks the end of the history."""
     proxy = start_etcd_proxy(tmp_path, server_pool.etcd(purpose="undo"))

@@ -138,7 +138,7 @@ async def settles(condition):
     return False
 
 
-@pytest.mark.parametrize("target", full_except(TARGETS, "member", "namespace"))
+@pytest.mark.parametrize("target", full_except(TARGETS, "member"))
 async def test_a_call_that_ends_early_leaves_nothing_behind(tmp_path, target):
     async with running_site(tmp_path) as site:
         server, writer = site[target], await site["member"].connect()

@@ -94,6 +94,7 @@ def record_codes(send: SendRequest, codes: list[int], is_over: Callable[[], bool
         time.sleep(pause_seconds)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("transport", [over_grpc, over_json], ids=["grpc", "json"])
 @pytest.mark.parametrize("through", ["member", "proxy"])
 def test_a_greedy_client_is_rate_limited_and_a_modest_one_is_not(

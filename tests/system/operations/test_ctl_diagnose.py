@@ -231,6 +231,7 @@ def test_failed_members_of_an_unattended_cluster(tmp_path, capsys):
         operator.is_healthy_again()
 
 
+@pytest.mark.full
 def test_etcd_is_diagnosed_from_its_api_without_a_write(tmp_path, capsys):
     with Cluster(tmp_path, has_relays=False) as cluster:
         cluster.start_new(dict.fromkeys(NAMES, "etcd"))
