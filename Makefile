@@ -17,6 +17,7 @@ NO_VENV := Cannot create a virtual environment. On Debian and Ubuntu, install py
 VENV := .venv
 BIN := $(VENV)/bin
 READY := $(VENV)/.ready-run
+READY_TEST := $(VENV)/.ready-test
 READY_DEV := $(VENV)/.ready-dev
 READY_COMPILED := build/.ready-compiled
 READY_PLATFORMS := build/platforms/.ready
@@ -64,18 +65,21 @@ define install
 @[ ! -e $(VENV)/pyvenv.cfg ] || for package in $(VENV)/lib/*/site-packages/*.dist-info; do \
   [ -e "$$package/INSTALLER" ] || rm -rf "$$package"; done
 $(BIN)/python $(PIP_INSTALL) --no-compile -c requirements/locked.txt -e $(1)
-@touch $@ $(READY)
+@touch $@ $(READY) $(2)
 endef
 unexport PYTHONDONTWRITEBYTECODE
 
 # An upgrade of the system can remove the interpreter of a finished environment.
-.PHONY: $(if $(realpath $(BIN)/python),,$(READY) $(READY_DEV))
+.PHONY: $(if $(realpath $(BIN)/python),,$(READY) $(READY_TEST) $(READY_DEV))
 
 $(READY): pyproject.toml requirements/locked.txt
 	$(call install,.)
 
+$(READY_TEST): pyproject.toml requirements/locked.txt
+	$(call install,'.[test]')
+
 $(READY_DEV): pyproject.toml requirements/locked.txt
-	$(call install,'.[dev]')
+	$(call install,'.[dev]',$(READY_TEST))
 
 member: $(READY) ## run one member on 127.0.0.1:2379, with its data in default.etcd (COMPILED=1 uses the compiled build)
 	$(if $(COMPILED),$(MAKE) wheel)
@@ -88,7 +92,7 @@ cluster: $(READY) ## run three members with mutual TLS and authentication, with 
 proxy: $(READY) ## run a proxy in front of 127.0.0.1:2379
 	$(BIN)/dualmode proxy $(ARGS)
 
-test: $(READY_DEV) ## run the fast tests (ARGS="tests/http -k head" selects some)
+test: $(READY_TEST) ## run the fast tests (ARGS="tests/http -k head" selects some)
 	$(BIN)/python $(PYTEST) $(NAMED_PLUGINS) -m "not slow" $(ARGS)
 
 test-slow: $(READY_DEV) ## run the slow tests of CI's first tier

@@ -55,7 +55,8 @@ class CompiledHotPath(BuildHookInterface):
         if not self.wanted:
             return []
         project = self.metadata.core
-        optional = [one for extra, group in project.optional_dependencies.items() if extra != "dev" for one in group]
+        extras = project.optional_dependencies
+        optional = [one for extra in extras if extra not in ("test", "dev") for one in extras[extra]]
         zig = ["ziglang>=0.13"] if self.wanted in MACHINES else []
         return [*locked(Path(self.root), [*TOOLS, *project.dependencies, *optional]), *zig]
 

@@ -22,7 +22,7 @@ def declared(pyproject: Path = ROOT / "pyproject.toml") -> list[Requirement]:
     project = tomllib.loads(pyproject.read_text(encoding="utf-8"))["project"]
     found = [Requirement(text) for text in project["dependencies"]]
     for extra, texts in project["optional-dependencies"].items():
-        found += [one for one in map(Requirement, texts) if extra != "dev" or one.name == "pytest"]
+        found += [one for one in map(Requirement, texts) if extra not in ("test", "dev") or one.name == "pytest"]
     return found
 
 

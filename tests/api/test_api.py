@@ -8,11 +8,13 @@ import pytest
 from dualmode import api
 from dualmode.api import etcdserverpb, mvccpb, raftpb
 from dualmode.api.descriptors import POOL
-from tools.compile_protos import generated_files
 
 
+@pytest.mark.slow  # `make test` installs no protoc.
 def test_the_descriptor_set_matches_the_proto_files() -> None:
     """`generated_files` returns what `make protos` would write now, which must equal the files on disk."""
+    from tools.compile_protos import generated_files
+
     for path, content in generated_files().items():
         assert path.read_bytes() == content, f"{path.name} is stale: run `make protos`"
 

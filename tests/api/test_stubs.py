@@ -2,10 +2,11 @@
 
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
-from tools.compile_protos import API
+import dualmode
 
 PROGRAM = """\
 from dualmode.api import etcdserverpb as pb
@@ -22,7 +23,8 @@ pb.RequestOp().HasField("request_putt")
 @pytest.mark.plain
 def test_mypy_rejects_misspelled_and_mistyped_fields(tmp_path):
     command = [sys.executable, "-m", "mypy", "--config-file=", "--follow-imports=silent", f"--cache-dir={tmp_path}"]
-    checked = subprocess.run([*command, "-c", PROGRAM], cwd=API.parents[1], capture_output=True, text=True, check=False)
+    root = Path(dualmode.__file__).parents[1]
+    checked = subprocess.run([*command, "-c", PROGRAM], cwd=root, capture_output=True, text=True, check=False)
     lines = {int(line.split(":")[1]) for line in checked.stdout.splitlines() if ": error:" in line}
     # These lines of PROGRAM each have one mistake.
     assert lines == {3, 4, 5, 6, 7}, checked.stdout

@@ -40,7 +40,7 @@ def main():
         with making("member", flags, lambda: is_http_ok("127.0.0.1", port, "/health"), **as_user):
             subprocess.run([".venv/bin/dualmode", "ctl", "--endpoints", url, "put", "a", "b"], check=True, **as_user)
 
-        subprocess.run(["make", ".venv/.ready-dev"], check=True, timeout=TIMEOUT_SECONDS, **as_user)
+        subprocess.run(["make", ".venv/.ready-test"], check=True, timeout=TIMEOUT_SECONDS, **as_user)
         become_user = ("setpriv", f"--reuid={user.pw_uid}", f"--regid={user.pw_gid}", "--clear-groups")
         subprocess.run([*OFFLINE, *become_user, "make", "test"], check=True, timeout=3 * TIMEOUT_SECONDS, **place)
 
