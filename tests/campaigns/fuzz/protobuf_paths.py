@@ -102,7 +102,7 @@ def _check_request(data: bytes) -> None:
 
 def _check_entry(data: bytes) -> None:
     decoded = outcome(DecodeError, requests.decode, data)
-    lenient = outcome(DecodeError, lenient_decoding.read, data)
+    outcome(DecodeError, lenient_decoding.read, data)
     expected = _library(pb.InternalRaftRequest, data)
     if expected is REFUSED or data.startswith(b"\x08"):  # A v2 request has no counterpart in the library's result.
         return
@@ -112,7 +112,9 @@ def _check_entry(data: bytes) -> None:
         assert _content(decoded.request) == _content(expected.put)
     elif isinstance(decoded.request, Transaction):
         assert _content(decoded.request) == _content(parse_transaction(expected.txn))
-        assert _content(lenient[1]) == _content(decoded.request)
+        # No entry repeats a singular field, because etcd and dualmode serialize a transaction again to propose it.
+        _, lenient = lenient_decoding.read(expected.SerializeToString())
+        assert _content(lenient) == _content(decoded.request)
 
 
 def _check_key_value(data: bytes) -> None:

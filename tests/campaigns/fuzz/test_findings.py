@@ -15,6 +15,7 @@ FINDINGS = {
         "a revision has more than 64 bits": b"\x02\n\x01k\x10\x02\x18\xff\xff\xff\xff\xff\xff\xac\xdd\xff\x02 \x01",
         "a lease ID has more than 64 bits": b"\x03\x08\xff\xff\xff\xff\xff\xff\xff\xff\xff\x05",
         "another header field stands in for the request ID": b"\x01Z\x00\xa2\x06\x04H\x80\x80@\x80\xb5\x18\x05",
+        "an entry has its transaction twice": b"\x012\x02\n\x002\x02\n\x00",
         "a v2 path is not UTF-8": b"\x01\x08\x01\x12\x03PUT\x1a\x02/\x92",
         "a v2 cluster version is not UTF-8": b'\x01\x08\x01\x12\x03PUT\x1a\x0a/0/version"\x01\x92',
     },
