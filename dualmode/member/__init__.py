@@ -2,8 +2,8 @@
 
 `start.py` gets open data from a starter (`startup/`, `manual/`, `unattended/`, `directory/`), and `server.py` builds
 the running member on it. The services (`kv/`, `watch/`, `lease/`, `auth/`, `concurrency/`, `cluster/`, `maintenance/`)
-propose writes to `replica/`, which has `state/` apply them. `offline/` works on the data of a stopped member.
-docs/internals/architecture.md follows a start, a Put and a watch.
+propose writes to `replica/`, which has `state/` apply them. `mixed/` deals with peers that run etcd, and `offline/`
+with the data of a stopped member. docs/internals/architecture.md follows a start, a Put and a watch.
 
 A leader that misses heartbeats loses its leadership, so work that grows with the data is done in steps:
 

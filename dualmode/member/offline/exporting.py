@@ -103,6 +103,7 @@ def _apply_log(opened: OpenMember, progress: ProgressCallback) -> None:
         Membership(store),
         ResponseHeaders(opened.cluster_id, opened.member_id),
         make_management(store, AuthSettings(), time.monotonic),
+        expected_checks=0,
     )
     first, end = store.applied_index + 1, log.last_index() + 1
     progress("applying the write-ahead log", None)

@@ -15,10 +15,10 @@ from google.protobuf.message import DecodeError
 
 from dualmode.config.option import Mode
 from dualmode.errors import StartError, StorageError
-from dualmode.member.cluster.etcd_members import assume_checks, can_compare_keys, missing_in_any
 from dualmode.member.directory import store_directories
 from dualmode.member.directory.log_snapshot import LogSnapshot
 from dualmode.member.directory.open_member import Bootstrap, OpenMember, open_member
+from dualmode.member.mixed.etcd_members import assume_checks, can_compare_keys, missing_in_any
 from dualmode.member.offline.copying import copy_files
 from dualmode.member.offline.dependent_entries import first_dependent_entry, mixes_alarms_and_writes
 from dualmode.member.offline.etcd_data import EtcdData, open_etcd_data

@@ -21,7 +21,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.errors import PeerError, RpcError, StartError
 from dualmode.member.cluster import corruption
 from dualmode.member.cluster.corruption import UNKNOWN_MEMBER, differing_members, members_ahead
-from dualmode.member.cluster.etcd_members import EtcdMembers
+from dualmode.member.mixed.etcd_members import EtcdMembers
 from dualmode.peer.interface import KvHash
 from tests.harness.waiting import until
 from tests.member.cluster.comparing import Cluster

@@ -11,8 +11,8 @@ import trio.lowlevel
 import trio.testing
 
 from dualmode.api import etcdserverpb as pb
-from dualmode.member.cluster.etcd_members import EtcdMembers
 from dualmode.member.maintenance.compaction import COMPACTION_STEP_SECONDS, CompactionPace, Compactor
+from dualmode.member.mixed.etcd_members import EtcdMembers
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store

@@ -77,6 +77,7 @@ def make_peer_messages(
         "is_backlog_full": lambda: False,
         "is_store_behind": lambda: False,
         "can_apply": lambda: True,
+        "must_wait": lambda member_id: False,
     } | options
     return PeerMessages(cast(RawNode, node), lambda: woken.append(None), transport, snapshots, **options), node, woken
 
@@ -262,9 +263,8 @@ def test_a_follower_that_is_far_behind_in_applying_takes_heartbeats_but_no_appen
 
 
 def test_proposals_wait_until_the_release_of_their_sender_is_recorded() -> None:
-    peers, node, _ = make_peer_messages()
     unrecorded = {3}
-    peers.must_wait = unrecorded.__contains__
+    peers, node, _ = make_peer_messages(must_wait=unrecorded.__contains__)
     held, other = (Message(MessageType.PROPOSAL, sender=sender, to=1, entries=[Entry()]) for sender in (3, 2))
     peers.receive(held)
     peers.receive(other)

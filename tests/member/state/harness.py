@@ -31,6 +31,7 @@ class ApplierHarness:
             Membership(store),
             ResponseHeaders(1, 2),
             management=make_management(store, AuthSettings(), lambda: 0.0),
+            expected_checks=0,
         )
 
     def apply(self, kind: int, request: Any, response: Any, caller: Caller = ANONYMOUS) -> Any:

@@ -9,9 +9,9 @@ from structlog.testing import capture_logs
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import Code, RpcError
-from dualmode.member.cluster import agreement as agreement_module
-from dualmode.member.cluster.agreement import Agreement, Verdict, verdict_on
 from dualmode.member.cluster.corruption import UNKNOWN_MEMBER
+from dualmode.member.mixed import agreement as agreement_module
+from dualmode.member.mixed.agreement import Agreement, Verdict, verdict_on
 from dualmode.member.state.auth.caller import ANONYMOUS, Caller
 from dualmode.member.state.cluster.conf_changes import add_change
 from dualmode.member.state.kv.transaction import parse_transaction

@@ -1,0 +1,1 @@
+"""Clusters in which some members run etcd."""
