@@ -30,7 +30,7 @@ def count_at(backend: Backend, commits: list[Commit], written: int, key: bytes, 
     if revision > written:
         return len(_select_within_batch(backend, commits, key, range_end, revision, 0))
     low, high = interval(key, range_end)
-    return sum(1 for _ in history.versions_at(backend, low, high, revision))
+    return history.count_at(backend, low, high, revision)
 
 
 def _select_within_batch(

@@ -15,14 +15,14 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_left, bisect_right, insort
 from collections import OrderedDict, deque
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from itertools import accumulate, chain
 from operator import itemgetter
 from typing import Final, Protocol
 
-from dualmode.storage.mvcc import history
 from dualmode.storage.mvcc.changes import Commit
+from dualmode.storage.mvcc.history import HistoryWalk
 from dualmode.storage.mvcc.interval import FROM_KEY, interval
 from dualmode.storage.view import View
 
@@ -312,24 +312,18 @@ class HistoryCount:
         self.page = (key, range_end, revision)  # what is being counted
         self.total = 0
         self._view = view
-        #: The scan, which has cursors of its own. None once the count is closed.
-        self._versions: Iterator[history.Version] | None = history.versions_at(
-            view, *interval(key, range_end), revision, step_rows
-        )
+        self._walk = HistoryWalk(view, *interval(key, range_end), revision)
+        self._step_rows = step_rows
 
     def step(self) -> bool:
         """Scan some rows and return whether `total` is final."""
-        assert self._versions is not None, "a closed count cannot continue"
-        for version in self._versions:
-            if version == history.PAUSE:
-                return False
-            self.total += 1
-        self.close()
-        return True
+        self.total += len(self._walk.step(self._step_rows))
+        if self._walk.is_done:
+            self.close()
+        return self._walk.is_done
 
     def close(self) -> None:
         """Release the view, which keeps old data in memory and on disk."""
-        self._versions = None
         self._view.close()
 
 
