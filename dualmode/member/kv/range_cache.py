@@ -123,7 +123,11 @@ class RangeCache:
                         self._evict()
                     return self._framed(page, limit)
             if is_past:
-                chunk, count, rest = self._old_part_of(segment, position, high, maximum - total, revision)
+                try:
+                    chunk, count, rest = self._old_part_of(segment, position, high, maximum - total, revision)
+                except ReadTooLargeError:  # What the history yields is not cached, so no attempt would get further.
+                    self._large_list = high, limit, revision
+                    raise
             else:
                 chunk, count, rest = self._part_of(segment, position, high, maximum - total)
             self.size_bytes += segment.size_bytes - size_bytes

@@ -15,6 +15,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.http.interface import RequestHead
 from dualmode.http.routing import Route
 from dualmode.member.server import MemberServer
+from dualmode.member.state.kv.counts import CountBounds, CountIncompleteError
 from dualmode.rpc.gateway.json_encode import encode
 from dualmode.rpc.gateway.routes import json_routes
 from dualmode.rpc.grpc.framing import frame
@@ -157,3 +158,22 @@ async def test_a_large_json_response_is_sent_incrementally(tmp_path: Path, path:
         )
         assert link.response().body.decode() == encode(response)
         assert max(link.sent.values()) < 2 * ITERATION_BYTES
+
+
+@pytest.mark.parametrize("target", ["KEY", "MOD"])
+async def test_a_large_page_in_key_order_leaves_the_count_for_the_next(tmp_path: Path, target: Any) -> None:
+    async with running_member(tmp_path) as member, trio.open_nursery() as nursery:
+        await fill(member)
+        revision, counts = member.store.revision, member.kv.counts
+        await submit(member, pb.DeleteRangeRequest(key=b"a59"))
+        counts.on_change(None)  # as after a restart
+        link, path = FakeLink(nursery), b"/etcdserverpb.KV/Range"
+        request = pb.RangeRequest(key=b"a", range_end=b"b", revision=revision, limit=25, sort_target=target)
+        route_of(member, path).serve(link, 1, grpc_head(path), frame(request.SerializeToString()))
+        await wait_for_response(link)
+        counts.bounds = CountBounds(past_rows=1)
+        if target == "KEY":
+            assert counts.total(member.store, b"a24\0", b"b", revision) == KEY_COUNT - 25
+        else:
+            with pytest.raises(CountIncompleteError):
+                counts.total(member.store, b"a24\0", b"b", revision)

@@ -15,7 +15,7 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_left, bisect_right, insort
 from collections import OrderedDict, deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from itertools import accumulate, chain
 from operator import itemgetter
@@ -511,3 +511,13 @@ class Counts:
         self._pages[key, range_end, revision] = total
         if len(self._pages) > self.bounds.pages:
             self._pages.popitem(last=False)
+
+    def page_noter(self, range_end: bytes, revision: int, total: int) -> Callable[[bytes], None]:
+        """Return `note_page` for a key that is not known yet. It does nothing once the store has been replaced."""
+        stores = self.stores
+
+        def note(key: bytes) -> None:
+            if stores == self.stores:
+                self.note_page(key, range_end, revision, total)
+
+        return note
