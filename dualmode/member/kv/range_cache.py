@@ -41,7 +41,9 @@ class CachedStore(Protocol):
     @property
     def compacted(self) -> int: ...
 
-    def select_page(self, key: bytes, range_end: bytes, limit: int, limit_bytes: int) -> tuple[list[bytes], bool]: ...
+    def select_page(
+        self, key: bytes, range_end: bytes, limit: int, limit_bytes: int, needs_values: bool
+    ) -> tuple[list[bytes], bool]: ...
 
     def changed_since(
         self, low: bytes, high: bytes | None, revision: int, most_rows: int, most_bytes: int
@@ -380,7 +382,9 @@ class RangeCache:
             high = self._lows[index]
         # Read a whole segment even for a few keys, since tiny segments are mostly overhead.
         limit = min(max(maximum + 1, self._bounds.keys), self._bounds.read_keys)
-        kvs, has_more = self._store.select_page(low, FROM_KEY if high is None else high, limit, self._bounds.read_bytes)
+        kvs, has_more = self._store.select_page(
+            low, FROM_KEY if high is None else high, limit, self._bounds.read_bytes, not self._keys_only
+        )
         self._left_bytes -= sum(map(len, kvs))
         self._left_keys -= len(kvs)
         made = []

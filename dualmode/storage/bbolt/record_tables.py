@@ -7,7 +7,7 @@ memory.
 from __future__ import annotations
 
 from array import array
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
@@ -19,7 +19,7 @@ from dualmode.storage.bbolt.reader import BboltFile
 from dualmode.storage.bbolt.record_notes import NOTE, NotesFile
 from dualmode.storage.bbolt.summary import are_puts, revision_of
 from dualmode.storage.layout import LARGE_RECORD_BYTES
-from dualmode.storage.mvcc import keyvalue, large_records, rows
+from dualmode.storage.mvcc import keyvalue, large_records, replaced_records, rows
 from dualmode.storage.mvcc.digest import checksum_of
 
 Row = tuple[bytes, bytes]
@@ -40,8 +40,14 @@ class RecordRows:
     memory per record, or 600 if it is stored by reference.
     """
 
-    def __init__(self, data: Data) -> None:
+    def __init__(self, data: Data, earlier_row: Callable[[bytes], bytes | None] | None = None) -> None:
+        """`earlier_row` returns a row that earlier runs have written. It is only needed if they had large records."""
         self._data = data
+        self._earlier_row = earlier_row
+        #: Whether this run or an earlier one has had a large record.
+        self.has_references = earlier_row is not None
+        #: The rows of `replaced_records.py`, unsorted.
+        self.replaced: list[Row] = []
         self._history: list[bytes] = []
         #: The history rows that are tombstones.
         self._deletions: set[bytes] = set()
@@ -82,6 +88,8 @@ class RecordRows:
             key, recorded_revision, lease = keyvalue.key_revision_and_lease(record)
             row = rows.history_row_of(key, name)
             history.append(row)
+            if self.has_references:
+                self._note_replaced(key, name, record)
             if is_deletion:
                 self._deletions.add(row)
                 heads[key] = _DELETED
@@ -95,10 +103,22 @@ class RecordRows:
                 raise _revision_mismatch(name, record)
             heads[key] = number
             if len(record) >= LARGE_RECORD_BYTES:
+                self.has_references = True
                 position = revision_of(name)[:2]
                 self._references[number] = large_records.head_of(record, *position, key)
                 self._notes[number] = NOTE.pack(*position, checksum_of(record), lease)
         self.record_count += len(names)
+
+    def _note_replaced(self, key: bytes, name: bytes, record: bytes) -> None:
+        head = None
+        if key in self._heads:
+            head = self._references.pop(self._heads[key], None)
+        elif self._earlier_row is not None and keyvalue.number_of(record, keyvalue.VERSION_TAG) != 1:
+            head = self._earlier_row(rows.HEAD + key)
+        if head is not None:
+            main = revision_of(name)[0]
+            if note := replaced_records.note_of(main, head, large_records.referred_bytes(head, key)):
+                self.replaced.append((replaced_records.row_of(main, key), note))
 
     def history(self) -> Iterator[Row]:
         """Yield the history rows in order."""
@@ -157,8 +177,11 @@ class LoadedRun:
 
 def write_runs(file: BboltFile, backend: Backend, max_records: int = RESTORE_RUN_RECORDS) -> Iterator[LoadedRun]:
     """Lazily load one run after another into `backend`. Raises `StorageError`."""
+    has_references = False
     for number, locations in enumerate(_runs(file, max_records)):
-        yield _write_run(file.data, locations, backend, number)
+        records = RecordRows(file.data, backend.get if has_references else None)
+        yield _write_run(records, locations, backend, number)
+        has_references = records.has_references
 
 
 def _runs(file: BboltFile, max_records: int) -> Iterator[list[LeafLocation]]:
@@ -175,11 +198,12 @@ def _runs(file: BboltFile, max_records: int) -> Iterator[list[LeafLocation]]:
         yield run
 
 
-def _write_run(data: Data, locations: list[LeafLocation], backend: Backend, number: int) -> LoadedRun:
-    records = RecordRows(data)
+def _write_run(records: RecordRows, locations: list[LeafLocation], backend: Backend, number: int) -> LoadedRun:
     backend.load(map(records.take, locations))
     backend.load([records.history()])
     backend.load([records.heads(with_deletions=number > 0)])
+    if records.replaced:
+        backend.load([sorted(records.replaced)])
     notes = NotesFile(backend.directory / f"{number}.notes", records.last_revision)
     notes.write(records.notes())
     return LoadedRun(notes, records.record_count, records.record_bytes, records.last_revision[0])

@@ -21,7 +21,7 @@ from dualmode.api.key_range import prefix_end
 from dualmode.runtime.varints import varint
 from dualmode.storage.backend import Backend
 from dualmode.storage.leases import lease_row
-from dualmode.storage.mvcc import history, keyvalue, large_records, rows
+from dualmode.storage.mvcc import history, keyvalue, large_records, replaced_records, rows
 from dualmode.storage.mvcc.budget import ApplyBudget, Meter
 from dualmode.storage.mvcc.changes import Change, Commit, UnreadDeletion
 from dualmode.storage.mvcc.digest import Digest
@@ -118,12 +118,16 @@ class StagedRevision:
 
     def get(self, key: bytes) -> bytes | None:
         """Return the KeyValue of `key`, or None if it does not exist."""
+        head = self._head_of(key)
+        return None if head is None else self._record_of(head)
+
+    def _head_of(self, key: bytes) -> bytes | None:
         row = rows.HEAD + key
         head = self._heads.get(row)
         if head is None and self._deleted.gaps(row, row + b"\0"):
             head = self._backend.get(row)
         self.meter.note(1, len(key))
-        return None if head is None else self._record_of(head)
+        return head
 
     def select(self, key: bytes, range_end: bytes, revision: int, limit: int) -> list[bytes]:
         """Return what `Store.select` does, without pausing. `revision` must be readable."""
@@ -183,11 +187,13 @@ class StagedRevision:
 
     def put(self, key: bytes, value: bytes, lease: int) -> bytes | None:
         """Write `key`, attached to `lease` (0: none), and return its previous KeyValue, if any."""
-        previous, main, sub = self.get(key), self.revision + 1, self.count
+        replaced, main, sub = self._head_of(key), self.revision + 1, self.count
+        previous = None if replaced is None else self._record_of(replaced)
         if previous is None:
             kv, old_lease = keyvalue.encode_first(key, self._number, value, lease), 0
         else:
             kv, old_lease = keyvalue.encode_next(previous, key, self._number, value, lease)
+            self._note_replaced(key, replaced, len(previous))
         if old_lease and old_lease != lease:
             self.batch.delete(rows.attachment_prefix(old_lease) + key)
         if lease and old_lease != lease:
@@ -204,6 +210,11 @@ class StagedRevision:
         self.digest.replace(previous, kv)
         self._note_changes(key, key, 1, len(kv) + _RECORD_KEY_BYTES)
         return previous
+
+    def _note_replaced(self, key: bytes, head: bytes | None, size_bytes: int) -> None:
+        note = replaced_records.note_of(self.revision + 1, head, size_bytes)
+        if note:
+            self._unwritten.put(replaced_records.row_of(self.revision + 1, key), note)
 
     def delete_range(self, key: bytes, range_end: bytes) -> Iterator[None]:
         """Delete the keys of the interval. `count` grows by their number."""
@@ -328,6 +339,9 @@ class StagedRevision:
             put(row, rows.TOMBSTONE_MARK)
         revision_field = keyvalue.mod_revision_field(self._number)
         has_references = large_records.has_references(heads)
+        if has_references:
+            for key, head in zip(keys, heads, strict=True):
+                self._note_replaced(key, head, large_records.referred_bytes(head, key))
         self._changes += [
             UnreadDeletion(key, record + revision_field, large_records.summary_of(head)[2])
             if has_references and large_records.is_reference(head)

@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Final
 
 from dualmode.storage.backend import Backend
-from dualmode.storage.mvcc import keyvalue, rows
+from dualmode.storage.mvcc import keyvalue, replaced_records, rows
 
 #: The size of the write batches that remove the rows.
 _BATCH_BYTES: Final = 1024 * 1024
@@ -25,7 +25,9 @@ def remove_rows_above(backend: Backend, revision: int) -> int:
     for row, record in backend.scan(rows.revision_row(revision + 1, 0), rows.REVISION_END):
         main, sub, _ = rows.revision_of(row)
         batch.delete(row)
-        batch.delete(rows.history_row(keyvalue.key_of(record), main, sub))
+        key = keyvalue.key_of(record)
+        batch.delete(rows.history_row(key, main, sub))
+        batch.delete(replaced_records.row_of(main, key))
         count += 1
         if batch.size_in_bytes() >= _BATCH_BYTES:
             backend.write(batch)

@@ -55,7 +55,9 @@ class FakeStore:
         )
         return self.listeners[-1]
 
-    def select_page(self, key: bytes, range_end: bytes, limit: int, limit_bytes: int) -> tuple[list[bytes], bool]:
+    def select_page(
+        self, key: bytes, range_end: bytes, limit: int, limit_bytes: int, needs_values: bool
+    ) -> tuple[list[bytes], bool]:
         assert range_end
         found = self.between(*interval(key, range_end))[:limit]
         self.keys_read += len(found)

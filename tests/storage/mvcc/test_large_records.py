@@ -104,6 +104,21 @@ def test_a_page_of_long_keys_with_empty_values_reports_that_more_follow(tmp_path
     store.backend.close()
 
 
+@pytest.mark.parametrize("key", [b"b", b"b" + bytes(20) + b"\xffnum"])
+def test_a_page_without_values_loads_only_the_records_of_references_without_numbers(store, key):
+    """The record of "a" is removed beforehand. The reference of `key` is rewritten as 0.9.0 wrote it."""
+    store.begin_batch()
+    for one in (b"a", b"a", key):
+        store.put(one, LARGE, -7)
+    store.end_batch(1, 1)
+    expected = [keyvalue.without_value(store.get(b"a")), store.get(key)]
+    batch, head = store.backend.new_batch(), store.backend.get(rows.HEAD + key)
+    batch.delete(rows.revision_row(3, 0))
+    batch.put(rows.HEAD + key, head[: 17 + len(key)] + head[-20:])
+    store.backend.write(batch)
+    assert store.select_page(b"a", b"z", 10, 1 << 20, needs_values=False) == (expected, False)
+
+
 def without_summaries(backend: Backend, keys: list[bytes]) -> None:
     """Rewrite references as releases up to 0.4.0 wrote them."""
     batch = backend.new_batch()

@@ -305,6 +305,11 @@ def is_filtered(request: etcdserverpb.RangeRequest) -> bool:
     )
 
 
+def sorts_by_value(request: etcdserverpb.RangeRequest) -> bool:
+    """Return whether the request orders the records by their values."""
+    return bool(request.sort_target == _BY_VALUE)
+
+
 def _fetch(
     view: ReadView, request: etcdserverpb.RangeRequest, counting: Counting, chunk_keys: int
 ) -> tuple[list[bytes], int]:
