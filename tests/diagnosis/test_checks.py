@@ -125,7 +125,7 @@ def survivor(name, **fields):
     ],
 )
 def test_a_forced_or_copied_cluster_is_reported_although_it_has_the_same_id(other, is_split):
-    found = combine([member("m1", "leader", listed=("m1", "m2")), other])
+    found = combine([member("m1", "leader", listed=("m1", "m2"), run_id="original"), other])
     assert [one.problem for one in found] == ["two-clusters"] * is_split
 
 

@@ -84,3 +84,20 @@ def test_a_certificate_error_at_one_peer_outweighs_a_closed_connection_at_the_le
     [found] = combine([leader, member("m2", "follower", *findings(peers=(UP, rejected))), member("m3", "follower")])
     assert "certificate verify failed" in found.evidence
     assert "certs show" in found.remedy
+
+
+def test_a_member_that_also_responds_through_a_grpc_proxy_is_not_taken_for_a_copy():
+    """etcd's API, which is all that such a proxy forwards, has no run ID."""
+    assert combine([member("m1", "leader", run_id="run"), member("m1", "leader")]) == ()
+
+
+def test_a_list_that_lacks_its_own_member_proves_no_split():
+    """A load balancer may send Status to a new member, and MemberList to one that lags."""
+    assert combine([member("m4", "follower"), member("m5", "follower")]) == ()
+
+
+def test_a_member_with_several_addresses_counts_once():
+    cut_off = about("", Problem.NO_LEADER, "Start the others.", RemedyKind.START_MEMBERS)
+    survivor = member("m1", "no leader", cut_off, cluster_size=3, reached=1, run_id="run")
+    [found] = combine([member("m1", "no leader"), survivor, survivor])
+    assert found.remedy == "Start the others."

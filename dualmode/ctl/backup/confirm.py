@@ -102,7 +102,8 @@ async def _check_endpoint(
     if found.digest != expected.digest:
         raise CommandError(
             f"{endpoint} does not have the state of {backup}: its {counted(found.count, 'key')} at revision {revision} "
-            f"differ from the {expected.count:,} in that backup. {cause}{_REMEDY}"
+            f"differ from the {expected.count:,} in that backup. A proxy with a namespace shows only some keys, so "
+            f"first check that this endpoint is a member. {cause}{_REMEDY}"
         )
 
 

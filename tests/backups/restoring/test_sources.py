@@ -159,6 +159,7 @@ def test_only_a_cluster_that_was_restored_from_the_prepared_backup_is_confirmed(
         assert "does not have the state" in refusal(backups, not_rewound)
     with dualmode.Member(**UNATTENDED, restore_from=str(backups)) as rewound, rewound.client() as etcd:
         etcd.put("later", "1")
+        assert "first check that this endpoint is a member" in refusal(file, rewound)
         assert refusal(backups, rewound) is None
         assert re.search("which has 0 keys.*\n.* now has 1 key,", capsys.readouterr().out)
         assert f"{member.url} was not restored" in refusal(backups, rewound, member)
