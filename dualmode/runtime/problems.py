@@ -115,7 +115,7 @@ class Problem(StrEnum):
     )
     ENDPOINT_DOWN = (
         "endpoint-down", WARNING, "member-down", "an endpoint cannot be queried",
-        "`ctl` cannot query an endpoint. A note for URLs from the member list, if no advertised URL responds",
+        "`ctl` cannot query an endpoint. Critical if all fail. A note for listed URLs, if no advertised URL responds",
     )
     SNAPSHOTS = (
         "snapshots-failing", WARNING, "member-down", "a member cannot catch up, because snapshots fail",

@@ -1,5 +1,8 @@
 """What `ctl diagnose` adds to the members' own findings."""
 
+import json
+from unittest.mock import AsyncMock
+
 import pytest
 
 from dualmode.ctl.commands import diagnose
@@ -97,3 +100,14 @@ def test_a_note_is_printed_but_does_not_count_for_the_exit_status(monkeypatch, c
     printed = capsys.readouterr().out
     assert "NOTE: logins keep failing" in printed
     assert printed.endswith("No problems found.\n") == (status == 0)
+
+
+@pytest.mark.parametrize("kind", [FailureKind.UNKNOWN, FailureKind.TLS])
+@pytest.mark.parametrize(("responds", "status", "severity"), [(False, 2, "critical"), (True, 1, "warning")])
+def test_a_failed_endpoint_is_critical_if_no_other_responds(monkeypatch, capsys, kind, responds, status, severity):
+    failure = Failure("failed", kind)
+    outcomes = {"http://m1:1": lone("http://m1:1") if responds else failure, "http://m2:1": failure}
+    monkeypatch.setattr(diagnose, "diagnose_members", AsyncMock(return_value=outcomes))
+    monkeypatch.setattr(diagnose, "_inspect_failures", AsyncMock(return_value={}))
+    assert main(["diagnose", "-w", "json"], lambda: None, "ctl") == status
+    assert [found["severity"] for found in json.loads(capsys.readouterr().out)["findings"]] == [severity]

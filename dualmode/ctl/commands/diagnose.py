@@ -24,9 +24,8 @@ from dualmode.diagnosis.findings import Diagnosis, Finding, causes, urgency
 from dualmode.diagnosis.observation import ObservedCertificate
 from dualmode.edge.tls import ClientTlsOptions
 from dualmode.peer.failures import Failure, FailureKind
+from dualmode.runtime.problems import CRITICAL
 
-#: The exit code if no member responds, which is that of a critical finding.
-_EXIT_UNREACHABLE: Final = 2
 _WIDTH: Final = 100
 
 
@@ -44,8 +43,10 @@ async def diagnose(session: ConcurrentSession, words: tuple[str, ...]) -> int:
     inspected = await _inspect_failures(outcomes, session.tls)
     given_urls = set(map(session.url_of, session.endpoints))
     findings = compare(outcomes, inspected, await _recent_writes(outcomes, session), given_urls)
+    if not diagnoses:
+        findings = tuple(replace(found, severity=CRITICAL) for found in findings)
     findings = causes([*findings, *_expiring_certificates(session)])
-    status = max(map(urgency, findings), default=0) if diagnoses else _EXIT_UNREACHABLE
+    status = max(map(urgency, findings), default=0)
     members = sorted((_row(*pair) for pair in outcomes.items()), key=lambda row: (not row["name"], row["name"]))
     if session.options.form == "json":
         text = json.dumps({"members": members, "findings": [asdict(found) for found in findings]})
