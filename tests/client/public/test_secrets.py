@@ -158,3 +158,15 @@ def test_a_password_that_is_not_utf8_is_not_quoted(password, shared_member, cert
     assert all("password is not valid UTF-8" in text and PASSWORD not in text for text in texts)
     files = {"cert_file": certificates.client_certificate, "key_file": certificates.client_key}
     assert PASSWORD not in disclosed(dualmode.Client, URL, **files, key_password=password)
+
+
+@pytest.mark.parametrize(("is_own_key", "cause"), [(False, "does not belong"), (True, "a CA certificate comes first")])
+def test_a_correct_passphrase_does_not_hide_why_a_key_does_not_match(certificates, tmp_path, is_own_key, cause):
+    own = serialization.load_pem_private_key(certificates.client_key.read_bytes(), None)
+    key = own if is_own_key else ed25519.Ed25519PrivateKey.generate()
+    encryption = serialization.BestAvailableEncryption(PASSWORD.encode())
+    key_file, cert_file = tmp_path / "key", tmp_path / "chain"
+    key_file.write_bytes(key.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, encryption))
+    cert_file.write_bytes(certificates.authority.read_bytes() + certificates.client_certificate.read_bytes())
+    with pytest.raises(dualmode.StartError, match=cause):
+        dualmode.Client(URL, cert_file=cert_file, key_file=key_file, key_password=PASSWORD)
