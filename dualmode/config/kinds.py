@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Callable, Iterable, Mapping
 from decimal import Decimal
@@ -76,9 +77,19 @@ def _parse_count(text: str) -> int:
     return value
 
 
+def check_is_encodable(path: str) -> None:
+    """Raise ValueError if the locale cannot encode `path`, which may come from a file in UTF-8."""
+    try:
+        os.fsencode(path)
+    except UnicodeEncodeError as error:
+        cause = f"the locale's encoding, {error.encoding}, cannot express the path {path!a}"
+        raise ValueError(f"{cause}; set PYTHONUTF8=1, or choose another path") from None
+
+
 def _parse_path(text: str) -> str:
-    """Return the path unchanged. Raises ValueError if it is a private key, or starts with an unexpanded `~`."""
+    """Return the path unchanged. Raises ValueError if it is a private key, cannot be encoded or starts with `~`."""
     check_is_no_key(text)
+    check_is_encodable(text)
     if text == "~" or text.startswith("~/"):
         raise ValueError(f"{text} starts with ~, which shells do not expand after an equals sign; use an absolute path")
     return text

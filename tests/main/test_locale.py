@@ -1,0 +1,24 @@
+"""A configuration file can hold a path that the locale cannot encode."""
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(sys.platform != "linux", reason="other systems always encode paths as UTF-8")
+@pytest.mark.parametrize("option", ["name", "wal-dir", "log-outputs"])
+def test_the_error_names_the_path_and_a_remedy_that_works(tmp_path, option):
+    def run(uses_utf_8):
+        command = [sys.executable, "-m", "dualmode", "config", "member", "--config-file=member.yml"]
+        variables = os.environ | {"LC_ALL": "C", "PYTHONUTF8": uses_utf_8}
+        return subprocess.run(command, cwd=tmp_path, env=variables, capture_output=True, timeout=60)
+
+    (tmp_path / "member.yml").write_text(f"{option}: Zoë", encoding="utf-8")
+    error = run("0").stderr
+    assert b"Traceback" not in error
+    assert rb"Zo\xeb" in error
+    assert b"PYTHONUTF8=1" in error
+    assert run("1").returncode == 0
