@@ -87,4 +87,7 @@ def endpoints(upstreams: Upstreams) -> HttpResponse:
         {"endpoint": str(target), "up": is_up, "reason": "" if is_up else upstreams.reason(target)}
         for target, is_up in upstreams.states().items()
     ]
-    return HttpResponse(200, json.dumps({"endpoints": rows, "tls_fails": upstreams.has_tls_problem}).encode(), JSON)
+    # Otherwise the unused endpoints are not dialled, and their reasons may be outdated.
+    checks_all = upstreams.balancer is not None or upstreams.ready is None
+    body = {"endpoints": rows, "tls_fails": upstreams.has_tls_problem, "checks_all": checks_all}
+    return HttpResponse(200, json.dumps(body).encode(), JSON)

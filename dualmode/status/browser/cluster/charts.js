@@ -1,5 +1,5 @@
 "use strict";
-// Charts of the last two minutes: request rate, WAL sync time and this server's response time.
+// Charts of the last two minutes: request rate, WAL sync time and the time that this page takes to refresh its keys.
 
 const CHART_MILLISECONDS = 120_000;
 
@@ -43,7 +43,7 @@ const short = value => value >= 100 ? Math.round(value).toLocaleString("en") : S
 // Rates are computed from two consecutive samples of the counters {calls, syncs, sync_seconds}.
 const charts = {
   requests: new Chart("Requests", "/s"),
-  latency: new Chart("Response time", "ms"),
+  latency: new Chart("Key refresh in this browser", "ms"),
   sync: new Chart("Disk sync", "ms"),
   before: null,
 
