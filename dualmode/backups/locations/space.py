@@ -42,4 +42,4 @@ def describe_full(directory: Path) -> tuple[Path, str]:
     if directory.parent.name.startswith(PRIVATE_PREFIX):
         return directory.parents[1], "free some space, or set TMPDIR to a directory on another disk"
     name = directory.parent if directory.name.startswith(SCRATCH_PREFIX) else directory
-    return name, "free some space, or shorten --keep or --keep-changes of `dualmode backup take`"
+    return name, "free some space"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import tempfile
+from contextlib import nullcontext
 
 import pytest
 
@@ -98,7 +99,7 @@ def test_the_reserve_names_its_directory_and_can_be_lowered(site, member, monkey
     assert run_backup(*take) == 1
     error = capsys.readouterr().err
     assert f"write to {tempfile.gettempdir() if is_temporary else site.directory}:" in error
-    assert ("TMPDIR" in error, "--keep" in error) == (is_temporary, not is_temporary)
+    assert ("TMPDIR" in error) == is_temporary
     assert run_backup(*take, "--reserve-bytes=1000") == 0
 
 
@@ -109,3 +110,39 @@ def test_an_expired_chain_is_deleted_completely_in_several_requests(site, monkey
     site.now += 200
     site.take(keep_changes_seconds=100)
     assert not [file for file in chain.files if file.exists()]
+
+
+@pytest.mark.parametrize("case", ["intact", "damaged", "gap", "behind", "uncovered"])
+def test_a_chain_that_overlaps_the_newest_backup_makes_space_if_the_next_chain_has_its_end(site, case):
+    former = site.begin_chain()
+    site.write("a", former)
+    newest = site.begin_chain()
+    site.write("bc", former, newest)
+    site.write("d", *([former] if case == "behind" else [former, newest]))
+    if case != "uncovered":
+        former.cover()
+    if case == "damaged":
+        flip_bit(newest.files[1])
+    elif case == "gap":
+        newest.files.pop(1).unlink()
+    site.now += 200
+    shortage = DiskFullError("full", site.directory.stat().st_dev, 1)
+    with nullcontext() if case == "intact" else pytest.raises(DiskFullError):
+        cleanup.make_space(Directory(site.directory), shortage, cleanup.KeylessVerifier(), KeepRule(1), 100, site.now)
+    assert {file.exists() for file in (former.backup, *former.files)} == {case != "intact"}
+    assert site.restored() == "abcd"
+
+
+def test_a_shorter_retention_is_advised_only_if_it_frees_enough(site, monkeypatch):
+    chain = site.begin_chain()
+    site.write("a", chain)
+    site.take()
+    fill_disk(site, monkeypatch, chain.backup)
+    with pytest.raises(DiskFullError, match="shorten --keep"):
+        site.take(keep_changes_seconds=1000)
+    newest = site.take(keep_changes_seconds=1)
+    monkeypatch.setattr(platform, "disk_status", lambda path: os.statvfs_result((1, 1, 10**9, 0, 0, 0, 0, 0, 0, 255)))
+    with pytest.raises(DiskFullError, match="no retention would free enough") as raised:
+        site.take(keep_changes_seconds=1)
+    assert "--keep" not in str(raised.value)
+    assert newest.exists()
