@@ -7,9 +7,8 @@
 3. `check.py` refuses invalid values and combinations, and `advice.py` warns of unlikely ones.
 4. `resolve.py` turns the values into `settings.py`, which members and proxies read.
 
-`help.py`, `show.py` and `document.py` print the table.
+`help.py` and `show.py` print the table.
 
 A new option needs a line in `options.py`, `settings.py` and `resolve.py`. `member/server.py` or `proxy/start.py` passes
-it to each component that uses it. Then run `python -m dualmode.config.document` and
-`python -m dualmode.embed.arguments`, which generate the reference and `embed/options.py`.
+it to each component that uses it. Then run `make generate`, which writes the reference and `embed/options.py`.
 """

@@ -8,7 +8,7 @@ Terms:
     finding       one occurrence of a problem, with its evidence and its remedy
     diagnosis     one member's state and findings, as its client port serves them
 
-This package keeps no state, and only `document` does I/O. `member/diagnosis` collects a member's observation,
+This package keeps no state, and does no I/O. `member/diagnosis` collects a member's observation,
 and owns the history behind it. `ctl/diagnosis` queries the members, and makes the observation for an etcd member.
 
 A remedy must cure the problem if it is followed as printed. It is derived from the kind of failure and the kind of
@@ -29,5 +29,4 @@ Read the modules in this order:
     observation, findings, waits    the input, the output, and the reasons for a wait that any caller may see
     checks, lasting                 one member's findings, from the present moment and from its recent history
     comparison, endpoints           the cluster's findings, from all diagnoses and the endpoints that failed
-    document                        the table of problems in the manual
 """

@@ -1,7 +1,7 @@
 """The catalogue of problems. It imports nothing, so that a component of any layer can report one.
 
 A problem is critical or a warning only if the operator must act. A guess about clients' habits, or a harmless setting,
-is a note. After a change, run `python -m dualmode.diagnosis.document` to update the manual's table.
+is a note. After a change, run `make generate` to update the manual's table.
 """
 
 from __future__ import annotations

@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 
 from dualmode import ETCD_VERSION, __version__
-from dualmode.config.document import document
 from dualmode.config.help import help_text, version_text
 from dualmode.config.load import load
 from dualmode.config.option import Mode
@@ -17,6 +16,7 @@ from dualmode.config.options import OPTIONS
 from dualmode.config.show import WRITE_OUT, show
 from dualmode.config.yaml_file import parse_file
 from dualmode.errors import ConfigError
+from tools.configuration_page import document
 
 ROOT = Path(__file__).parents[2]
 #: Member and proxy samples only; the alert rules are in Prometheus's format.
@@ -83,7 +83,7 @@ def test_config_refuses_an_unknown_format() -> None:
 
 def test_the_options_page_is_up_to_date() -> None:
     assert (ROOT / "docs" / "configuration.md").read_text(encoding="utf-8") == document(), (
-        "run `python -m dualmode.config.document`"
+        "run `python -m tools.configuration_page`"
     )
 
 

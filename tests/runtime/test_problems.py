@@ -5,17 +5,17 @@ from pathlib import Path
 
 import pytest
 
-from dualmode.diagnosis.document import with_table
 from dualmode.diagnosis.findings import RemedyKind, finding, urgency
 from dualmode.main import main
 from dualmode.runtime.problems import PROBLEMS, Problem
+from tools.diagnosis_page import with_table
 
 ROOT = Path(__file__).parents[2]
 
 
 def test_the_table_in_the_manual_is_generated():
     page = (ROOT / "docs" / "diagnosis.md").read_text()
-    assert page == with_table(page), "run `python -m dualmode.diagnosis.document`"
+    assert page == with_table(page), "run `python -m tools.diagnosis_page`"
 
 
 def test_leaving_out_symptoms_cannot_lower_the_exit_status():

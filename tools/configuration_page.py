@@ -1,4 +1,4 @@
-"""Generator of docs/configuration.md. Run `python -m dualmode.config.document` after changing an option."""
+"""Generator of docs/configuration.md. Run `python -m tools.configuration_page` after changing an option."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _FLAG: Final = re.compile(r"(?<![\w`-])--[a-z][a-z0-9-]*")
 _HEAD: Final = """\
 # Configuration
 
-This page is generated from `dualmode/config/options.py` by `python -m dualmode.config.document`.
+This page is generated from `dualmode/config/options.py` by `python -m tools.configuration_page`.
 
 Option names, meanings and defaults are etcd's unless noted. "dualmode only" marks an option that etcd does not have,
 and "Since etcd 3.x" one that etcd 3.4 lacks.

@@ -1,4 +1,4 @@
-"""Generate the table of problems in docs/diagnosis.md: `python -m dualmode.diagnosis.document`."""
+"""Generate the table of problems in docs/diagnosis.md: `python -m tools.diagnosis_page`."""
 
 from __future__ import annotations
 
