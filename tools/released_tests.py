@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import Final
 
 from tests.embed.examples import EXAMPLE, PAGES
-from tests.releases import since
+from tests.releases import V0_1_0_A, V0_1_0_B, V0_1_0_C, V0_1_0_D, V0_2_0, V0_3_0, V0_4_0, since
 
 ROOT: Final = Path(__file__).parents[1]
 _BUILD: Final = ROOT / "build" / "released"
@@ -42,7 +42,7 @@ class Release:
 
 
 _PRIVATE: Final = "uses private names"
-_REUSED: Final = "conflicts with b7e8cec, where a task that outlives one holder can serve the next; logs a warning"
+_REUSED: Final = "conflicts with V0_1_0_D, where a task that outlives one holder can serve the next; logs a warning"
 _HOLDERS: Final = "client/recipes/test_holders.py"
 _PRIVATE_MEMBER_TESTS: Final = {
     "embed/test_member.py::test_a_forked_child_leaves_the_member_alone": _PRIVATE,
@@ -63,12 +63,12 @@ _SINCE_0_4_0: Final = Release(
 
 RELEASES: Final = {
     # It had no Python API.
-    "98760eb": Release(
+    V0_1_0_A: Release(
         "interop/test_curl.py interop/test_grpcio.py main/test_program.py",
         replaced={"(settings, *, ready)": "(settings, *, ready, show_status)"},
     ),
-    "3a877e5": Release("client/test_faces.py embed/test_examples.py embed/test_member.py", _PRIVATE_MEMBER_TESTS),
-    "ac9d0b2": Release(
+    V0_1_0_B: Release("client/test_faces.py embed/test_examples.py embed/test_member.py", _PRIVATE_MEMBER_TESTS),
+    V0_1_0_C: Release(
         """client/test_faces.py client/test_giving_up.py client/test_interruptions.py client/test_leases.py
         client/test_limits.py client/test_locks_and_elections.py client/test_observing.py client/test_values.py
         client/test_watching.py client/test_what_programs_reach_for.py embed/test_cluster.py embed/test_examples.py
@@ -102,7 +102,7 @@ RELEASES: Final = {
             "is none of <dualmode": "is not a member of <dualmode",
         },
     ),
-    "b7e8cec": Release(
+    V0_1_0_D: Release(
         """client/public/test_*.py client/recipes/test_*.py client/core/test_watching.py client/test_values.py
         embed/test_cluster.py embed/test_examples.py embed/test_member.py embed/test_projects.py embed/test_tls.py
         testing/test_plugin.py""",
@@ -116,8 +116,8 @@ RELEASES: Final = {
         },
         replaced={"dualmode.client.public.environment import": "dualmode.client.core.endpoints import"},
     ),
-    # Its examples directory is that of b7e8cec, whose `test_projects.py` runs it.
-    "08eb9d1": Release(
+    # Its examples directory is that of V0_1_0_D, whose `test_projects.py` runs it.
+    V0_2_0: Release(
         """client/public/test_*.py client/recipes/test_*.py client/core/test_cluster_guard.py
         client/core/test_watching.py client/test_values.py embed/test_cluster.py embed/test_examples.py
         embed/test_member.py embed/test_tls.py testing/test_plugin.py""",
@@ -126,7 +126,7 @@ RELEASES: Final = {
             "client/public/test_compatibility.py::test_the_manual_names_every_public_name": "compares the old manual",
             "client/recipes/test_contention.py": "a long campaign, which the simulation and a shorter test replace",
             f"{_HOLDERS}::test_a_pool_job_cannot_use_or_release_the_lock_of_a_successor": (
-                "conflicts with b7e8cec, where a periodic pool job can lead again after a loss"
+                "conflicts with V0_1_0_D, where a periodic pool job can lead again after a loss"
             ),
             f"{_HOLDERS}::test_a_task_started_by_a_former_holder_cannot_use_or_release_the_next_holders_lock": _REUSED,
             f"{_HOLDERS}::test_a_task_started_by_a_former_holder_cannot_use_the_lock_of_a_sibling_task": _REUSED,
@@ -137,7 +137,7 @@ RELEASES: Final = {
             'LOCK_SEEDS", "3"': 'LOCK_SEEDS", "1"',
         },
     ),
-    "6fdc78d4": Release(
+    V0_3_0: Release(
         """client/public/test_*.py client/recipes/test_*.py client/core/test_cluster_guard.py
         client/core/test_watching.py client/test_transactions.py client/test_values.py embed/test_cluster.py
         embed/test_examples.py embed/test_member.py embed/test_projects.py embed/test_tls.py testing/test_plugin.py""",
@@ -146,7 +146,7 @@ RELEASES: Final = {
             "client/public/test_compatibility.py::test_the_manual_names_every_public_name": "compares the old manual",
         },
     ),
-    **dict.fromkeys(since("d5191ac3"), _SINCE_0_4_0),
+    **dict.fromkeys(since(V0_4_0), _SINCE_0_4_0),
 }
 
 #: The former name of a private module that the releases' tests import -> its present name.

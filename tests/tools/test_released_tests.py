@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from dualmode.client.core.link import finish
+from tests.releases import V0_1_0_D
 from tools.released_tests import (
     ROOT,
     Release,
@@ -35,7 +36,7 @@ def test_public_imports_are_left_alone() -> None:
 
 
 def test_every_commit_is_reported_missing_outside_a_git_repository(tmp_path: Path) -> None:
-    assert missing_commits(["b7e8cec"], tmp_path) == ["b7e8cec"]
+    assert missing_commits([V0_1_0_D], tmp_path) == [V0_1_0_D]
 
 
 MODULE = """

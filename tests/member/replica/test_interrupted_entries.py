@@ -1,4 +1,4 @@
-"""A start on a data directory that release 08eb9d1 left in the middle of a large deletion."""
+"""A start on a data directory that release 0.2.0 left in the middle of a large deletion."""
 
 from pathlib import Path
 
@@ -17,7 +17,7 @@ REVISION = 1 + len(KEYS)
 
 
 async def interrupt_deletion(directory: Path, is_logged: bool) -> None:
-    """Leave the tombstones of 12 keys above the store's revision, in the bytes that 08eb9d1 writes."""
+    """Leave the tombstones of 12 keys above the store's revision, in the bytes that 0.2.0 writes."""
     async with running_member(directory) as member:
         for key in KEYS:
             await submit(member, pb.PutRequest(key=key, value=b"v"))

@@ -26,7 +26,7 @@ from dualmode.storage.failures import CORRUPTION_MARKER
 from dualmode.storage.layout import FORMAT, STATE_ROW
 from tests.harness.processes import ServerProcess, free_port, is_http_ok
 from tests.harness.servers import DUALMODE
-from tests.releases import on_both_engines
+from tests.releases import V0_5_0, V0_6_0, V0_7_0, on_both_engines
 from tests.system.formats.facts import ROOT, MemberConnection, all_facts
 
 ARCHIVES = Path(__file__).parent
@@ -35,8 +35,8 @@ SINGLE_MEMBER = [
     *("format1/closed", "format1/killed", "format1/log-snapshots"),
     *("format2/closed", "format2/killed"),
     *("format3/closed", "format3/killed", "format3/upgraded"),
-    *("7db2a359/closed", "7db2a359/killed"),
-    *("756dc506/closed", "756dc506/killed"),
+    *(f"{V0_5_0}/closed", f"{V0_5_0}/killed"),
+    *(f"{V0_6_0}/closed", f"{V0_6_0}/killed"),
     *("format4/closed", "format4/killed"),
     *(f"{release}/{state}" for release in on_both_engines() for state in ("closed", "killed")),
 ]
@@ -118,7 +118,7 @@ def test_a_single_member_data_dir_of_each_released_format_keeps_all_its_data(nam
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", [*OF_THREE, pytest.param("e4bd940e-sqlite/of-three", marks=pytest.mark.full)])
+@pytest.mark.parametrize("name", [*OF_THREE, pytest.param(f"{V0_7_0}-sqlite/of-three", marks=pytest.mark.full)])
 def test_an_archived_data_dir_of_a_three_member_cluster_keeps_its_data_and_needs_a_quorum(
     name: str, tmp_path: Path
 ) -> None:
