@@ -1,4 +1,4 @@
-"""dualmode: an etcd v3 server, gateway and client in Python.
+"""dualmode: an etcd v3 server, proxy and client in Python.
 
 The public names are imported on first use, because the server and `ctl` also start through this package.
 """
@@ -67,74 +67,43 @@ if TYPE_CHECKING:
     from dualmode.errors import StartError as StartError
 
 
-#: The module and the attribute that each public name refers to.
+#: The public names of each module.
 _PUBLIC = {
-    "Alarm": ("client.values", "Alarm"),
-    "AsyncClient": ("client.public.asynchronous", "AsyncClient"),
-    "AsyncHold": ("client.recipes.acquisition", "AsyncHold"),
-    "AsyncLeaderLoop": ("client.recipes.leading", "AsyncLeaderLoop"),
-    "AsyncLeadership": ("client.recipes.locks", "AsyncLeadership"),
-    "AsyncLease": ("client.recipes.leases", "AsyncLease"),
-    "AsyncLock": ("client.recipes.locks", "AsyncLock"),
-    "AsyncMirror": ("client.recipes.mirror", "AsyncMirror"),
-    "AsyncObserver": ("client.public.readers", "AsyncObserver"),
-    "AsyncReadWriteLock": ("client.recipes.locks", "AsyncReadWriteLock"),
-    "AsyncRegistration": ("client.recipes.registration", "AsyncRegistration"),
-    "AsyncRevisionWatch": ("client.public.readers", "AsyncRevisionWatch"),
-    "AsyncSTM": ("client.recipes.stm", "AsyncSTM"),
-    "AsyncSemaphore": ("client.recipes.locks", "AsyncSemaphore"),
-    "AsyncWatch": ("client.public.readers", "AsyncWatch"),
-    "Call": ("client.core.tracing", "Call"),
-    "Client": ("client.public.synchronous", "Client"),
-    "Cluster": ("embed.cluster", "Cluster"),
-    "Code": ("errors", "Code"),
-    "CompactedError": ("client.status", "CompactedError"),
-    "Condition": ("client.transactions", "Condition"),
-    "Delete": ("client.transactions", "Delete"),
-    "DeleteResult": ("client.values", "DeleteResult"),
-    "EtcdError": ("client.status", "EtcdError"),
-    "Event": ("client.values", "Event"),
-    "Get": ("client.transactions", "Get"),
-    "Hold": ("client.public.synchronous", "Hold"),
-    "Key": ("client.transactions", "Key"),
-    "KeyValue": ("client.values", "KeyValue"),
-    "KeyValues": ("client.values", "KeyValues"),
-    "LeaderLoop": ("client.public.synchronous", "LeaderLoop"),
-    "Leadership": ("client.public.synchronous", "Leadership"),
-    "Lease": ("client.public.synchronous", "Lease"),
-    "LeaseInfo": ("client.values", "LeaseInfo"),
-    "Lock": ("client.public.synchronous", "Lock"),
-    "Member": ("embed.member", "Member"),
-    "MemberInfo": ("client.values", "MemberInfo"),
-    "Mirror": ("client.public.synchronous", "Mirror"),
-    "Observer": ("client.public.synchronous", "Observer"),
-    "Permission": ("client.values", "Permission"),
-    "Put": ("client.transactions", "Put"),
-    "PutResult": ("client.values", "PutResult"),
-    "ReadWriteLock": ("client.public.synchronous", "ReadWriteLock"),
-    "Registration": ("client.public.synchronous", "Registration"),
-    "Revision": ("client.values", "Revision"),
-    "RevisionWatch": ("client.public.synchronous", "RevisionWatch"),
-    "STM": ("client.public.synchronous", "STM"),
-    "Semaphore": ("client.public.synchronous", "Semaphore"),
-    "StartError": ("errors", "StartError"),
-    "Status": ("client.values", "Status"),
-    "Transaction": ("client.transactions", "Transaction"),
-    "Txn": ("client.transactions", "Txn"),
-    "Watch": ("client.public.synchronous", "Watch"),
-    "run_member": ("embed.in_nursery", "run_member"),
+    "client.core.tracing": "Call",
+    "client.public.asynchronous": "AsyncClient",
+    "client.public.readers": "AsyncObserver AsyncRevisionWatch AsyncWatch",
+    "client.public.synchronous": (
+        "Client Hold LeaderLoop Leadership Lease Lock Mirror Observer ReadWriteLock Registration "
+        "RevisionWatch STM Semaphore Watch"
+    ),
+    "client.recipes.acquisition": "AsyncHold",
+    "client.recipes.leading": "AsyncLeaderLoop",
+    "client.recipes.leases": "AsyncLease",
+    "client.recipes.locks": "AsyncLeadership AsyncLock AsyncReadWriteLock AsyncSemaphore",
+    "client.recipes.mirror": "AsyncMirror",
+    "client.recipes.registration": "AsyncRegistration",
+    "client.recipes.stm": "AsyncSTM",
+    "client.status": "CompactedError EtcdError",
+    "client.transactions": "Condition Delete Get Key Put Transaction Txn",
+    "client.values": (
+        "Alarm DeleteResult Event KeyValue KeyValues LeaseInfo MemberInfo Permission PutResult Revision Status"
+    ),
+    "embed.cluster": "Cluster",
+    "embed.in_nursery": "run_member",
+    "embed.member": "Member",
+    "errors": "Code StartError",
 }
+_MODULES = {name: module for module, names in _PUBLIC.items() for name in names.split()}
 # The `dualmode-client` distribution does not include the server.
 _HAS_MEMBERS = isdir(join(__path__[0], "embed"))
-__all__ = sorted(name for name, (module, _) in _PUBLIC.items() if _HAS_MEMBERS or not module.startswith("embed."))
+__all__ = sorted(name for name, module in _MODULES.items() if _HAS_MEMBERS or not module.startswith("embed."))
 
 
 def __getattr__(name: str) -> Any:
-    if name not in _PUBLIC:
+    if name not in _MODULES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    module, attribute = _PUBLIC[name]
     try:
-        found = getattr(import_module(f"{__name__}.{module}"), attribute)
+        found = getattr(import_module(f"{__name__}.{_MODULES[name]}"), name)
     except ModuleNotFoundError as error:
         if error.name is None or not error.name.startswith(f"{__name__}.embed"):
             raise
