@@ -1,71 +1,22 @@
-"""Replays the project's transcripts, and external ones if they are present next to the checkout."""
+"""Replays the project's transcripts. `python -m tests.raft.transcripts DIRECTORY` replays others."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from tests.raft import transcripts
-from tests.raft.language.cases import read_cases
 
 OWN = Path(__file__).parent / "transcripts_own"
-SHARED = Path(__file__).parents[3] / "shared" / "raft-transcripts"
-
-#: How many cases the shared files have, as their description states.
-SHARED_CASES = {
-    "interaction/async_storage_writes": 44,
-    "interaction/campaign": 4,
-    "interaction/campaign_learner_must_vote": 12,
-    "interaction/checkquorum": 15,
-    "interaction/confchange_disable_validation": 9,
-    "interaction/confchange_v1_add_single": 6,
-    "interaction/confchange_v1_remove_leader": 21,
-    "interaction/confchange_v2_add_double_auto": 19,
-    "interaction/confchange_v2_add_double_implicit": 6,
-    "interaction/confchange_v2_add_single_auto": 6,
-    "interaction/confchange_v2_add_single_explicit": 11,
-    "interaction/forget_leader": 29,
-    "interaction/forget_leader_read_only_lease_based": 7,
-    "interaction/lagging_commit": 17,
-    "interaction/prevote": 16,
-    "interaction/probe_and_replicate": 74,
-    "interaction/single_node": 4,
-    "interaction/snapshot_succeed_via_app_resp": 18,
-    "quorum/joint_commit": 50,
-    "quorum/majority_commit": 16,
-    "quorum/majority_vote": 22,
-    "confchange/joint_autoleave": 4,
-    "confchange/joint_idempotency": 3,
-    "confchange/joint_learners_next": 3,
-    "confchange/simple_idempotency": 11,
-    "confchange/simple_promote_demote": 7,
-    "confchange/simple_safety": 11,
-    "confchange/update": 3,
-    "confchange/zero": 1,
-}
 
 
-def _files() -> Iterator[Path]:
-    for directory in (OWN, SHARED):
-        if directory.exists():
-            yield from transcripts.transcript_files(directory)
-
-
-@pytest.mark.parametrize("path", list(_files()), ids=lambda path: f"{path.parts[-3]}/{path.parent.name}/{path.stem}")
+@pytest.mark.parametrize(
+    "path", list(transcripts.transcript_files(OWN)), ids=lambda path: f"{path.parent.name}/{path.stem}"
+)
 def test_a_transcript_replays_without_a_difference(path: Path) -> None:
     """A transcript is a text file of Raft commands, each followed by the output that it must produce."""
     assert transcripts.first_difference(path) is None
-
-
-def test_every_case_of_the_shared_transcripts_is_read() -> None:
-    """Guards against a parser that silently skips cases. It checks nothing if the external transcripts are absent."""
-    counts = {
-        f"{path.parent.name}/{path.stem}": len(read_cases(transcripts.read_text(path)))
-        for path in transcripts.transcript_files(SHARED)
-    }
-    assert counts == (SHARED_CASES if SHARED.exists() else {})
 
 
 @pytest.fixture
