@@ -87,6 +87,14 @@ def updates_learner(membership: Membership, change: ConfChange) -> bool:
 
 def change_members(membership: Membership, change: ConfChange) -> RpcError | None:
     """Apply a change to the membership, or return the error that rejects it."""
+    forgets_learner = updates_learner(membership, change) and membership.forgets_learners()
+    return change_members_by_rules(membership, change, membership.max_learners, forgets_learner)
+
+
+def change_members_by_rules(
+    membership: Membership, change: ConfChange, max_learners: int, forgets_learner: bool
+) -> RpcError | None:
+    """Do what `change_members` does, with the given rules for learners instead of the membership's."""
     member_id = change.node_id
     if membership.is_removed(member_id):
         return errors.MEMBER_NOT_FOUND()
@@ -97,10 +105,11 @@ def change_members(membership: Membership, change: ConfChange) -> RpcError | Non
         return errors.BAD_MEMBER_URLS()
     (fields, member), known = described, membership.get(member_id)
     if change.type == ConfChangeType.UPDATE_NODE:
-        return _update(membership, known, member)
+        return _update(membership, known, member, forgets_learner)
     if fields.get("isPromote"):
         return _promote(membership, known)
-    return _add(membership, known, replace(member, is_learner=change.type == ConfChangeType.ADD_LEARNER_NODE))
+    is_learner = change.type == ConfChangeType.ADD_LEARNER_NODE
+    return _add(membership, known, replace(member, is_learner=is_learner), max_learners)
 
 
 def _context_of(change: ConfChange) -> tuple[dict[str, Any], Member] | None:
@@ -116,12 +125,12 @@ def _context_of(change: ConfChange) -> tuple[dict[str, Any], Member] | None:
     return (fields, member) if member.id == change.node_id else None
 
 
-def _add(membership: Membership, known: Member | None, member: Member) -> RpcError | None:
+def _add(membership: Membership, known: Member | None, member: Member, max_learners: int) -> RpcError | None:
     if known is not None:
         return errors.MEMBER_EXISTS()
     if membership.uses_any(member.peer_urls):
         return errors.PEER_URL_EXISTS()
-    if member.is_learner and membership.learners >= membership.max_learners:
+    if member.is_learner and membership.learners >= max_learners:
         return errors.TOO_MANY_LEARNERS()
     membership.put(member)
     return None
@@ -147,13 +156,13 @@ def _promote(membership: Membership, known: Member | None) -> RpcError | None:
     return None
 
 
-def _update(membership: Membership, known: Member | None, member: Member) -> RpcError | None:
+def _update(membership: Membership, known: Member | None, member: Member, forgets_learner: bool) -> RpcError | None:
     if known is None:
         return errors.MEMBER_NOT_FOUND()
     if membership.uses_any(member.peer_urls, but=member.id):
         return errors.PEER_URL_EXISTS()
     is_promotable = known.is_promotable
-    if known.is_learner and membership.forgets_learners():
+    if known.is_learner and forgets_learner:
         is_promotable = member.is_learner
     membership.put(replace(known, peer_urls=member.peer_urls, is_promotable=is_promotable))
     return None
