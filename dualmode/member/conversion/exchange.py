@@ -19,7 +19,6 @@ from __future__ import annotations
 
 import errno
 import itertools
-import json
 import os
 import re
 import shutil
@@ -158,8 +157,7 @@ class Exchange:
 
     def _read_plan(self) -> dict[str, Any] | None:
         try:
-            plan: dict[str, Any] = json.loads(self._plan.read_bytes())
-            record_files.verify(plan)
+            plan = record_files.read(self._plan)
         except FileNotFoundError:
             return None
         except record_files.MALFORMED:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from pathlib import Path
 from typing import Final
 
@@ -34,8 +33,7 @@ def read_returned(member_dir: Path) -> Returned | None:
     """Return the record of `write_returned`, or None if it is missing or unreadable."""
     path, returned = member_dir / _TO_ETCD, None
     with record_files.ignored_if_unreadable(path):
-        fields = json.loads(path.read_bytes())
-        record_files.verify(fields)
+        fields = record_files.read(path)
         peers = tuple(map(Member.from_json, fields["peers"]))
         returned = Returned(ReturnNotice.from_json(fields["notice"]), peers, fields["clusterVersion"])
     return returned  # noqa: RET504  # the block can suppress an error

@@ -10,7 +10,6 @@ which a snapshot from an etcd leader would replace. It is passed on to every dir
 
 from __future__ import annotations
 
-import json
 from pathlib import Path
 from typing import Final
 
@@ -56,8 +55,7 @@ def read_kept_version(member_dir: Path) -> KeptVersion | None:
     """Return the directory's mark, or None if it has none. Raises `StorageError`."""
     path = member_dir / NAME
     try:
-        fields = json.loads(path.read_bytes())
-        record_files.verify(fields)
+        fields = record_files.read(path)
         return KeptVersion(str(fields["clusterVersion"]), bool(fields.get("isInherited")))
     except FileNotFoundError:
         return None

@@ -34,6 +34,13 @@ def _checksum(fields: dict[str, Any]) -> str:
     return f"{zlib.crc32(json.dumps(fields, sort_keys=True).encode()):08x}"
 
 
+def read(path: Path) -> dict[str, Any]:
+    """Return the verified fields of the record at `path`. Raises `OSError`, or one of `MALFORMED`."""
+    fields: dict[str, Any] = json.loads(path.read_bytes())
+    verify(fields)
+    return fields
+
+
 def write(path: Path, fields: dict[str, Any]) -> None:
     """Replace the record at `path` atomically and durably. Raises `StorageError`."""
     try:

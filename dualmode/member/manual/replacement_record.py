@@ -6,7 +6,6 @@ tell its own unfinished replacement from a removal by the operator.
 
 from __future__ import annotations
 
-import json
 from pathlib import Path
 from typing import Final
 
@@ -30,8 +29,7 @@ class ReplacementRecord:
     def read(self, cluster_id: int) -> Member | None:
         """Return the member that is being replaced in that cluster. A damaged record proves nothing, and has none."""
         with record_files.ignored_if_unreadable(self._path):
-            fields = json.loads(self._path.read_bytes())
-            record_files.verify(fields)
+            fields = record_files.read(self._path)
             if fields["clusterID"] == cluster_id:
                 return Member.from_json(fields["lost"])
         return None
