@@ -177,9 +177,20 @@ def test_the_rest_of_an_oversized_body_is_dropped(engine: str) -> None:
 
 def test_a_response_to_head_has_no_body(engine: str) -> None:
     wire = Wire(engine, auto_respond=False)
-    wire.feed(headers(1, pseudo=((b":method", b"HEAD"), *PSEUDO[1:])))
+    get_head = ((b":method", b"HEAD"), *PSEUDO[1:])
+    wire.feed(headers(1, pseudo=get_head), headers(3, pseudo=get_head))
     wire.server.respond(1, HEAD, b"body", TRAILERS)
-    assert [(sent.kind, bool(sent.flags & END_STREAM)) for sent in wire.collect()] == [(HEADERS, True)]
+    wire.server.start_response(3, HEAD)
+    wire.server.send_data(3, b"body")
+    wire.server.end_stream(3, TRAILERS)
+    sent = wire.collect()
+    assert [(one.kind, bool(one.flags & END_STREAM)) for one in sent] == [
+        (HEADERS, True),
+        (HEADERS, False),
+        (DATA, True),
+    ]
+    assert sent[-1].payload == b""
+    assert wire.server.open_streams == 0
 
 
 def test_sending_on_a_closed_or_unknown_stream_does_nothing(engine: str) -> None:
@@ -191,6 +202,7 @@ def test_sending_on_a_closed_or_unknown_stream_does_nothing(engine: str) -> None
         wire.server.start_response(stream_id, HEAD)
         wire.server.send_data(stream_id, b"x", end=True)
         wire.server.end_stream(stream_id)
+        wire.server.end_stream(stream_id, TRAILERS)
         wire.server.reset_stream(stream_id, 8)
         wire.server.acknowledge(stream_id, 1)
         assert wire.server.unsent_bytes(stream_id) == 0
@@ -273,6 +285,9 @@ def test_eof_resets_streams_and_ends_the_connection(engine: str) -> None:
     assert wire.server.is_finished
     assert wire.feed(PING_FRAME) == []
     assert wire.tick(1.0) == []
+    assert wire.feed(b"") == []
+    wire.server.close()
+    assert wire.collect() == []
 
 
 def test_graceful_shutdown_accepts_requests_until_its_ping_is_acknowledged(engine: str) -> None:
@@ -283,13 +298,15 @@ def test_graceful_shutdown_accepts_requests_until_its_ping_is_acknowledged(engin
     wire.server.close()
     goaway, ping = wire.collect()
     assert goaway.payload == u32(2**31 - 1) + u32(0)
-    wire.feed(headers(3), frame(PING, ACK, 0, ping.payload))
-    assert [sent.payload for sent in wire.collect()] == [u32(3) + u32(0)]
-    wire.feed(headers(5))
+    assert not wire.server.is_finished
+    wire.feed(headers(3), frame(PING, ACK, 0, b"other..."), frame(PING, ACK, 0, ping.payload))
+    (last,) = wire.collect()
+    assert last.payload == u32(3) + u32(0)
+    wire.feed(headers(5), data(5, b"x"), headers(7))
     assert [event.stream_id for event in wire.events_of(RequestReceived)] == [1, 3]
-    for stream_id in (1, 3):
-        assert not wire.server.is_finished
-        wire.server.respond(stream_id, HEAD, b"", TRAILERS)
+    wire.server.respond(1, HEAD, b"", TRAILERS)
+    assert not wire.server.is_finished
+    wire.server.respond(3, HEAD, b"", TRAILERS)
     assert wire.server.is_finished
 
 
@@ -299,7 +316,7 @@ def test_graceful_shutdown_finishes_after_the_grace_period_without_a_ping_acknow
     wire.tick(limits.HTTP2_GOAWAY_GRACE_SECONDS)
     assert wire.server.is_finished
     wire.server.close()
-    assert len(wire.of_kind(GOAWAY)) == 2
+    assert [sent.payload[:4] for sent in wire.of_kind(GOAWAY)] == [u32(2**31 - 1), u32(0)]
 
 
 def test_closing_with_a_code_while_draining_sends_the_final_goaway(engine: str) -> None:
@@ -324,22 +341,25 @@ def test_unacknowledged_settings_time_out(engine: str) -> None:
     wire.feed(PREFACE + settings())
     assert wire.tick(HTTP2_SETTINGS_TIMEOUT_SECONDS - 0.1) == []
     wire.tick(HTTP2_SETTINGS_TIMEOUT_SECONDS)
-    assert wire.ended is not None
-    assert wire.ended.error_code == ErrorCode.SETTINGS_TIMEOUT
+    assert wire.ended == ConnectionEnded("SETTINGS were not acknowledged", ErrorCode.SETTINGS_TIMEOUT)
     assert wire.of_kind(GOAWAY)[0].code == ErrorCode.SETTINGS_TIMEOUT
 
 
 def test_an_unacknowledged_keepalive_ping_closes_the_connection(engine: str) -> None:
-    """The ping at 60 s is acknowledged. The one at 121 s is not, and times out 20 s later."""
+    """The ping at 60 s is acknowledged at 79 s. The one at 139 s is not, and times out 20 s later."""
     wire = Wire(engine, options=Http2Options(keepalive_interval_seconds=60, keepalive_timeout_seconds=20))
+    assert wire.tick(59.0) == []
+    assert wire.collect() == []
     wire.tick(60.0)
     (ping,) = wire.collect()
+    assert (ping.kind, ping.flags) == (PING, 0)
+    wire.tick(79.0)
     wire.feed(frame(PING, ACK, 0, ping.payload))
-    wire.now = 61.0
-    wire.feed(PING_FRAME)
-    wire.tick(121.0)
+    wire.tick(80.0)
     assert wire.ended is None
-    wire.tick(141.0)
+    wire.tick(139.0)
+    assert [sent.kind for sent in wire.collect()] == [PING]
+    wire.tick(159.0)
     assert wire.ended is not None
 
 
@@ -355,6 +375,7 @@ def test_too_many_pings_close_the_connection(engine: str) -> None:
     wire.feed(PING_FRAME)
     assert wire.of_kind(GOAWAY)[0].payload[8:] == b"too_many_pings"
     assert wire.ended is not None
+    assert wire.ended.error_code == wire.of_kind(GOAWAY)[0].code == ErrorCode.ENHANCE_YOUR_CALM
 
 
 @pytest.mark.slow
@@ -375,6 +396,7 @@ def test_a_rapid_reset_attack_closes_the_connection(engine: str) -> None:
         assert wire.ended is None
         wire.feed(headers(1 + 2 * number), reset(1 + 2 * number))
     assert wire.ended is not None
+    assert wire.ended.error_code == wire.of_kind(GOAWAY)[0].code == ErrorCode.ENHANCE_YOUR_CALM
 
 
 @pytest.mark.parametrize("idle", [PING_FRAME, settings(), data(1), frame(0x77, 0, 0)])

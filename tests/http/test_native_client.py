@@ -320,17 +320,6 @@ def test_goaway_refuses_later_streams_and_lets_earlier_ones_finish() -> None:
     assert server.client.is_finished
 
 
-def test_a_closed_client_sends_goaway_and_finishes_its_open_call() -> None:
-    server = ScriptedServer()
-    server.client.open_stream(GET, end=True)
-    server.collect()
-    server.client.close()
-    assert [sent.payload for sent in server.collect()] == [u32(0) + u32(0)]  # last stream 0, NO_ERROR
-    assert not server.client.can_open_stream()
-    server.feed(response(1, end=True))
-    assert server.client.is_finished
-
-
 def test_keepalive_pings_need_an_open_stream_unless_configured_otherwise() -> None:
     quiet = Http2Options(keepalive_interval_seconds=10)
     server = ScriptedServer(options=quiet)

@@ -38,7 +38,6 @@ from dualmode.http.options import (
     HTTP2_HEADER_LIST_BYTES,
     HTTP2_IDLE_FRAMES_BUDGET,
     HTTP2_LOW_WATER_BYTES,
-    HTTP2_SETTINGS_TIMEOUT_SECONDS,
 )
 from tests.http.wire import (
     ACK,
@@ -290,18 +289,6 @@ def test_the_last_frame_of_a_response_without_trailers_ends_the_stream() -> None
     ]
 
 
-def test_a_response_to_head_has_no_body() -> None:
-    wire = Wire(auto_respond=False)
-    get_head = ((b":method", b"HEAD"), *PSEUDO[1:])
-    wire.feed(headers(1, pseudo=get_head), headers(3, pseudo=get_head))
-    wire.server.respond(1, HEAD, b"body", TRAILERS)
-    wire.server.start_response(3, HEAD)
-    wire.server.send_data(3, b"body")
-    wire.server.end_stream(3, TRAILERS)
-    assert [(sent.kind, sent.payload == b"") for sent in wire.collect()] == [(HEADERS, False)] * 2 + [(DATA, True)]
-    assert wire.server.open_streams == 0
-
-
 def test_a_streamed_response_sends_one_frame_per_non_empty_chunk() -> None:
     wire = Wire(auto_respond=False)
     wire.feed(headers(1))
@@ -314,20 +301,6 @@ def test_a_streamed_response_sends_one_frame_per_non_empty_chunk() -> None:
         (DATA, 0, b"one"),
         (DATA, END_STREAM, b"two"),
     ]
-
-
-def test_sending_on_a_closed_or_unknown_stream_does_nothing() -> None:
-    wire = Wire(auto_respond=False)
-    wire.feed(headers(1), reset(1))
-    for stream_id in (1, 99):
-        wire.server.respond(stream_id, HEAD, b"", TRAILERS)
-        wire.server.start_response(stream_id, HEAD)
-        wire.server.send_data(stream_id, b"x", end=True)
-        wire.server.end_stream(stream_id, TRAILERS)
-        wire.server.reset_stream(stream_id, 8)
-        wire.server.acknowledge(stream_id, 10)
-        assert wire.server.unsent_bytes(stream_id) == 0
-    assert wire.collect() == []
 
 
 def test_a_finished_response_accepts_no_more_data() -> None:
@@ -570,18 +543,6 @@ def test_a_local_reset_of_an_invalid_stream_is_reported() -> None:
     assert events[1:] == [StreamReset(1, ErrorCode.PROTOCOL_ERROR, by_peer=False)]
 
 
-def test_eof_resets_streams_and_ends_the_connection() -> None:
-    """Feeding b"" is EOF. Only stream 1 is reported as reset, because the request on stream 3 was never delivered."""
-    wire = Wire(auto_respond=False)
-    wire.feed(headers(1), headers(3, end=False))
-    assert wire.feed(b"") == [StreamReset(1, ErrorCode.CANCEL, by_peer=True), ConnectionEnded("", 0)]
-    assert wire.server.is_finished
-    assert wire.feed(b"") == []
-    assert wire.tick(1.0) == []
-    wire.server.close()
-    assert wire.collect() == []
-
-
 def test_a_connection_error_resets_streams_and_ends_the_connection() -> None:
     wire = Wire(auto_respond=False)
     events = wire.feed(headers(1), data(0, b"x"), headers(3))
@@ -593,35 +554,6 @@ def test_a_connection_error_resets_streams_and_ends_the_connection() -> None:
     assert goaway.payload == u32(1) + u32(1) + b"DATA on stream 0"
     wire.server.respond(1, HEAD, b"", TRAILERS)
     assert wire.collect() == []
-
-
-def test_graceful_shutdown_accepts_requests_until_its_ping_is_acknowledged() -> None:
-    """The first GOAWAY allows all streams. After the ping's ack, a second one names the last accepted stream, 3."""
-    wire = Wire(auto_respond=False)
-    wire.feed(headers(1))
-    wire.server.close()
-    wire.server.close()
-    goaway, ping = wire.collect()
-    assert goaway.payload == u32(2**31 - 1) + u32(0)
-    assert not wire.server.is_finished
-    wire.feed(headers(3), frame(PING, ACK, 0, b"other..."), frame(PING, ACK, 0, ping.payload))
-    (last,) = wire.collect()
-    assert last.payload == u32(3) + u32(0)
-    wire.feed(headers(5), data(5, b"x"), headers(7))
-    assert [event.stream_id for event in wire.events_of(RequestReceived)] == [1, 3]
-    wire.server.respond(1, HEAD, b"", TRAILERS)
-    assert not wire.server.is_finished
-    wire.server.respond(3, HEAD, b"", TRAILERS)
-    assert wire.server.is_finished
-
-
-def test_graceful_shutdown_finishes_after_the_grace_period_without_a_ping_acknowledgement() -> None:
-    """The first GOAWAY allows all stream IDs, and the final one names the last accepted stream: 0, for none."""
-    wire = Wire()
-    wire.server.close()
-    wire.tick(limits.HTTP2_GOAWAY_GRACE_SECONDS)
-    assert [sent.payload[:4] for sent in wire.of_kind(GOAWAY)] == [u32(2**31 - 1), u32(0)]
-    assert wire.server.is_finished
 
 
 def test_closing_with_an_error_code_sends_one_goaway_with_truncated_debug_data() -> None:
@@ -658,15 +590,6 @@ def test_the_peers_goaway_is_reported_and_closes_after_the_last_stream() -> None
 # --- Timers --------------------------------------------------------------------------------------------------------
 
 
-def test_unacknowledged_settings_time_out() -> None:
-    wire = Wire(handshake=False)
-    wire.feed(PREFACE + settings())
-    assert wire.tick(HTTP2_SETTINGS_TIMEOUT_SECONDS - 0.1) == []
-    assert wire.tick(HTTP2_SETTINGS_TIMEOUT_SECONDS)[-1] == ConnectionEnded(
-        "SETTINGS were not acknowledged", ErrorCode.SETTINGS_TIMEOUT
-    )
-
-
 @pytest.mark.parametrize(
     "partial_frame", [headers(1)[:5], headers(1)[:12], frame(HEADERS, 0, 1, b""), frame(HEADERS, 0, 1, b"") + b"\0"]
 )
@@ -698,37 +621,7 @@ def test_a_busy_connection_does_not_hit_the_frame_timeout() -> None:
         assert wire.tick(wire.now) == []
 
 
-def test_an_unacknowledged_keepalive_ping_closes_the_connection() -> None:
-    """The ping at 60 s is acknowledged at 79 s. The one at 139 s is not, and times out 20 s later."""
-    wire = Wire(options=Http2Options(keepalive_interval_seconds=60, keepalive_timeout_seconds=20))
-    assert wire.tick(59.0) == []
-    assert wire.collect() == []
-    wire.tick(60.0)
-    (ping,) = wire.collect()
-    assert (ping.kind, ping.flags) == (PING, 0)
-    wire.tick(79.0)
-    wire.feed(frame(PING, ACK, 0, ping.payload))
-    wire.tick(80.0)
-    assert wire.ended is None
-    wire.tick(139.0)
-    assert [sent.kind for sent in wire.collect()] == [PING]
-    wire.tick(159.0)
-    assert wire.ended is not None
-
-
 # --- Pings of the client -------------------------------------------------------------------------------------------
-
-
-def test_too_many_pings_close_the_connection() -> None:
-    """As in gRPC, the fourth ping in quick succession is fatal."""
-    wire = Wire(auto_respond=False)
-    wire.feed(headers(1))
-    wire.feed_separately([PING_FRAME] * 3)
-    assert wire.ended is None
-    wire.feed(PING_FRAME)
-    assert wire.ended is not None
-    goaway = wire.of_kind(GOAWAY)[0]
-    assert (goaway.code, goaway.payload[8:]) == (ErrorCode.ENHANCE_YOUR_CALM, b"too_many_pings")
 
 
 def test_sending_resets_the_ping_strikes() -> None:
@@ -746,15 +639,6 @@ def test_sending_resets_the_ping_strikes() -> None:
 def assert_closed_as_flood(wire: Wire) -> None:
     assert wire.ended is not None
     assert wire.ended.error_code == ErrorCode.ENHANCE_YOUR_CALM
-
-
-def test_a_rapid_reset_attack_closes_the_connection() -> None:
-    wire = Wire(auto_respond=False)
-    for number in range(limits.HTTP2_RESET_BUDGET):
-        wire.feed(headers(1 + 2 * number), reset(1 + 2 * number))
-    assert wire.ended is None
-    wire.feed(headers(9001), reset(9001))
-    assert_closed_as_flood(wire)
 
 
 def test_resets_provoked_by_the_client_are_limited() -> None:
@@ -797,7 +681,7 @@ def test_completed_calls_and_elapsed_time_refill_the_rapid_reset_allowance() -> 
         reset(3),
     ],
 )
-def test_a_flood_of_frames_that_make_no_progress_closes_the_connection(idle: bytes) -> None:
+def test_each_frame_that_makes_no_progress_counts_once_against_the_budget(idle: bytes) -> None:
     wire = Wire(auto_respond=False)
     wire.feed(OPEN, headers(3), reset(3), headers(5, end=False), data(5, b"x"))
     wire.feed(idle * HTTP2_IDLE_FRAMES_BUDGET)
