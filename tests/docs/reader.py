@@ -9,13 +9,11 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.campaigns.runbooks.page import ROOT, operators_environment
+from tests.campaigns.runbooks.page import ROOT, STEP, operators_environment
 from tests.harness.namespaces import unshare_command
 
 TIMEOUT_SECONDS = 120
 DIAGNOSE = "dualmode ctl diagnose\n"
-#: A heading, or a block of commands with the block of output that may follow it.
-_STEP = re.compile(r"^#+ ([^\n]*)|^```sh\n(.*?)^```\n(?:\n```text\n(.*?)^```)?", re.MULTILINE | re.DOTALL)
 
 
 def shows(output: str, example: str) -> bool:
@@ -54,7 +52,7 @@ class Reader:
     def follow(self, page: str, before: Mapping[str, str] = {}, replaced: Mapping[str, str] = {}) -> None:
         """Run a page. `before` has commands by heading, which cause the trouble or do what the page says in words."""
         text, pending = (ROOT / "docs" / f"{page}.md").read_text(encoding="utf-8"), dict(before)
-        for heading, commands, example in _STEP.findall(text):
+        for heading, commands, example in STEP.findall(text):
             for old, new in replaced.items():
                 commands = commands.replace(old, new)
             if heading in pending:

@@ -9,6 +9,8 @@ from collections.abc import Sequence
 from pathlib import Path
 
 ROOT = Path(__file__).parents[3]
+#: A heading, or a block of commands with the block of output that may follow it.
+STEP = re.compile(r"^#+ ([^\n]*)|^```sh\n(.*?)^```\n(?:\n```text\n(.*?)^```)?", re.MULTILINE | re.DOTALL)
 #: The pages whose `sh` blocks run on the cluster, in this order.
 PAGES = ("recover/manual-clusters", "recover/quota", "tls")
 #: The key of the commands that start the cluster and its backup job.
@@ -49,7 +51,7 @@ def runbooks(pages: Sequence[str] = PAGES, heading_levels: int = 2) -> dict[str,
     text = "\n".join((ROOT / "docs" / f"{page}.md").read_text(encoding="utf-8") for page in pages)
     found = {}
     for part in re.split(rf"^#{{1,{heading_levels}}} ", text, flags=re.MULTILINE)[1:]:
-        commands = re.findall(r"^```sh\n(.*?)^```", part, re.MULTILINE | re.DOTALL)
+        commands = [block for _, block, _ in STEP.findall(part) if block]
         if commands and not part.startswith("Symptom\n"):
             found[part.partition("\n")[0]] = "\n".join(commands)
     return found
