@@ -2,6 +2,9 @@
 
 Start with `types` for the data model, `rawnode` for the interface and `step` for message dispatch, then read the roles:
 `follower`, `candidate` and `leader`.
+
+Members use neither joint consensus nor lease-based reads: they change one voter at a time, and confirm each read with a
+quorum. The core has both so that transcripts in the language of etcd-io/raft's tests can check it against that library.
 """
 
 from dualmode.raft.conf_change import (
