@@ -6,7 +6,6 @@ from typing import Final
 BENCHMARKS: Final = {
     "reference": ("reference.cpu", "CPU per operation of three members with mutual TLS and authentication"),
     "real-networks": ("networks.latency", "Latency with slow disks and delayed links"),
-    "engines": ("engines", "Costs of SQLite compared with RocksDB"),
     "large-store": ("large_store", "Costs of a Kubernetes-shaped store of gigabytes"),
     "steady-load": ("steady_load", "CPU and disk writes of three members under the load of Kubernetes"),
     "capacity": ("capacity", "Whether a store of a given size is served, copied to a new member and restored"),
@@ -21,9 +20,6 @@ BENCHMARKS: Final = {
     "flush-writes": ("flush_writes", "Disk writes for scattered updates, on a small and on a large disk"),
     "scale": ("scale", "One member with very many connections or leases"),
     "pagination": ("pagination", "What each read cache contributes to a paginated list"),
-    "starts": ("starts", "Time to start and stop a member, and to restart three"),
-    "fixture": ("fixture", "Time that the `etcd` fixture adds to each test"),
-    "backup-loss": ("backup_loss", "How much a continuous backup could lose"),
     "rewind-job": ("rewind_job", "CPU and memory of a continuous backup"),
     "rewind": ("rewind", "CPU of preparing a restore from a continuous backup"),
     "instructions": ("instructions", "Instructions per operation, counted by valgrind"),

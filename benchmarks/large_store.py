@@ -130,8 +130,8 @@ def _steady_writes(member: ClusterMember, keys: list[bytes], values: Values) -> 
 class _Run:
     """The measurements of one program."""
 
-    def __init__(self, program: str, cluster: Cluster, megabytes: int, flags: Sequence[str], values: Values) -> None:
-        self._program, self._cluster, self._flags, self._values = program, cluster, flags, values
+    def __init__(self, program: str, cluster: Cluster, megabytes: int, values: Values) -> None:
+        self._program, self._cluster, self._values = program, cluster, values
         self._member = cluster.prepare("first", member_command(program))
         self._keys, self._rng = make_keys(megabytes * MB // values.mean_bytes), Random(2)
         self._figures: dict[str, float] = {}
@@ -226,7 +226,7 @@ class _Run:
             client.snapshot(snapshot)
         before = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
         restore = [*snapshot_tool(self._program), "snapshot", "restore", snapshot, "--data-dir", restored]
-        subprocess.run([*restore, *self._flags], check=True, capture_output=True)
+        subprocess.run(restore, check=True, capture_output=True)
         self._record("Snapshot restore, CPU s", sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - before)
         shutil.rmtree(restored)
         snapshot.unlink()
@@ -261,18 +261,17 @@ def measure(
     program: str,
     megabytes: int,
     has_maintenance: bool,
-    flags: Sequence[str] = (),
     values: str = "noise",
     has_snapshot: bool = True,
 ) -> dict[str, float]:
-    """Return the figures of one program by row name. Its members and its `snapshot restore` get `flags`."""
-    click.echo(" ".join([label(program), *flags]), err=True)
+    """Return the figures of one program by row name."""
+    click.echo(label(program), err=True)
     processes.STOP_TIMEOUT_SECONDS = _STOP_SECONDS
     with (
         tempfile.TemporaryDirectory(prefix="bench-") as root,
-        Cluster(Path(root), (f"--quota-backend-bytes={32 << 30}", *flags), has_relays=False) as cluster,
+        Cluster(Path(root), (f"--quota-backend-bytes={32 << 30}",), has_relays=False) as cluster,
     ):
-        return _Run(program, cluster, megabytes, flags, VALUES[values]).measure(has_maintenance, has_snapshot)
+        return _Run(program, cluster, megabytes, VALUES[values]).measure(has_maintenance, has_snapshot)
 
 
 @click.command()

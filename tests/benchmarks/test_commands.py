@@ -97,22 +97,19 @@ def test_the_revisions_benchmark_measures_sizes_on_both_sides_of_the_apply_budge
 
 
 @pytest.mark.full
-def test_the_fixture_benchmark_saves_its_table_in_the_chosen_section(tmp_path, monkeypatch) -> None:
-    monkeypatch.setattr(publishing, "PAGE", page := tmp_path / "page.md")
-    page.write_text("<!-- other: begin --><!-- other: end -->")
-    output = run("fixture", "--tests=3", "--save", "--section=other")
-    assert row_names(output) == ["No fixture", "`etcd`, reading", "`etcd`, writing"]
-    assert page.read_text() == f"<!-- other: begin -->\n\n{output}\n<!-- other: end -->"
-
-
-@pytest.mark.full
 def test_the_pauses_benchmark_measures_a_deleting_transaction() -> None:
     assert row_names(run("pauses", "--program=plain", "--scale=0.01", "--only=Txn")) == list(pauses.EVENTS)[1:2]
 
 
 @pytest.mark.slow
-def test_the_scale_benchmark_prints_its_six_rows_for_connections_and_leases() -> None:
-    assert len(row_names(run("scale", "--program=plain", "--connections=20", "--leases=300", "--seconds=0"))) == 6
+def test_the_scale_benchmark_saves_its_six_rows_in_the_chosen_section(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(publishing, "PAGE", page := tmp_path / "page.md")
+    page.write_text("<!-- other: begin --><!-- other: end -->")
+    output = run(
+        "scale", "--program=plain", "--connections=20", "--leases=300", "--seconds=0", "--save", "--section=other"
+    )
+    assert len(row_names(output)) == 6
+    assert page.read_text() == f"<!-- other: begin -->\n\n{output}\n<!-- other: end -->"
 
 
 @pytest.mark.full
