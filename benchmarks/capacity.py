@@ -158,7 +158,11 @@ class _Run:
         result = self._load.update(future.done, min_updates)
         outcome, seconds = future.result()
         self._record(f"{name}, s", seconds)
-        self._record(f"{name}, p99 ms", result.p99_ms)
+        # Latency counts from an update's scheduled time, so minutes of it mean that the client has fallen behind.
+        if minutes := int(result.p99_ms // 60_000):
+            self._record(f"{name}, backlog in minutes", minutes)
+        else:
+            self._record(f"{name}, p99 ms", result.p99_ms)
         return outcome
 
     def _check_memory_and_stop(self, member: ClusterMember) -> None:

@@ -26,7 +26,7 @@ from benchmarks.dataset import MB, PREFIX, VALUES, Values, make_keys
 from benchmarks.measure import settled_cpu_seconds
 from benchmarks.options import programs_options, values_option
 from benchmarks.publishing import Measured, published
-from benchmarks.tables import Rows, comparison, transposed
+from benchmarks.tables import Rows, comparison, parse_table, table, transposed
 from dualmode import Client, EtcdError, Get, Key, Put
 from dualmode.api import etcdserverpb as pb
 from tests.harness import costs, processes
@@ -306,3 +306,40 @@ def main(programs: list[str], values: str, megabytes: int, has_maintenance: bool
 def render(rows: Rows) -> str:
     """Return the table."""
     return comparison("Measurement", rows)
+
+
+#: The rows that docs/benchmarks.md shows. They include every operation at which etcd is clearly better.
+_PUBLISHED_ROWS: Final = (
+    "Rewrite a quarter, CPU µs per key",
+    "Compact the rewritten quarter, CPU s",
+    "Get, CPU µs",
+    "Put, CPU µs",
+    "Compare-and-swap, CPU µs",
+    "Count pods, first time, CPU ms",
+    "List pods in pages, CPU µs per key",
+    "Watch from an old revision, CPU µs per event",
+    "Peak resident memory, MB",
+    "Disk without WAL, MB",
+    "HashKV, CPU s",
+    "Snapshot restore, CPU s",
+    "Restart as a single member, CPU s",
+    "Restart in a cluster, peer's CPU s",
+    "New member, elapsed s until it serves",
+)
+
+
+def joined(section: str, result: str) -> str:
+    """Return the published `section`, with the columns and the conditions of one store replaced by a run's `result`."""
+    (head, *rows), conditions = parse_table(result), result.strip().splitlines()[-1]
+    store = conditions.split("; ")[1]
+    # For each store, the cells of each column by row name.
+    stores: dict[str, dict[str, dict[str, str]]] = {}
+    former_head, *former_rows = parse_table(section) or [[]]
+    for index, title in enumerate(former_head[1:], 1):
+        stores.setdefault(title.partition(": ")[0], {})[title] = {row[0]: row[index] for row in former_rows}
+    titles = {1: head[1]} | {index: f"{head[index - 1]}, ratio" for index in range(3, len(head), 2)}
+    stores[store] = {f"{store}: {title}": {row[0]: row[index] for row in rows} for index, title in titles.items()}
+    columns = {title: cells for one in stores.values() for title, cells in one.items()}
+    lines = [[name, *(cells.get(name, "") for cells in columns.values())] for name in _PUBLISHED_ROWS]
+    notes = {line.split("; ")[1]: line for line in (*section.splitlines(), conditions) if line.startswith("dualmode ")}
+    return "\n\n".join([table([head[0], *columns], lines), *notes.values()])

@@ -14,6 +14,9 @@ from tests.harness.programs import BUILDS, COMPILED
 
 SECONDS_OPTION: Final = click.option("--seconds", default=1.0, help="Duration of each run.")
 REPETITIONS_OPTION: Final = click.option("--repetitions", "--rounds", default=3, help="Runs per row and program.")
+RUNS_OPTION: Final = click.option(
+    "--runs", type=click.IntRange(1), default=1, help="Complete runs, each with new clusters."
+)
 ONLY_OPTION: Final = click.option(
     "--only", multiple=True, help="Measure only the rows whose name contains this text. Repeatable."
 )

@@ -17,7 +17,7 @@ from typing import Any, Final
 import click
 
 from benchmarks import BENCHMARKS
-from benchmarks.tables import with_section
+from benchmarks.tables import section_of, with_section
 from dualmode.version import __version__
 from tests.harness.programs import label
 
@@ -88,8 +88,10 @@ def _show(record: dict[str, Any], save: bool) -> None:
         page = PAGE.read_text(encoding="utf-8")
         is_usual_machine = machine in " ".join(page.partition("\n## ")[0].split())  # The introduction names it once.
         section = record.get("section", record["benchmark"])
-        page = with_section(page, section, text if is_usual_machine else with_machine)
-        PAGE.write_text(page, encoding="utf-8")
+        text = text if is_usual_machine else with_machine
+        if hasattr(module, "joined"):  # Its runs with different parameters share one table.
+            text = module.joined(section_of(page, section), text)
+        PAGE.write_text(with_section(page, section, text), encoding="utf-8")
 
 
 @click.command()

@@ -17,9 +17,9 @@ import click
 from benchmarks.control_plane import ControlPlane
 from benchmarks.dataset import VALUES
 from benchmarks.measure import settled_cpu_seconds
-from benchmarks.options import programs_options, values_option
+from benchmarks.options import RUNS_OPTION, programs_options, values_option
 from benchmarks.publishing import Measured, published
-from benchmarks.tables import Rows, comparison, transposed
+from benchmarks.tables import Rows, comparison_of_runs, describe_runs, transposed
 from tests.harness import costs
 from tests.harness.deployment import started
 from tests.harness.programs import is_etcd, label
@@ -72,13 +72,19 @@ def _measure(program: str, values: str, megabytes: int, turnovers: int, per_seco
 @click.option("--megabytes", type=click.IntRange(1), default=500, help="Total size of the live values.")
 @click.option("--turnovers", type=click.IntRange(1), default=3, help="Number of compactions.")
 @click.option("--per-second", default=200.0, help="Updates per second. 0 means as many as possible.")
-def main(programs: list[str], values: str, megabytes: int, turnovers: int, per_second: float) -> Measured:
+@RUNS_OPTION
+def main(programs: list[str], values: str, megabytes: int, turnovers: int, per_second: float, runs: int) -> Measured:
     """Measure each member's CPU time and disk writes under watched updates and compactions."""
-    columns = {label(program): _measure(program, values, megabytes, turnovers, per_second) for program in programs}
+    figures = [
+        transposed({label(one): _measure(one, values, megabytes, turnovers, per_second) for one in programs})
+        for _ in range(runs)
+    ]
     rate = f"{per_second:g} updates/s" if per_second else "full speed"
-    return transposed(columns), f"three members with TLS; {megabytes:,} MB of {values}; {turnovers} turnovers at {rate}"
+    load = f"{megabytes:,} MB of {values}; {turnovers} turnovers at {rate}"
+    return figures, f"three members with TLS; {load}; {describe_runs(runs)}"
 
 
-def render(rows: Rows) -> str:
-    """Return the table."""
-    return comparison("Measurement", rows)
+def render(figures: list[Rows] | Rows) -> str:
+    """Return the table, with the median of the runs in each cell."""
+    runs = figures if isinstance(figures, list) else [figures]  # Files from 0.9.0 and earlier hold one run.
+    return comparison_of_runs("Measurement", runs, False, [{}])

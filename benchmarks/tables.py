@@ -17,6 +17,12 @@ def table(head: Sequence[str], rows: Iterable[Sequence[str | float]]) -> str:
     return "\n".join("| " + " | ".join(map(_cell, line)) + " |" for line in lines)
 
 
+def parse_table(text: str) -> list[list[str]]:
+    """Return the head and the rows of the only table in `text`, without emphasis."""
+    lines = (line for line in text.splitlines() if line.startswith("|") and not line.startswith("| ---"))
+    return [[cell.strip(" *") for cell in line.split("|")[1:-1]] for line in lines]
+
+
 def _cell(value: str | float) -> str:
     if isinstance(value, str):
         return value
@@ -64,6 +70,16 @@ def transposed(columns: dict[str, dict[str, float]]) -> Rows:
     """Turn each program's figures by row name into rows."""
     names = next(iter(columns.values()))
     return {name: {program: column[name] for program, column in columns.items()} for name in names}
+
+
+def describe_runs(count: int) -> str:
+    """Return the words with which a table's conditions give its number of runs."""
+    return "one run" if count == 1 else f"the median of {count} runs"
+
+
+def section_of(page: str, name: str) -> str:
+    """Return the text between the markers of `name`, or "" if `page` has none."""
+    return page.partition(f"<!-- {name}: begin -->")[2].partition(f"<!-- {name}: end -->")[0]
 
 
 def with_section(page: str, name: str, text: str) -> str:

@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 import re
+import textwrap
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from benchmarks.tables import table, with_section
+from benchmarks.tables import describe_runs, parse_table, section_of, table, with_section
 
 ROOT: Final = Path(__file__).parents[1]
 
 #: How much a ratio varies between runs, as the README and Benchmarks state.
 _NOISE_FACTOR: Final = 1.25
+
+_SECTIONS: Final = ("real-networks", "failover", "reference", "steady-load")
+_BUILDS: Final = ("Compiled", "Plain")
 
 #: For each of the README's labels, the row in Benchmarks.
 _LOADS: Final = {
@@ -24,7 +29,6 @@ _FAILURES: Final = {
 }
 _CPU_LOADS: Final = {
     "A put at the leader, with 1 client": "Put at the leader, 1 client",
-    "A put at the leader, with 100 clients": "Put at the leader, 100 clients",
     "A linearizable read at a follower, with 100 clients": "Linearizable Range at a follower, 100 clients",
     "The median of all measured loads": "Median",
 }
@@ -47,7 +51,10 @@ def speed_in_words(ratio: float) -> str:
 def cost_in_words(ratio: float) -> str:
     """Describe dualmode's cost as a percentage of etcd's, given a ratio of Benchmarks."""
     change = abs(1 / ratio - 1)
-    return "About the same" if change < 0.05 else f"{change:.0%} {'less' if ratio > 1 else 'more'}"
+    if change < 0.05:
+        return "About the same"
+    words = f"{change:.0%} {'less' if ratio > 1 else 'more'}"
+    return f"{words}, within the noise" if max(ratio, 1 / ratio) < _NOISE_FACTOR else words
 
 
 def with_comparison(readme: str, benchmarks: str) -> str:
@@ -55,46 +62,64 @@ def with_comparison(readme: str, benchmarks: str) -> str:
 
     Raises ValueError if its tables measure different versions of dualmode or etcd.
     """
-    networks, reference = _section(benchmarks, "real-networks"), _section(benchmarks, "reference")
-    failover = _section(benchmarks, "failover")
-    programs = sorted(set(re.findall(r"(?:dualmode|etcd) \d+\.\d+\.\d+", networks + reference + failover)))
+    networks, failover, reference, steady = sections = [section_of(benchmarks, name) for name in _SECTIONS]
+    programs = sorted(set(re.findall(r"(?:dualmode|etcd) \d+\.\d+\.\d+", "".join(sections))))
     if len(programs) != 2:
-        raise ValueError(f"cannot compare {', '.join(programs)}: measure reference, real-networks and failover again")
+        raise ValueError(f"cannot compare {', '.join(programs)}: measure {', '.join(_SECTIONS)} again")
+    rows = [
+        *_speed_rows(networks),
+        *_failover_rows(failover, programs[1]),
+        *_cpu_rows(reference),
+        *_steady_rows(steady),
+    ]
+    head = [", compared with ".join(programs), *(f"{build} build" for build in _BUILDS)]
+    runs = [_runs_of(section) for section in (networks, reference, steady)]
+    basis = f"Speeds and CPU times are from {runs[0]}."
+    if len(set(runs)) > 1:
+        basis = "Speeds are from {}, the CPU times of requests from {}, and the steady load from {}.".format(*runs)
+    return with_section(readme, "comparison", f"{table(head, rows)}\n\n{textwrap.fill(basis, 120)}")
 
-    rows = []
-    builds = [_table(networks, "Compiled, ratio"), _table(networks, "Plain, ratio")]
-    for heading, column, names in _SPEED_GROUPS:
-        rows.append([f"**{heading}**", "", ""])
-        for label, name in names.items():
-            ratios = [cells[name][head.index(column)] for head, cells in builds]
-            rows.append([label, *(speed_in_words(float(ratio)) for ratio in ratios)])
 
-    [trials] = re.findall(r"\d+ trials", failover)
-    rows.append([f"**Time until writes resume, median of {trials}**", "", ""])
-    _, cells = _table(failover, "Program")
+def _runs_of(section: str) -> str:
+    found = re.search(r"the median of (\d+) runs", section)
+    return describe_runs(int(found[1]) if found else 1)
+
+
+def _speed_rows(section: str) -> Iterator[list[str]]:
+    head, *rows = parse_table(section)
+    names = [row[0] for row in rows]
+    for heading, column, loads in _SPEED_GROUPS:
+        yield [f"**{heading}**", "", ""]
+        for label, name in loads.items():
+            ratios = (rows[names.index(f"{build}, ratio", names.index(name))][head.index(column)] for build in _BUILDS)
+            yield [label, *(speed_in_words(float(ratio)) for ratio in ratios)]
+
+
+def _failover_rows(section: str, etcd: str) -> Iterator[list[str]]:
+    [trials] = re.findall(r"\d+ trials", section)
+    yield [f"**Time until writes resume, median of {trials}**", "", ""]
+    medians = {row[0]: f"{row[1]} s" for row in parse_table(section)}
     for label, name in _FAILURES.items():
-        etcd, *times = (f"{cells[f'{program}, {name}'][1]} s" for program in (programs[1], "Compiled", "Plain"))
-        rows.append([f"{label} (etcd: {etcd})", *times])
+        yield [f"{label} (etcd: {medians[f'{etcd}, {name}']})", *(medians[f"{build}, {name}"] for build in _BUILDS)]
 
-    rows.append(["**CPU time, with authentication and 2 ms syncs**", "", ""])
-    head, cells = _table(reference, "CPU")
+
+def _cpu_rows(section: str) -> Iterator[list[str]]:
+    yield ["**CPU time of requests, with authentication and 2 ms syncs**", "", ""]
+    head, *rows = parse_table(section)
+    cells = {row[0]: row for row in rows}
     for label, name in _CPU_LOADS.items():
-        ratios = [cells[name][head.index(build) + 1] for build in ("Compiled", "Plain")]
-        rows.append([label, *(cost_in_words(float(ratio)) for ratio in ratios)])
-
-    title = ", compared with ".join(programs)
-    return with_section(readme, "comparison", table([title, "Compiled build", "Plain build"], rows))
+        yield [label, *(cost_in_words(float(cells[name][head.index(build) + 1])) for build in _BUILDS)]
 
 
-def _section(page: str, name: str) -> str:
-    return page[page.index(f"<!-- {name}: begin -->") : page.index(f"<!-- {name}: end -->")]
+def _steady_rows(section: str) -> Iterator[list[str]]:
+    head, *rows = parse_table(section)
 
+    def total(column: int) -> float:
+        return sum(float(row[column].replace(",", "")) for row in rows if row[0].endswith("CPU µs per update"))
 
-def _table(text: str, title: str) -> tuple[list[str], dict[str, list[str]]]:
-    """Return the head of the table whose first cell starts with `title`, and its rows by their first cell."""
-    lines = text[text.index(f"\n| {title}") :].partition("\n\n")[0].strip().splitlines()
-    head, _, *rows = ([cell.strip(" *") for cell in line.split("|")[1:-1]] for line in lines)
-    return head, {row[0]: row for row in rows}
+    yield ["**CPU time under the steady load of Kubernetes**", "", ""]
+    costs = (cost_in_words(total(1) / total(head.index(one))) if one in head else "Not measured" for one in _BUILDS)
+    yield ["Watched updates of pod objects, with compactions", *costs]
 
 
 if __name__ == "__main__":

@@ -14,6 +14,7 @@ import shutil
 import tempfile
 from collections.abc import Callable
 from pathlib import Path
+from statistics import median
 from typing import Final, NamedTuple
 
 import click
@@ -22,9 +23,9 @@ from benchmarks.load import go_client
 from benchmarks.load.result import Result
 from benchmarks.networks.members import Member, leader_first
 from benchmarks.networks.site import Site
-from benchmarks.options import programs_options
+from benchmarks.options import RUNS_OPTION, programs_options
 from benchmarks.publishing import Measured, published
-from benchmarks.tables import Row, Rows, comparison, median_ratio, ratio, table, transposed
+from benchmarks.tables import Rows, comparison, describe_runs, median_ratio, ratio, table, transposed
 from tests.harness.programs import label
 
 
@@ -50,6 +51,8 @@ CONDITIONS: Final = (
 )
 #: The rows that are counts, and so are not part of any median.
 ELECTIONS, FAILED = "Elections under load", "Failed calls"
+#: The rows that are published even if dualmode is better under every condition.
+_MAIN_ROWS: Final = ("1 writer: Put, ms", "1 writer: Get at a follower, ms", "32 writers: Puts/s")
 #: The rate of the requests whose latency is measured while others write.
 _PROBES_PER_SECOND: Final = 40
 
@@ -134,7 +137,8 @@ def _launch(site: Site, programs: list[str], size: int, stack: contextlib.ExitSt
 @go_client.LOAD_OPTION
 @click.option("--seconds", default=2.5, help="Duration of each load. It is doubled for syncs of 100 ms.")
 @click.option("--only", default="", help='A regular expression that selects conditions, such as "sync (8|15) ms".')
-def main(programs: list[str], generator: str | None, seconds: float, only: str) -> Measured:
+@RUNS_OPTION
+def main(programs: list[str], generator: str | None, seconds: float, only: str, runs: int) -> Measured:
     """Measure latency with slow disks and delayed links. This needs root, Linux 5.19, cc, ip and the Go generator."""
     conditions = [condition for condition in CONDITIONS if re.search(only, str(condition), re.IGNORECASE)]
     if not conditions:
@@ -143,6 +147,12 @@ def main(programs: list[str], generator: str | None, seconds: float, only: str) 
         raise click.UsageError("simulating hosts needs root, and the programs cc and ip")
     if not (go_program := go_client.find_generator(generator)):
         raise click.UsageError("this benchmark needs the Go load generator; install Go, or pass --load PATH")
+    figures = [_run(programs, conditions, go_program, seconds) for _ in range(runs)]
+    return figures, f"load from etcd's Go client; {describe_runs(runs)} of {seconds:g} s per load"
+
+
+def _run(programs: list[str], conditions: list[Condition], go_program: str, seconds: float) -> dict[str, Rows]:
+    """Start new clusters, and return the rows of each condition."""
     figures = {}
     with tempfile.TemporaryDirectory(prefix="bench-") as root, contextlib.ExitStack() as site_stack:
         site = Site(max(condition.members for condition in conditions), Path(root), site_stack)
@@ -156,7 +166,7 @@ def main(programs: list[str], generator: str | None, seconds: float, only: str) 
                     run = functools.partial(_run_loads, site, go_program, seconds * (1 + (condition.sync_ms >= 100)))
                     rows = figures[str(condition)] = _measure(clusters, run)
                     click.echo(_condition_table(str(condition), rows) + "\n", err=True)
-    return figures, f"load from etcd's Go client; one run of {seconds:g} s per load"
+    return figures
 
 
 def _timings(rows: Rows) -> Rows:
@@ -167,24 +177,30 @@ def _condition_table(condition: str, rows: Rows) -> str:
     return comparison(condition, _timings(rows), more_rows={name: rows[name] for name in (ELECTIONS, FAILED)})
 
 
-def render(figures: dict[str, Rows]) -> str:
-    """Return a table of the baseline's figures and one of each other program's ratios, with a column per condition."""
-    baseline, *others = next(iter(figures.values()))[FAILED]
-    names = dict.fromkeys(name for rows in figures.values() for name in _timings(rows))
+def render(figures: list[dict[str, Rows]] | dict[str, Rows]) -> str:
+    """Return one table with a column per condition: the main rows, and all in which the baseline is ever better.
 
-    def line(name: str, program: str) -> list[str | float]:
-        def cell(row: Row) -> str | float:
-            is_absolute = program == baseline or name in (ELECTIONS, FAILED)
-            return row[program] if is_absolute else ratio(name, row, program) or ""
+    Each cell is the median over the runs, with ratios taken within each run. Elections and failures are summed.
+    """
+    runs = figures if isinstance(figures, list) else [figures]  # Files from 0.9.0 and earlier hold one run.
+    columns = [[run[condition] for run in runs] for condition in runs[0]]
+    baseline, *others = columns[0][0][FAILED]
 
-        return [name, *(cell(rows[name]) if name in rows else "" for rows in figures.values())]
+    def ratios(name: str, program: str) -> list[float]:
+        return [median(ratio(name, rows[name], program) or 0 for rows in column) for column in columns]
 
-    tables = []
-    for program in (baseline, *others):
-        lines = [line(name, program) for name in names]
-        if program != baseline:
-            medians = (median_ratio(_timings(rows).items(), program) for rows in figures.values())
-            lines.append(["**Median**", *(f"**{value:.2f}**" for value in medians)])
-        lines += [line(name, program) for name in (ELECTIONS, FAILED)]
-        tables.append(table([program if program == baseline else f"{program}, ratio", *figures], lines))
-    return "\n\n".join(tables)
+    lines: list[list[str | float]] = []
+    for name in _timings(columns[0][0]):
+        if name in _MAIN_ROWS or any(min(ratios(name, program)) < 1 for program in others):
+            lines.append([f"**{name}**", *(median(rows[name][baseline] for rows in column) for column in columns)])
+            lines += [[f"{program}, ratio", *(one or "" for one in ratios(name, program))] for program in others]
+    for program in others:
+        medians = (median(median_ratio(_timings(rows).items(), program) for rows in column) for column in columns)
+        lines.append([f"{program}, median ratio of all loads", *medians])
+    counts = {
+        f"{name}, {program}": [sum(rows[name][program] for rows in column) for column in columns]
+        for name, program in itertools.product((ELECTIONS, FAILED), (baseline, *others))
+    }
+    counted = [[name, *cells] for name, cells in counts.items() if any(cells)]
+    lines += counted or [["Elections and failed calls", *[0] * len(columns)]]
+    return table([f"{baseline} in the rows with bold names", *runs[0]], lines)

@@ -12,7 +12,7 @@ from typing import Final
 import click
 
 from benchmarks.load.go_client import LOAD_OPTION, find_generator
-from benchmarks.options import ONLY_OPTION, REPETITIONS_OPTION, SECONDS_OPTION, programs_options, selected
+from benchmarks.options import ONLY_OPTION, REPETITIONS_OPTION, RUNS_OPTION, SECONDS_OPTION, programs_options, selected
 from benchmarks.publishing import Measured, published
 from benchmarks.reference.loads import Load
 from benchmarks.tables import Row, Rows, comparison_of_runs, median_ratio
@@ -47,7 +47,7 @@ Run = dict[str, Rows]
 @ONLY_OPTION
 @SECONDS_OPTION
 @REPETITIONS_OPTION
-@click.option("--runs", type=click.IntRange(1), default=1, help="Complete runs, each with new clusters.")
+@RUNS_OPTION
 @click.option("--sync-ms", type=click.FloatRange(0), default=2.0, help="Duration of each sync; 0 uses the real disk.")
 def main(
     programs: list[str],

@@ -52,24 +52,31 @@ def test_several_runs_give_the_median_of_the_ratios_within_each_run() -> None:
     assert render(runs[0]).endswith("| **Median** |  |  | **3.00** |")
 
 
-def test_the_latency_tables_take_median_ratios_without_election_and_failure_counts() -> None:
-    """Each ratio is etcd's latency divided by Plain's, and the median of 1 and 2 is 1.5."""
-    counts = {name: {"etcd": 100, "Plain": 1} for name in (latency.ELECTIONS, latency.FAILED)}
-    figures = {
-        "fast": {"Put, ms": {"etcd": 3.0, "Plain": 3.0}, "Get, ms": {"etcd": 8.0, "Plain": 4.0}} | counts,
-        "slow": {"Put, ms": {"etcd": 18.0, "Plain": 2.0}} | counts,
-    }
-    etcd, plain = (table.splitlines() for table in latency.render(figures).split("\n\n"))
-    assert etcd[2:4] == ["| Put, ms | 3.00 | 18.0 |", "| Get, ms | 8.00 |  |"]
-    assert plain == [
-        "| Plain, ratio | fast | slow |",
-        "| --- | ---: | ---: |",
-        "| Put, ms | 1.00 | 9.00 |",
-        "| Get, ms | 2.00 |  |",
-        "| **Median** | **1.50** | **9.00** |",
-        "| Elections under load | 1 | 1 |",
-        "| Failed calls | 1 | 1 |",
+def test_the_latency_table_has_the_median_of_the_runs_and_hides_no_loss_or_failure() -> None:
+    def run(etcd_ms: float, plain_ms: float, failed: int) -> dict:
+        pairs = {"1 writer: Put, ms": (etcd_ms, plain_ms), "Won, ms": (8.0, 1.0), "Lost, ms": (1.0, 2.0)}
+        pairs |= {latency.ELECTIONS: (0, 0), latency.FAILED: (0, failed)}
+        return {"fast": {name: {"etcd": etcd, "Plain": plain} for name, (etcd, plain) in pairs.items()}}
+
+    assert latency.render([run(6.0, 1.0, 0), run(4.0, 4.0, 1), run(9.0, 3.0, 0)]).splitlines()[2:] == [
+        "| **1 writer: Put, ms** | 6.00 |",
+        "| Plain, ratio | 3.00 |",
+        "| **Lost, ms** | 1.00 |",
+        "| Plain, ratio | 0.50 |",
+        "| Plain, median ratio of all loads | 3.00 |",
+        "| Failed calls, Plain | 1 |",
     ]
+
+
+def test_a_large_store_replaces_only_its_own_columns_and_conditions(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(publishing, "PAGE", page := tmp_path / "page.md")
+    page.write_text("")
+    for release, store, cost in (("0.9.0", "pods", 1.0), ("0.9.0", "noise", 2.0), ("0.10.0", "pods", 4.0)):
+        record = {"benchmark": "large-store", "conditions": f"dualmode {release}; {store}; one run."}
+        publishing._show(record | {"figures": {"Get, CPU µs": {"etcd": 8.0, "Plain": cost}}}, save=True)
+    assert "| pods: etcd | pods: Plain, ratio | noise: etcd | noise: Plain, ratio |\n" in page.read_text()
+    assert "| Get, CPU µs | 8.00 | 2.00 | 8.00 | 4.00 |\n" in page.read_text()
+    assert "|\n\ndualmode 0.10.0; pods; one run.\n\ndualmode 0.9.0; noise; one run.\n\n<" in page.read_text()
 
 
 @pytest.mark.parametrize(

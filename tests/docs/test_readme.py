@@ -35,10 +35,10 @@ def commands_under(heading):
 @pytest.mark.parametrize(
     ("heading", "before", "output"),
     [
-        ("Proxy", "", "hello\nworld\n"),
+        ("Two modes", "", "hello\nworld\n"),
         ("TLS", INTERRUPT, "OK\n"),
     ],
-    ids=["Proxy", "TLS"],
+    ids=["Two modes", "TLS"],
 )
 def test_the_commands_of_a_section_work_after_the_quick_start(tmp_path, heading, before, output):
     shutil.copytree(ROOT / "conf", tmp_path / "conf")

@@ -4,6 +4,7 @@ import re
 
 import pytest
 
+from benchmarks import steady_load
 from benchmarks.reference import failover
 from benchmarks.tables import with_section
 from tools.readme_comparison import ROOT, speed_in_words, with_comparison
@@ -45,6 +46,25 @@ def test_a_failover_is_given_as_the_median_in_seconds() -> None:
     readme = with_comparison(README, with_section(BENCHMARKS, "failover", f"{failover.render(outages_ms)}\n\n3 trials"))
     assert "is killed (etcd: 0.30 s) | 0.10 s | 0.20 s |" in readme
     assert "freezes (etcd: 1.30 s) | 1.10 s | 1.20 s |" in readme
+
+
+def test_the_steady_load_sums_the_members_and_names_its_runs() -> None:
+    runs = [
+        {
+            "Leader, CPU µs per update": {"etcd": 1500, "Compiled": cost},
+            "Follower 1, CPU µs per update": {"etcd": 500, "Compiled": 1000},
+        }
+        for cost in (1, 9000, 1200)
+    ]
+    section = f"{steady_load.render(runs)}\n\nthe median of 33 runs"
+    readme = with_comparison(README, with_section(BENCHMARKS, "steady-load", section))
+    assert "compactions | 10% more, within the noise | Not measured |" in readme
+    assert "the steady load from the median of 33 runs" in " ".join(readme.split())
+
+
+def test_a_minor_version_can_have_two_digits() -> None:
+    benchmarks = re.sub(r"dualmode [\d.]+;", "dualmode 0.10.0;", BENCHMARKS)
+    assert "| dualmode 0.10.0, compared with etcd" in with_comparison(README, benchmarks)
 
 
 def test_tables_of_different_releases_are_not_combined() -> None:
