@@ -119,7 +119,7 @@ def test_a_note_is_folded_away_and_leaves_the_cluster_healthy(browser: Screen) -
 def test_an_endpoint_is_shown_as_unavailable_only_while_the_proxy_checks_it(
     browser: Screen, member: dualmode.Member, tmp_path: Path, flags: tuple[str, ...], state: str
 ) -> None:
-    with start_proxy(tmp_path, f"http://127.0.0.1:{free_port()},{member.url}", *flags) as proxy:
+    with start_proxy(tmp_path, f"http://127.0.0.1:{free_port()},{member.url}", flags=flags) as proxy:
         browser.open(proxy.url)
         browser.wait_for_text("#endpoints", "in use", state, "refused")
         assert bool(browser.driver.find_elements("css selector", "#endpoints .bad")) == bool(flags)
