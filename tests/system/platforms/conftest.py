@@ -13,4 +13,5 @@ def directory(tmp_path_factory):
         pytest.skip("run `make image test-platforms`, as root")
     path = tmp_path_factory.mktemp("enclosure")
     yield path
-    shutil.rmtree(path / "storage", ignore_errors=True)
+    for storage in (path / "storage", *path.glob("*/storage")):
+        shutil.rmtree(storage, ignore_errors=True)

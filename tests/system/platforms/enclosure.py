@@ -110,6 +110,11 @@ class Enclosure(Shell):
         self.run(f"export {variables}\n{build}", timeout_seconds=_COMPILE_TIMEOUT_SECONDS)
         self.run(manual["Installing the program"])
 
+    def connect(self, device, other, other_device):
+        """Create a network device here, with a cable to a new device in the enclosure `other`."""
+        link = f"ip link add {device} type veth peer name {other_device} netns {other._init_pid}"
+        subprocess.run(["nsenter", f"--target={self._init_pid}", "--net", *link.split()], check=True)
+
     def power_cycle(self):
         """Kill all processes, and start again with the same disks, an empty /run and a new network."""
         self._cut_power()
@@ -136,6 +141,7 @@ class Enclosure(Shell):
         )
         assert self._process.stdout.readline() == b"ready\n", "the enclosure did not start"
         [init] = psutil.Process(self._process.pid).children()
+        self._init_pid = init.pid
         self.prefix = [*join, "nsenter", f"--target={init.pid}", *_NAMESPACES]
 
     def _cut_power(self):

@@ -41,7 +41,7 @@ _COREFILE = f"""
 }}
 """
 _BRIDGE = {"type": "bridge", "isDefaultGateway": True, "ipam": {"type": "host-local", "subnet": "10.244.0.0/16"}}
-_KUBELET = {
+KUBELET = {
     "apiVersion": "kubelet.config.k8s.io/v1beta1",
     "kind": "KubeletConfiguration",
     "authentication": {"anonymous": {"enabled": True}, "webhook": {"enabled": False}},
@@ -58,7 +58,7 @@ _KUBELET = {
     "protectKernelDefaults": True,
     "resolvConf": "",
 }
-API_SERVER = (
+_API_SERVER = (
     f"kube-apiserver --advertise-address={ADDRESS} --cert-dir=/etc/kubernetes "
     "--token-auth-file=/etc/kubernetes/tokens --service-cluster-ip-range=10.96.0.0/16 --service-account-issuer=test "
     "--service-account-key-file=/etc/kubernetes/key --service-account-signing-key-file=/etc/kubernetes/key"
@@ -87,14 +87,11 @@ def install(enclosure):
 
 
 def configure(enclosure):
-    """Write the configuration of Kubernetes and of its container runtime."""
+    """Write the configuration of Kubernetes."""
     token = secrets.token_hex()
     enclosure.write("/etc/kubernetes/tokens", f"{token},admin,1,system:masters\n")
-    enclosure.write("/etc/kubernetes/kubelet.json", json.dumps(_KUBELET))
+    enclosure.write("/etc/kubernetes/kubelet.json", json.dumps(KUBELET))
     enclosure.write("/etc/kubernetes/Corefile", _COREFILE)
-    enclosure.write("/etc/containerd/config.toml", _CONTAINERD)
-    network = {"cniVersion": "1.0.0", "name": "pods", "plugins": [_BRIDGE]}
-    enclosure.write("/etc/cni/net.d/10-pods.conflist", json.dumps(network))
     enclosure.run(f"""
         openssl ecparam -genkey -name prime256v1 -noout -out /etc/kubernetes/key
         kubectl config set-cluster test --server=https://127.0.0.1:6443 --insecure-skip-tls-verify
@@ -115,33 +112,31 @@ def load_images(enclosure, archive, name):
 
 
 def start_runtime(enclosure):
-    """Prepare the network and the kernel's settings for a kubelet, and start containerd."""
+    """Prepare the kernel's settings for a kubelet, and start containerd."""
     for name, value in _EXPECTED_SYSCTLS.items():
         enclosure.run(f"file=$(mktemp -p /run); echo {value} >$file; mount --bind $file /proc/sys/{name}")
-    enclosure.run(f"""
-        ip link add lan up type bridge
-        ip address add {ADDRESS}/24 dev lan
-        ip route add 10.96.0.0/16 dev lan
-    """)
+    enclosure.write("/etc/containerd/config.toml", _CONTAINERD)
+    network = {"cniVersion": "1.0.0", "name": "pods", "plugins": [_BRIDGE]}
+    enclosure.write("/etc/cni/net.d/10-pods.conflist", json.dumps(network))
     enclosure.start("containerd", "containerd")
     enclosure.wait_for("ctr version")
 
 
 def start(enclosure):
     """Start Kubernetes in an enclosure that has just booted."""
+    enclosure.run(f"""
+        ip link add lan up type bridge
+        ip address add {ADDRESS}/24 dev lan
+        ip route add 10.96.0.0/16 dev lan
+    """)
     start_runtime(enclosure)
     enclosure.start("store", "dualmode member --data-dir=/var/lib/store")
-    enclosure.start("kube-apiserver", f"{API_SERVER} --etcd-servers=http://127.0.0.1:2379")
+    enclosure.start("kube-apiserver", f"{_API_SERVER} --etcd-servers=http://127.0.0.1:2379")
     enclosure.wait_for("kubectl get --raw /readyz")
-    for name in _COMPONENTS:
-        start_component(enclosure, name)
+    for name, flags in _COMPONENTS.items():
+        enclosure.start(name, f"{name} --kubeconfig={_KUBECONFIG} {flags}")
     enclosure.start("coredns", "coredns -conf /etc/kubernetes/Corefile")
     enclosure.wait_for("kubectl wait --for=condition=Ready node/node")
-
-
-def start_component(enclosure, name, flags=""):
-    """Start a client of kube-apiserver, such as the kubelet, with additional `flags`."""
-    enclosure.start(name, f"{name} --kubeconfig={_KUBECONFIG} {_COMPONENTS[name]} {flags}")
 
 
 def add_volume(enclosure, namespace, claim, path):
