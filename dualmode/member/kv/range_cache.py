@@ -385,6 +385,8 @@ class RangeCache:
         kvs, has_more = self._store.select_page(
             low, FROM_KEY if high is None else high, limit, self._bounds.read_bytes, not self._keys_only
         )
+        if has_more and not kvs:  # The first record has to be prefetched.
+            self._abandon()
         self._left_bytes -= sum(map(len, kvs))
         self._left_keys -= len(kvs)
         made = []

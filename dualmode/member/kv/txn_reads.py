@@ -7,6 +7,7 @@ transaction's effect.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Awaitable, Callable
 from typing import Final
 
@@ -37,7 +38,17 @@ class BoundedReads:
     It also raises as soon as the response might exceed `range_limit`. The incremental read then decides exactly.
     """
 
-    __slots__ = ("_limit", "_max_bytes", "_max_keys", "_read_bytes", "_records", "_scanned", "_store", "revision")
+    __slots__ = (
+        "_began_at",
+        "_limit",
+        "_max_bytes",
+        "_max_keys",
+        "_read_bytes",
+        "_records",
+        "_scanned",
+        "_store",
+        "revision",
+    )
 
     def __init__(
         self, store: Store, range_limit: RangeLimit, max_keys: int = READ_KEYS, max_bytes: int = READ_BYTES
@@ -47,6 +58,7 @@ class BoundedReads:
         self._max_keys = max_keys
         self._max_bytes = max_bytes
         self._scanned = self._records = self._read_bytes = 0
+        self._began_at = time.perf_counter()
         self.revision = store.revision
 
     @property
@@ -75,6 +87,8 @@ class BoundedReads:
         self._check_budget()
         store = self._store
         if not range_end:
+            if store.backend.prefetches:
+                self._check_revision(revision)
             found = store.select(key, range_end, revision, limit)
         else:
             self._check_revision(revision)
@@ -84,7 +98,7 @@ class BoundedReads:
             left_keys = self._max_keys - self._scanned
             left_bytes = self._max_bytes - self._read_bytes
             found, has_more = store.select_page(key, range_end, min(wanted or left_keys, left_keys), left_bytes)
-            if (has_more and len(found) != wanted) or pending > left_keys:
+            if (has_more and not 0 < wanted == len(found)) or pending > left_keys:
                 raise ReadTooLargeError
             if pending:
                 found = store.select(key, range_end, 0, limit)
@@ -126,6 +140,8 @@ class BoundedReads:
 
     def _check_budget(self) -> None:
         if self._scanned >= self._max_keys or self._read_bytes >= self._max_bytes:
+            raise ReadTooLargeError
+        if self._store.backend.cold_reads.is_overdue(self._began_at):
             raise ReadTooLargeError
 
     def _charge(self, records: int, size_bytes: int) -> None:

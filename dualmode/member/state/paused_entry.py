@@ -102,7 +102,7 @@ class PausedEntry:
 
         Raises `NoSpaceError`, after which the entry must be started again.
         """
-        meter = self.staged.meter = Meter(self._step_budget)
+        meter = self.staged.meter = Meter(self._step_budget, self._store.backend.cold_reads)
         is_complete = not any(meter.is_spent for _ in self._steps)
         self.staged.flush()
         return is_complete
@@ -160,9 +160,12 @@ class PausedEntry:
                 else transaction_run.record_holds(kv, compare)
             )
         key, range_end, has_keys, has_more = compare.key, compare.range_end, False, True
+        needs_values = isinstance(compare.wanted, bytes)
         while has_more:
             meter = self.staged.meter
-            kvs, has_more = self._store.select_page(key, range_end, meter.keys_left, meter.bytes_left)
+            kvs, has_more = self._store.select_page(key, range_end, meter.keys_left, meter.bytes_left, needs_values)
+            if has_more and not kvs:  # The next record has not been prefetched.
+                kvs = self._store.select(key, range_end, 0, 1)
             meter.note(len(kvs) or 1, sum(map(len, kvs)))
             holds = all(transaction_run.record_holds(kv, compare) for kv in kvs)
             if kvs:

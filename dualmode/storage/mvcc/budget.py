@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import time
 from dataclasses import dataclass
 from typing import Final
+
+from dualmode.storage.cold_reads import ColdReads
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,18 +40,26 @@ class OverBudgetError(Exception):
 
 
 class Meter:
-    """What is left of a budget."""
+    """What is left of a budget. With `cold_reads`, elapsed time can use it up too."""
 
-    __slots__ = ("bytes_left", "keys_left")
+    __slots__ = ("_began_at", "_cold_reads", "bytes_left", "keys_left")
 
-    def __init__(self, budget: ApplyBudget) -> None:
+    def __init__(self, budget: ApplyBudget, cold_reads: ColdReads | None = None) -> None:
+        self._cold_reads = None if budget is NO_BUDGET else cold_reads
+        self._began_at = time.perf_counter()
         self.keys_left = budget.keys
         self.bytes_left = budget.size_bytes
 
     @property
     def is_spent(self) -> bool:
         """Whether no further work should start."""
-        return self.keys_left <= 0 or self.bytes_left <= 0
+        return self.keys_left <= 0 or self.bytes_left <= 0 or self.is_overdue
+
+    @property
+    def is_overdue(self) -> bool:
+        """Whether the store is cold and the work has taken too long."""
+        cold = self._cold_reads
+        return cold is not None and cold.is_cold and cold.is_overdue(self._began_at)
 
     def note(self, keys: int, size_bytes: int) -> None:
         """Record work that is done regardless of the budget."""
@@ -59,5 +70,5 @@ class Meter:
         """Record work, and raise `OverBudgetError` if it exceeds the budget."""
         self.keys_left -= keys
         self.bytes_left -= size_bytes
-        if self.keys_left < 0 or self.bytes_left < 0:
+        if self.keys_left < 0 or self.bytes_left < 0 or self.is_overdue:
             raise OverBudgetError

@@ -56,4 +56,4 @@ class MeteredReads:
         keys = store.leases.keys_from(lease_id, b"", keys_left + 1)
         if len(keys) > keys_left:
             raise OverBudgetError
-        store.get_all(keys, most_bytes=store.meter.bytes_left)
+        store.get_all(keys, meter=store.meter)

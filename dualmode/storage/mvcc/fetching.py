@@ -1,0 +1,48 @@
+"""Reading keys and records in a thread, before the event loop needs them.
+
+A *target* is the key of a head row, or a reference to a published record. Reading a head row only brings its block into
+the caches, because a write can outdate it at any moment. A record never changes, so it can be handed over.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from dualmode.storage.mvcc import large_records
+
+#: The records that a thread reads with one call, and that it hands over, unless a single one is larger.
+THREAD_BYTES: Final = 256 * 1024
+
+
+def fetch(get_many: Callable[[list[bytes]], list[bytes | None]], targets: list[bytes]) -> dict[bytes, bytes]:
+    """Read the targets, and return the first `THREAD_BYTES` of their records by revision row."""
+    heads = get_many([target for target in targets if not large_records.is_reference(target)])
+    references = [head for head in [*heads, *targets] if head and large_records.is_reference(head)]
+    records: dict[bytes, bytes] = {}
+    left_bytes = THREAD_BYTES
+    for group in in_groups(references, len(references), THREAD_BYTES, THREAD_BYTES):
+        wanted = [large_records.row_of(reference) for reference in group]
+        for row, record in zip(wanted, get_many(wanted), strict=True):
+            if record is not None and left_bytes > 0:
+                records[row] = record
+                left_bytes -= len(record)
+    return records
+
+
+def in_groups(heads: list[bytes], most_references: int, most_bytes: int, unknown_bytes: int) -> list[list[bytes]]:
+    """Divide heads, in order, so that each group refers to at most `most_references` records and `most_bytes`.
+
+    A larger record is the only one of its group. A reference without a size counts as `unknown_bytes`.
+    """
+    groups: list[list[bytes]] = []
+    start = count = total_bytes = 0
+    for position, head in enumerate(heads):
+        if large_records.is_reference(head):
+            size_bytes = large_records.estimated_bytes(head) or unknown_bytes
+            if count and (count >= most_references or total_bytes + size_bytes > most_bytes):
+                groups.append(heads[start:position])
+                start, count, total_bytes = position, 0, 0
+            count += 1
+            total_bytes += size_bytes
+    return [*groups, heads[start:]] if heads else []
