@@ -29,6 +29,7 @@ from tests.campaigns.sim.durability import SyncedLog
 from tests.campaigns.sim.etcd_behaviour import behave_as_etcd
 from tests.campaigns.sim.network import Network, SimulatedPeerClient, SimulatedTransport
 from tests.campaigns.sim.plan import Plan
+from tests.campaigns.sim.prefetches import SimulatedPrefetches
 from tests.campaigns.sim.trace import Trace
 
 _DATE_SECONDS = 1_700_000_000.0
@@ -74,12 +75,14 @@ class MemberProcess:
         directory = node.disk.directory
         self.opened = node.open(directory, node.has_force_flag)
         node.has_force_flag = False
+        self.prefetches = SimulatedPrefetches(node.disk, self.opened.store, self._rng, plan.prefetch_seconds)
         environment = Environment(
             rng=rng,
             unix_seconds=lambda: _DATE_SECONDS + node.date_offset_seconds + trio.current_time(),
             make_disk_sync=lambda observe, polling: SimulatedDiskSync(node.disk, self.read),
             run_blocking=make_run_blocking(node.disk),
             statvfs=os.statvfs,
+            start_prefetch=self.prefetches.start,
         )
         token = f"jwt,sign-method=HS256,priv-key={__file__},ttl=24h"  # Any file will do as the shared secret.
         options = CoreSettings(
@@ -186,6 +189,8 @@ class MemberProcess:
                     node.network.processes[node.member_id] = self
                     self.is_alive = True
                     nursery.start_soon(self._stop_when_removed)
+                    if node.plan.prefetch_seconds:
+                        nursery.start_soon(self.prefetches.switch)
                     await nursery.start(self.receiver.run)
                     await self.receiver.checks.check_at_start()
                     await nursery.start(self.member.run)

@@ -11,6 +11,7 @@ import random
 from dataclasses import dataclass, replace
 from typing import Any
 
+from dualmode.storage.layout import LARGE_RECORD_BYTES
 from tests.campaigns.sim.moments import MOMENTS
 
 #: The kinds of faults and their relative frequencies. The order is part of what a seed selects.
@@ -155,6 +156,10 @@ class Plan:
     shortest_timeout_seconds: float = 2.0
     #: The duration of one step of incremental work, during which other requests arrive.
     step_seconds: float = 0.0
+    #: The mean duration of a prefetch, or 0 if no store is ever cold.
+    prefetch_seconds: float = 0.0
+    #: The size from which a record is stored by reference.
+    large_record_bytes: int = LARGE_RECORD_BYTES
     #: Whether the store is filled with many keys and the work of each event-loop iteration is bounded.
     has_large_store: bool = False
     #: The part of the product that gets most of the run's requests and faults; see `FOCI`.
@@ -286,4 +291,6 @@ def _any_plan(seed: int, rng: random.Random) -> Plan:
         step_seconds=rng.choice((0.0, 0.001, 0.005)),
         chained_faults=rng.choice((0, 1, 3)),
         single_fault=random.Random(f"{seed} single fault").choice(SINGLE_FAULTS),
+        prefetch_seconds=random.Random(f"{seed} prefetches").choice((0.0, 0.0, 0.001, 0.01)),
+        large_record_bytes=random.Random(f"{seed} large records").choice((1, 30, LARGE_RECORD_BYTES)),
     )

@@ -34,9 +34,10 @@ from tests.campaigns.sim.inspections import Inspector
 from tests.campaigns.sim.load import Load
 from tests.campaigns.sim.logs import failing_on_tracebacks
 from tests.campaigns.sim.plan import Plan, make_plan
+from tests.campaigns.sim.prefetches import with_large_records_from
 from tests.campaigns.sim.rest import check_at_rest
 from tests.campaigns.sim.rows import Engine, in_place_of_rocksdb
-from tests.campaigns.sim.single_faults import inject_single_fault
+from tests.campaigns.sim.single_faults import fill_log_during_prefetch, inject_single_fault
 from tests.campaigns.sim.system_calls import simulated
 from tests.campaigns.sim.thresholds import shrunk, shrunk_for_a_large_store
 from tests.campaigns.sim.trace import Trace, describe_error
@@ -92,6 +93,8 @@ async def simulate(world: World) -> None:
         await wait_for_convergence(world, load.operator)
         await load.finish()
         await load.use_healthy_cluster(await wait_for_convergence(world, load.operator))
+        if world.plan.prefetch_seconds:
+            await fill_log_during_prefetch(world, await wait_for_convergence(world, load.operator))
         await inject_single_fault(world, await wait_for_convergence(world, load.operator))
         load.check()
         load.leave()
@@ -148,6 +151,7 @@ def run_plan(
             patch.object(autopilot, "AUTOPILOT_SECONDS", INTERVAL_SECONDS),
             patch.object(read_caches, "PinnedViews", partial(read_caches.PinnedViews, clock=trio.current_time)),
             failing_on_tracebacks(echo),
+            with_large_records_from(plan.large_record_bytes),
             shrunk_for_a_large_store() if plan.has_large_store else shrunk(plan.seed, plan.shrunk_share),
         ):
             loop.run(plan.seed, main)

@@ -21,6 +21,8 @@ _POLL_SECONDS: Final = 0.1
 _ELECTION_TIMEOUTS: Final = 200
 #: With slower networks or disks, a hand-over can take longer than the election timeout that a leader allows it.
 _QUICK_SECONDS: Final = 0.005
+#: A store refuses writes for a few seconds after it has met a full disk.
+_STORE_RECOVERY_SECONDS: Final = 6.0
 
 
 async def inject_single_fault(world: World, voters: list[MemberProcess]) -> None:
@@ -42,6 +44,25 @@ async def inject_single_fault(world: World, voters: list[MemberProcess]) -> None
     if is_effect_certain:
         world.trace.note("single fault", plan.single_fault)
         await inject(world, leader, rng.sample([one for one in voters if one is not leader], len(voters) - 1))
+
+
+async def fill_log_during_prefetch(world: World, voters: list[MemberProcess]) -> None:
+    """Fill the leader's log while a committed write waits for its prefetch. That write needs no more of the log."""
+    leader = world.leader
+    if leader is None or leader not in voters or world.network.etcd_ids or world.plan.has_autopilot:
+        return
+    member, files = leader.member, leader.node.disk.files
+    world.trace.note("single fault", "fill the log during a prefetch")
+    leader.prefetches.hold(3 * _POLL_SECONDS)
+    await checked_call(world.oracle, leader, "Put", pb.PutRequest(key=b"cold key"), timeout_seconds=_POLL_SECONDS)
+    index = min(member.replica.node.committed, member.opened.raft_storage.last_index())
+    files.is_full = files.has_quota = True
+    await checked_call(world.oracle, leader, "Put", _PUT, timeout_seconds=_POLL_SECONDS)
+    await trio.sleep(4 * _POLL_SECONDS)
+    if member.store.applied_index < index and member.store.backend.can_write:
+        raise Violation(f"{leader.node.name} does not apply the committed entry {index} while its log is full")
+    files.is_full = False
+    await trio.sleep(_STORE_RECOVERY_SECONDS)
 
 
 async def _lose_follower(world: World, leader: MemberProcess, followers: list[MemberProcess]) -> None:

@@ -25,7 +25,7 @@ _CACHE_BYTES: Final = (1000, 8000, 30_000)
 #: default arguments.
 THRESHOLDS: Final[dict[str, dict[str, tuple[int, ...]]]] = {
     # Ranges and their caches.
-    "member.kv.incremental": {"KEPT_BYTES": _BYTES, "RUN_KEYS": _ROWS},
+    "member.kv.incremental": {"KEPT_BYTES": _BYTES, "RUN_KEYS": _ROWS, "PREFETCHED_KEYS": _ROWS},
     "member.kv.incremental:DEFAULT_BOUNDS": {"keys": _KEYS, "size_bytes": _BYTES},
     "member.kv.incremental:IncrementalRange.__init__": {"kept_bytes": _BYTES},
     "member.kv.pinned_views": {"MAX_PINNED_VIEWS": (1, 2)},
@@ -57,7 +57,9 @@ THRESHOLDS: Final[dict[str, dict[str, tuple[int, ...]]]] = {
     "member.state.kv.ranges:execute": {"chunk_keys": _ROWS},
     "rpc.step_scheduler:StepScheduler.__init__": {"places": (1, 2)},
     # Watches and leases.
-    "member.watch.catchup": {"WATCH_SLICE_BYTES": _BYTES, "WATCH_STALLED_SLICE_BYTES": _BYTES},
+    "member.watch.catchup": dict.fromkeys(
+        ("WATCH_SLICE_BYTES", "WATCH_STALLED_SLICE_BYTES", "WATCH_PREFETCH_BYTES"), _BYTES
+    ),
     "member.watch.hub:WatchHub.__init__": {"fragment_bytes": _BYTES},
     "member.watch.watcher:DEFAULT_BOUNDS": {
         "response_bytes": _BYTES,
@@ -100,9 +102,15 @@ THRESHOLDS: Final[dict[str, dict[str, tuple[int, ...]]]] = {
         "flushed_bytes": _BYTES,
     },
     "storage.mvcc.hashing": {"HASH_STEP_BYTES": _BYTES},
-    "storage.mvcc.history": {"_WALK_VERSIONS": (2, 3), "_FETCH_RECORDS": _ROWS, "_CHUNK_ROWS": _ROWS},
+    "storage.mvcc.history": dict.fromkeys(("_CHUNK_ROWS", "_FIRST_CHUNK_ROWS", "_SEEKS_IN_A_ROW"), _ROWS),
     "storage.mvcc.store:Store.__init__": {"head_cache_bytes": _CACHE_BYTES},
     "storage.view": {"_CHUNK_ROWS": _ROWS},
+    # Prefetching.
+    "member.prefetching.entries": {"AHEAD_TARGETS": _KEYS},
+    "member.prefetching.prefetcher": {"THREADS": (1, 2)},
+    "member.prefetching.targets": {"REQUEST_KEYS": _KEYS},
+    "storage.cold_reads": {"FETCHED_BYTES": _CACHE_BYTES, "STEP_SECONDS": (-1, 1)},
+    "storage.mvcc.fetching": {"THREAD_BYTES": _BYTES},
 }
 #: Limits on a number of requests. Small ones would hide that the work of a batch is not bounded otherwise.
 _REQUEST_COUNTS: Final = ("LEASE_REVOKES_IN_FLIGHT", "per_batch", "bytes_per_batch")

@@ -25,7 +25,7 @@ _MAX_ROWS: Final = 1100
 _MAX_BYTES: Final = 450_000
 _MAX_ITERATIONS_WITHOUT_TIME: Final = 100_000
 #: The simulation's functions that stand for a thread, run before the member serves, or check it.
-_OUTSIDE_THE_LOOP: Final = frozenset(("run_blocking", "run_inline", "_open", "compare", "on_commits"))
+_OUTSIDE_THE_LOOP: Final = frozenset(("run_blocking", "run_inline", "read_in_thread", "_open", "compare", "on_commits"))
 
 
 class WorkMeter(trio.abc.Instrument):

@@ -95,6 +95,20 @@ BUGS: Final = (
         "pending.wait_for_quorum",
         "pending.wait_until_readable",
     ),
+    # No result depends on a prefetch.
+    Bug(
+        "prefetched-record-counts-as-the-newest",
+        "member/prefetching/prefetcher.py",
+        "job.backend.cold_reads.keep(job.records)",
+        "for kv in job.records.values(): self.store._heads.remember(b'K' + kv[2 : 2 + kv[1]], kv)",
+    ),
+    # A full log holds up no entry that is already in it.
+    Bug(
+        "full-log-strands-a-prefetched-entry",
+        "member/replica/replica.py",
+        " or (self._log_writer.is_disk_full and self.node.has_ready())",
+        "",
+    ),
     # No event-loop iteration grows with the data.
     Bug("apply-batch-has-no-budget", "member/replica/applying.py", "begin_batch(applier.budget)", "begin_batch()"),
 )
