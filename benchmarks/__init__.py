@@ -9,6 +9,7 @@ BENCHMARKS: Final = {
     "large-store": ("large_store", "Costs of a Kubernetes-shaped store of gigabytes"),
     "steady-load": ("steady_load", "CPU and disk writes of three members under the load of Kubernetes"),
     "capacity": ("capacity", "Whether a store of a given size is served, copied to a new member and restored"),
+    "cold-updates": ("cold_updates", "The update rate of a store that is far larger than its member's memory"),
     "sustained-writes": ("sustained_writes", "Whether compaction keeps up with writes at full speed"),
     "failover": ("reference.failover", "Time until writes resume after the leader is killed or frozen"),
     "proxy": ("reference.proxy", "CPU per call of the gRPC proxy"),

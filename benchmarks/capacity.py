@@ -50,7 +50,8 @@ def _require(is_true: bool, failure: str) -> None:
         raise click.ClickException(failure)
 
 
-def _connect(member: ClusterMember, timeout_seconds: float = _TIMEOUT_SECONDS) -> Client:
+def connect(member: ClusterMember, timeout_seconds: float = _TIMEOUT_SECONDS) -> Client:
+    """Return a client of a member with mutual TLS."""
     tls = member.tls
     assert tls is not None
     files = {"ca_file": tls.authority, "cert_file": tls.client_certificate, "key_file": tls.client_key}
@@ -60,7 +61,7 @@ def _connect(member: ClusterMember, timeout_seconds: float = _TIMEOUT_SECONDS) -
 def _wait_for_revision(member: ClusterMember, revision: int) -> None:
     deadline = time.monotonic() + _TIMEOUT_SECONDS
     while member.running.is_alive and time.monotonic() < deadline:
-        with contextlib.suppress(EtcdError), _connect(member, 2) as client:
+        with contextlib.suppress(EtcdError), connect(member, 2) as client:
             if client.get_prefix("nothing", serializable=True).revision >= revision:
                 return
         time.sleep(0.5)
@@ -68,7 +69,7 @@ def _wait_for_revision(member: ClusterMember, revision: int) -> None:
 
 
 def _hash_of(member: ClusterMember, revision: int) -> int:
-    with _connect(member) as client:
+    with connect(member) as client:
         request = pb.HashKVRequest(revision=revision)
         return int(client.call("/etcdserverpb.Maintenance/HashKV", request, pb.HashKVResponse).hash)
 
@@ -78,7 +79,8 @@ def _hashes(members: list[ClusterMember], revision: int) -> list[int]:
         return list(pool.map(partial(_hash_of, revision=revision), members))
 
 
-def _compact(client: Client, revision: int) -> None:
+def compact(client: Client, revision: int) -> None:
+    """Compact the history, and wait until it has been removed."""
     request = pb.CompactionRequest(revision=revision, physical=True)
     client.call("/etcdserverpb.KV/Compact", request, pb.CompactionResponse)
 
@@ -97,15 +99,15 @@ class _Run:
     def serve(self, per_second: float) -> tuple[int, int]:
         """Run the steps under load, and return the revision and the hash that the backup must have."""
         load, is_lost = self._load, threading.Event()
-        with _connect(self._first) as client, client.lease(_LEASE_SECONDS, on_lost=is_lost.set):
+        with connect(self._first) as client, client.lease(_LEASE_SECONDS, on_lost=is_lost.set):
             term, first_revision, began = client.status().raft_term, load.revision, time.monotonic()
             load.rewrite()
             self._record("Rewrite, s", time.monotonic() - began)
             tenth = (load.revision - first_revision) / 10
             with load.connected(per_second):
                 for number in (1, 2):
-                    compact = partial(_compact, client, first_revision + math.ceil(number * tenth))
-                    self._under_load(f"Compaction {number}, of a tenth", compact, len(load.keys) // 10)
+                    work = partial(compact, client, first_revision + math.ceil(number * tenth))
+                    self._under_load(f"Compaction {number}, of a tenth", work, len(load.keys) // 10)
                 self._record("Size of the store, MB", client.status().db_size_bytes / MB)
                 self._record("Disk without WAL, MB", costs.disk_mib(self._first.directory, "wal") * 2**20 / MB)
                 revision = load.revision
@@ -113,7 +115,7 @@ class _Run:
                 second = self._under_load("Join", lambda: self._join(client))
                 expected, found = self._under_load("HashKV of both", lambda: _hashes([self._first, second], revision))
                 _require(found == expected, "the new member has another hash")
-                self._under_load("Compaction 3, of all history", partial(_compact, client, load.revision))
+                self._under_load("Compaction 3, of all history", partial(compact, client, load.revision))
             _require(not is_lost.is_set(), "a lease has expired")
             _require(client.status().raft_term == term, "an election was held")
         for member in (second, self._first):

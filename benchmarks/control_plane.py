@@ -27,12 +27,17 @@ _TIMEOUT_SECONDS: Final = 120.0
 class ControlPlane:
     """One client of `members`, which has a watch of all objects at each of them."""
 
-    def __init__(self, members: Sequence[Server], values: Values, megabytes: int) -> None:
-        """Write objects of `megabytes` in total. Raises `LoadFailedError`."""
+    def __init__(
+        self, members: Sequence[Server], values: Values, megabytes: int, existing: dict[bytes, int] | None = None
+    ) -> None:
+        """Write objects of `megabytes` in total, unless the revisions of `existing` ones are given.
+
+        Raises `LoadFailedError`.
+        """
         self._members, self._values = members, values
         self._context = client_context(members[0].tls) if members[0].tls else None
-        self.keys = make_keys(megabytes * MB // values.mean_bytes)
-        self._revisions = write_all(members[0].target, self.keys, values, self._context)
+        self.keys = list(existing) if existing else make_keys(megabytes * MB // values.mean_bytes)
+        self._revisions = existing or write_all(members[0].target, self.keys, values, self._context)
         self._session: Session | None = None
 
     @property

@@ -16,7 +16,7 @@ MB: Final = 1_000_000
 PREFIX, END = b"/registry/", b"/registry0"
 _KINDS: Final = ["pods"] * 4 + ["events"] * 2 + ["configmaps", "secrets", "replicasets", "services/endpoints"]
 _NOISE: Final = Random(0).randbytes(32 * MB)
-_WRITERS, _PUTS_PER_TXN = 8, 25
+_WRITERS, PUTS_PER_TXN = 8, 25
 
 
 def make_keys(count: int) -> list[bytes]:
@@ -56,12 +56,12 @@ def write_all(
 ) -> dict[bytes, int]:
     """Put every key once, in concurrent transactions, and return their revisions. Raises `LoadFailedError`."""
     revisions: dict[bytes, int] = {}
-    rng, starts = Random(2), iter(range(0, len(keys), _PUTS_PER_TXN))
+    rng, starts = Random(2), iter(range(0, len(keys), PUTS_PER_TXN))
 
     def script() -> Script:
         for start in starts:
             yield READY
-            request, batch = pb.TxnRequest(), keys[start : start + _PUTS_PER_TXN]
+            request, batch = pb.TxnRequest(), keys[start : start + PUTS_PER_TXN]
             for key in batch:
                 request.success.add(request_put=pb.PutRequest(key=key, value=values.make(rng)))
             response = pb.TxnResponse.FromString((yield "KV/Txn", request))

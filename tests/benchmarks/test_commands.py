@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from dataclasses import replace
 from pathlib import Path
 
@@ -11,6 +12,7 @@ from click.testing import CliRunner
 from benchmarks import BENCHMARKS, pauses, publishing, workloads
 from benchmarks.__main__ import main
 from benchmarks.reference import cpu, proxy
+from tests.campaigns.comparison.memory import own_cgroup
 from tests.harness.deployment import deployed
 
 
@@ -122,6 +124,17 @@ def test_the_steady_load_is_measured_at_each_member() -> None:
 def test_the_capacity_scenario_ends_with_a_restored_member() -> None:
     output = run("capacity", "--build=plain", "--megabytes=4", "--per-second=50")
     assert row_names(output)[-1] == "Peak resident memory of the restored member, MiB"
+
+
+@pytest.mark.full
+def test_cold_updates_continues_with_the_store_of_an_earlier_run(tmp_path: Path) -> None:
+    if not os.access(own_cgroup() or "", os.W_OK):
+        pytest.skip("needs write access to a memory cgroup of version 1")
+    options = ("cold-updates", "--program=plain", "--megabytes=4", f"--directory={tmp_path}/kept")
+    assert "Fill, s" in row_names(run(*options, "--rounds=0"))
+    names = row_names(run(*options, "--rounds=2", "--updates=50"))
+    assert "Updates/s" in names
+    assert "Fill, s" not in names
 
 
 @pytest.mark.slow
