@@ -142,6 +142,8 @@ class FileSystem:
         self.is_full = False
         #: Whether a full disk shows only in writes and syncs, and not in the reported free space.
         self.has_quota = False
+        #: Whether every sync of a file lacks space, as on a full copy-on-write file system despite preallocation.
+        self.refuses_syncs = False
         #: The number of upcoming syncs that fail.
         self.failing_syncs = 0
         self.failed_syncs = 0
@@ -236,7 +238,7 @@ class FileSystem:
                 self.failed_syncs += 1
                 inode.fail_to_sync(self.rng)
                 raise OSError(errno.EIO, os.strerror(errno.EIO))
-            if self.is_full and self.has_quota and self.rng.random() < 0.3:
+            if self.refuses_syncs or (self.is_full and self.has_quota and self.rng.random() < 0.3):
                 inode.fail_to_sync(self.rng)
                 raise OSError(errno.EDQUOT, os.strerror(errno.EDQUOT))
             inode.sync()

@@ -21,8 +21,6 @@ _POLL_SECONDS: Final = 0.1
 _ELECTION_TIMEOUTS: Final = 200
 #: With slower networks or disks, a hand-over can take longer than the election timeout that a leader allows it.
 _QUICK_SECONDS: Final = 0.005
-#: A store refuses writes for a few seconds after it has met a full disk.
-_STORE_RECOVERY_SECONDS: Final = 6.0
 
 
 async def inject_single_fault(world: World, voters: list[MemberProcess]) -> None:
@@ -56,13 +54,13 @@ async def fill_log_during_prefetch(world: World, voters: list[MemberProcess]) ->
     leader.prefetches.hold(3 * _POLL_SECONDS)
     await checked_call(world.oracle, leader, "Put", pb.PutRequest(key=b"cold key"), timeout_seconds=_POLL_SECONDS)
     index = min(member.replica.node.committed, member.opened.raft_storage.last_index())
-    files.is_full = files.has_quota = True
+    files.refuses_syncs = True
     await checked_call(world.oracle, leader, "Put", _PUT, timeout_seconds=_POLL_SECONDS)
     await trio.sleep(4 * _POLL_SECONDS)
-    if member.store.applied_index < index and member.store.backend.can_write:
+    if member.store.applied_index < index:
         raise Violation(f"{leader.node.name} does not apply the committed entry {index} while its log is full")
-    files.is_full = False
-    await trio.sleep(_STORE_RECOVERY_SECONDS)
+    files.refuses_syncs = False
+    await _wait_for(world, "a log stays full although it has space", lambda: not member.log_writer.is_disk_full)
 
 
 async def _lose_follower(world: World, leader: MemberProcess, followers: list[MemberProcess]) -> None:
