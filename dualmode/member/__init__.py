@@ -22,6 +22,8 @@ A leader that misses heartbeats loses its leadership, so work that grows with th
   (`member/watch/backlog.py`), so its watchers stay up to date and no entry waits for them.
 - Compaction, HashKV and watches from old revisions walk the records in steps. Compaction's pauses shrink as its backlog
   grows.
+- While reads wait for the disk, threads fetch records in advance, and steps also end by their elapsed time
+  (`member/prefetching/`).
 - Snapshots are built by a thread while they are streamed. A slow reader keeps its view open, which delays reclaiming
   disk space. If a snapshot from the leader replaces the store, open views keep reading the old one, which is deleted
   after the last of them (`member/snapshots/receiver.py`).
