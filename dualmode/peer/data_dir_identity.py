@@ -58,8 +58,9 @@ class Conflict(Enum):
     """A conflict between data directories. Each value is the log message, with the cause and the remedy."""
 
     PEER_REPLACED = (
-        "the peer was restored from a backup or reinitialised. If the whole cluster was, this member belongs to the "
-        f"previous one: on this member, {REPLACE}. If only the peer was, do that on the peer. {RETURNED}"
+        "the peer was restored from a backup or reinitialised, unless an HTTP proxy between the members drops the "
+        f"header {HEADER.decode()}. If the whole cluster was restored, this member belongs to the previous one: on "
+        f"this member, {REPLACE}. If only the peer was, do that on the peer. {RETURNED}"
     )
     SELF_REPLACED = (
         "the peer belongs to the cluster as it was before this member was restored from a backup. If all members were "
