@@ -38,15 +38,15 @@ class Machine(Enclosure):
             ip link set lan up
             ip address add {self.address}/64 dev lan nodad
             ip -6 route add default via fd77::ffff  # kubeadm needs a default route. No machine has this address.
-            rmdir /var/lib/etcd  # Debian's package has created it for its own user.
             mkdir /root/.kube; ln -s /etc/kubernetes/admin.conf /root/.kube/config
         """)
         node.start_runtime(self)
         node.load_images(self, "/mnt/image.tar", "localhost/dualmode:latest")
         images.build_etcd(self)
         self.run(f"""
-            tar -C /usr/local -c {" ".join(f"bin/{name}" for name in _COMPONENTS)} >/run/kubernetes.tar
-            podman import --change 'ENV PATH=/bin' /run/kubernetes.tar localhost/kubernetes:test; rm /run/kubernetes.tar
+            rmdir /var/lib/etcd  # Debian's package has created it for its own user.
+            tar --dereference -c /lib*/ld-linux* $(which {" ".join(_COMPONENTS)}) |
+                podman import --change 'ENV PATH=/usr/local/bin' - localhost/kubernetes:test
             for image in {images.ETCD} localhost/kubernetes:test; do
                 podman save $image | ctr -n k8s.io images import -
             done
