@@ -57,8 +57,10 @@ def leads_to(host: str, addresses: Iterable[str]) -> bool:
 def refusal(host: str, owners: Iterable[str]) -> str:
     """Return the error message for a peer whose certificate is for `owners` rather than for `host`."""
     return (
-        f"TLS: the certificate is for {', '.join(owners)}, but the peer connects from {host}; issue one for that "
-        "address, or set --peer-skip-client-san-verification here"
+        f"TLS: the certificate is for {', '.join(owners)}, but the peer connects from {host}; if the peer has several "
+        "addresses, start it with --feature-gates=SetMemberLocalAddr=true and an IP address in "
+        "--initial-advertise-peer-urls; otherwise issue a certificate for that address, or set "
+        "--peer-skip-client-san-verification here"
     )
 
 

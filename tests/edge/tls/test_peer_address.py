@@ -48,7 +48,9 @@ def test_a_certificate_is_checked_against_the_peer_address(
     if expected is not None:
         assert names_to_verify(certificate, host) == expected
         return
-    with pytest.raises(PeerError, match=r"for 10\.0\.0\.2, but the peer connects from 10\.0\.0\.1.*--peer-skip-client"):
+    with pytest.raises(
+        PeerError, match=r"for 10\.0\.0\.2, .* from 10\.0\.0\.1.*SetMemberLocalAddr.*--peer-skip-client"
+    ):
         names_to_verify(certificate, host)
 
 
