@@ -30,6 +30,12 @@ REPLACE_OR_RESTORE: Final = (
     "if this member belongs to a cluster, remove it and add it again with an empty data directory; if it is the only "
     "member, restore the newest backup"
 )
+#: A member that has forgotten what it acknowledged must not vote, so it can only continue without its peers.
+LOST_LOG_END_ADVICE: Final = (
+    "a disk has lost writes, or the directory was copied while the member ran, as for the rollback of a kubeadm "
+    f"upgrade (see `dualmode help kubeadm`); {REPLACE_OR_RESTORE}, or start it once with --force-new-cluster to "
+    "continue without the lost writes; `dualmode snapshot export --accept-lost-writes` saves the remaining data"
+)
 
 # The RocksDB binding raises plain exceptions, so their text is all there is to go by.
 _NO_SPACE_TEXTS: Final = ("No space left on device", "Disk quota exceeded")

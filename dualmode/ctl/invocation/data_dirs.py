@@ -45,7 +45,9 @@ class DataDirs(Protocol):
     ) -> Any:
         """Copy a data directory as a new single-member cluster."""
 
-    def export(self, data_dir: Path, target: Path, wal_dir: Path | None, progress: ProgressCallback, /) -> Any:
+    def export(
+        self, data_dir: Path, target: Path, wal_dir: Path | None, progress: ProgressCallback, accepts_lost_end: bool, /
+    ) -> Any:
         """Write the member's data to an etcd snapshot file."""
 
     def defragment(self, data_dir: Path, /) -> Any:

@@ -28,7 +28,7 @@ from dualmode.runtime import log
 from dualmode.runtime.frozen import frozen
 from dualmode.storage.backend import Backend
 from dualmode.storage.engines.choice import engine_of
-from dualmode.storage.failures import CORRUPTION_MARKER, REPLACE_OR_RESTORE, classify, corruption
+from dualmode.storage.failures import CORRUPTION_MARKER, LOST_LOG_END_ADVICE, REPLACE_OR_RESTORE, classify, corruption
 from dualmode.storage.mvcc import rows
 from dualmode.storage.mvcc.store import Store
 from dualmode.storage.mvcc.verification import verify_keys
@@ -92,9 +92,9 @@ class StoredState:
         """Open the log where the store leaves off. Raises, before any change, unless the two hold all data together.
 
         `is_forced` (--force-new-cluster) accepts a log that ends before the store does, and refuses a removed member.
-        `accepts_lost_end` accepts a log that has lost synced writes.
+        `accepts_lost_end` accepts a log that has lost synced writes, even if it ends before the store does.
         """
-        base, check = self.log_snapshot, partial(self._check_log, wal_dir, is_forced)
+        base, check = self.log_snapshot, partial(self._check_log, wal_dir, is_forced, accepts_lost_end)
         try:
             return WriteAheadLog.open(wal_dir, base.index, base.term, segment_bytes, disk, check, accepts_lost_end)
         except CorruptionError:
@@ -107,7 +107,7 @@ class StoredState:
         found: list[Recovered] = []
 
         def keep(recovered: Recovered) -> None:
-            self._check_log(wal_dir, True, recovered)
+            self._check_log(wal_dir, True, True, recovered)
             found.append(recovered)
             raise _OnlyReadingError
 
@@ -116,7 +116,7 @@ class StoredState:
             WriteAheadLog.open(wal_dir, base.index, base.term, check=keep, accepts_lost_end=True)
         return found[0]
 
-    def _check_log(self, wal_dir: Path, is_forced: bool, recovered: Recovered) -> None:
+    def _check_log(self, wal_dir: Path, is_forced: bool, accepts_lost_end: bool, recovered: Recovered) -> None:
         if not self.exists and not _is_unused(recovered):
             raise self._missing()
         applied = self.applied_index
@@ -130,13 +130,11 @@ class StoredState:
                 f"the store ends at entry {applied} but had reached entry {reached}: its files are truncated "
                 "or come from an older copy",
             )
-        if recovered.last_index < applied and not is_forced:
+        if recovered.last_index < applied and not (is_forced or accepts_lost_end):
             raise IncompleteDataError(
                 f"the end of the write-ahead log in {wal_dir} is missing: it ends at entry {recovered.last_index}, "
                 f"but the store has applied entry {applied}. If log files were moved, put them back, but never use "
-                "an older copy. Otherwise, if this member belongs to a cluster, remove it and add it again with an "
-                "empty data directory; if it is the only member, start it once with --force-new-cluster to continue "
-                "with the data in the store"
+                f"an older copy. Otherwise {LOST_LOG_END_ADVICE}"
             )
         if is_forced:
             self._check_is_not_removed(recovered)

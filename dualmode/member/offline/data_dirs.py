@@ -51,10 +51,12 @@ def copy_data_dir(
         return copy_member(member_dir, wal_dir or member_dir / "wal", target, target_wal_dir, progress)
 
 
-def export(data_dir: Path, target: Path, wal_dir: Path | None, progress: ProgressCallback) -> Exported:
+def export(
+    data_dir: Path, target: Path, wal_dir: Path | None, progress: ProgressCallback, accepts_lost_end: bool = False
+) -> Exported:
     """Write a stopped member's data to the etcd snapshot `target`; see `export_member`."""
     with stopped_member(data_dir, wal_dir) as member_dir:
-        return export_member(member_dir, wal_dir or member_dir / "wal", target, progress)
+        return export_member(member_dir, wal_dir or member_dir / "wal", target, progress, accepts_lost_end)
 
 
 def defragment(data_dir: Path) -> Sizes:

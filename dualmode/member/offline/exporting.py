@@ -59,11 +59,13 @@ class Exported:
     has_doubts: bool = False
 
 
-def export_member(member_dir: Path, wal_dir: Path, target: Path, progress: ProgressCallback) -> Exported:
+def export_member(
+    member_dir: Path, wal_dir: Path, target: Path, progress: ProgressCallback, accepts_lost_end: bool = False
+) -> Exported:
     """Write the member's data to the snapshot file `target`, which appears only once it is complete.
 
     The caller must hold the lock of `member_dir`. Raises StartError for an unusable `target`, and StorageError if the
-    data is damaged or the disk is full.
+    data is damaged or the disk is full. With `accepts_lost_end`, the log may lack its last synced writes.
     """
     if target.is_dir() or any(
         target.resolve().is_relative_to(directory.resolve()) for directory in (member_dir, wal_dir)
@@ -72,7 +74,9 @@ def export_member(member_dir: Path, wal_dir: Path, target: Path, progress: Progr
     try:
         with tempfile.TemporaryDirectory(prefix=".export-", dir=target.parent) as scratch:
             file = Path(scratch, "snapshot")
-            opened = open_copy(member_dir, wal_dir, Path(scratch), Path(scratch, "wal"), progress)
+            opened = open_copy(
+                member_dir, wal_dir, Path(scratch), Path(scratch, "wal"), progress, accepts_lost_end=accepts_lost_end
+            )
             try:
                 applied, last = opened.store.applied_index, opened.raft_storage.last_index()
                 is_sole_voter = opened.conf_state.voters == (opened.member_id,)

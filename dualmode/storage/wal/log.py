@@ -16,13 +16,13 @@ import threading
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final, NoReturn
+from typing import NoReturn
 
 from dualmode import limits
 from dualmode.errors import NoSpaceError, StorageError
 from dualmode.runtime import platform
 from dualmode.runtime.directories import sync_directory
-from dualmode.storage.failures import OUT_OF_SPACE, REPLACE_OR_RESTORE, corruption
+from dualmode.storage.failures import LOST_LOG_END_ADVICE, OUT_OF_SPACE, corruption
 from dualmode.storage.raft_entries import EntryLike
 from dualmode.storage.wal.disk_calls import KERNEL, DiskCalls
 from dualmode.storage.wal.files import (
@@ -49,11 +49,6 @@ from dualmode.storage.wal.replay import Replay
 from dualmode.storage.wal.segment_end import SegmentEnd
 from dualmode.storage.wal.sync_mark import SyncMark
 from dualmode.storage.wal.tail import make_durable
-
-#: A member that has forgotten what it acknowledged must not vote, so it can only continue without its peers.
-_LOST_END_REMEDY: Final = (
-    f"{REPLACE_OR_RESTORE}, or start it once with --force-new-cluster to continue without the lost writes"
-)
 
 
 @dataclass(slots=True)
@@ -153,7 +148,7 @@ class WriteAheadLog:
             replay, content, torn = replay_segments(segments, lambda: Replay(snapshot_index, snapshot_term))
             lost_end = describe_lost_end(segments[-1], replay.end)
             if lost_end is not None and not accepts_lost_end:
-                raise corruption(path, lost_end, _LOST_END_REMEDY)
+                raise corruption(path, lost_end, LOST_LOG_END_ADVICE)
             metadata = replay.metadata
             if metadata is None:
                 raise corruption(segments[0].path, "the segment has no metadata record")
