@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
+from typing import Final, TypeVar
 
 import trio
 
 from dualmode.errors import PeerError, RpcError
 from dualmode.peer.member import Member
+
+#: How often, and how long apart, a peer is asked until it has applied what this member had applied.
+CATCH_UP_ATTEMPTS: Final = 10
+CATCH_UP_POLL_SECONDS: Final = 0.2
 
 Result = TypeVar("Result")
 
@@ -23,7 +27,7 @@ async def query_peers(
     async def query(member: Member) -> None:
         try:
             results[member.id] = await request(member)
-        except PeerError as error:
+        except (PeerError, RpcError) as error:
             failures[member.id] = str(error)
 
     async with trio.open_nursery() as nursery:

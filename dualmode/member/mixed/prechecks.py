@@ -1,6 +1,7 @@
 """Check requests before proposing them while etcd members omit checks at apply time (`state.missing_checks`).
 
-A request that dualmode would refuse but those members would apply must not reach the log.
+A request that dualmode would refuse but those members would apply must not reach the log. Nor must a write while the
+members' data differs, because a restarted etcd 3.4 can apply it after the alarm has been disarmed.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ class PrecheckingProposer:
 
     def propose(self, message: bytes, request: Request, reply: Reply, caller: Caller = ANONYMOUS) -> None:
         """Propose a request like `PendingRequests.propose`, or raise the error with which it would be refused."""
-        if not self._applier.missing_checks.for_proposals:
+        if not (self._applier.missing_checks.for_proposals or self._applier.alarms.is_corrupt):
             self._pending.propose(message, request, reply, caller)
             return
         try:
@@ -61,12 +62,12 @@ class PrecheckingProposer:
         is_known = not isinstance(request, etcdserverpb.AlarmRequest) or 0 <= request.alarm <= CORRUPT
         if not is_known and applier.missing_checks.for_proposals & PERMISSIONS_UNDER_ALARM:
             raise _UNKNOWN_ALARM
-        if applier.accounts.is_enabled:
-            self._authorizer.check(request, caller)
         if not applier.alarms.is_quiet:
             refusal = applier.alarms.refusal(requests.kind_of(request), grows=cost_bytes(request) > 0)
             if refusal is not None:
                 raise copy_of(refusal)
+        if applier.accounts.is_enabled:
+            self._authorizer.check(request, caller)
 
     def _propose(self, message: bytes, request: Request, reply: Reply, caller: Caller) -> None:
         applier = self._applier

@@ -11,7 +11,7 @@ from dualmode.api import etcdserverpb
 from dualmode.errors import RpcError
 from dualmode.member.auth.simple_tokens import SimpleTokens
 from dualmode.member.state import requests
-from dualmode.member.state.alarms import CHANGES_DATA, Alarms
+from dualmode.member.state.alarms import Alarms
 from dualmode.member.state.auth.accounts import Accounts
 from dualmode.member.state.auth.authorization import AttachedKeys
 from dualmode.member.state.auth.management import Management, depends_on_order
@@ -39,23 +39,6 @@ def first_dependent_entry(rows: BucketRows, attached: AttachedKeys, entries: Ite
                 if preview.follow_request(requests.decode(entry.data)):
                     return entry.index
     return None
-
-
-def mixes_alarms_and_writes(entries: Iterable[Entry]) -> bool:
-    """Return whether `entries` both change an alarm and have a request that an alarm can refuse.
-
-    etcd 3.4 saves a change of its alarms without its applied index. Its next start therefore repeats these entries
-    under later alarms, and can apply a write that all members had refused.
-    """
-    has_alarm = has_write = False
-    for entry in entries:
-        with suppress(DecodeError):
-            request = requests.decode(entry.data).request if entry.type == EntryType.NORMAL and entry.data else None
-            if isinstance(request, etcdserverpb.AlarmRequest):
-                has_alarm |= request.action != etcdserverpb.AlarmRequest.GET
-            elif request is not None:
-                has_write |= requests.kind_of(request) in CHANGES_DATA
-    return has_alarm and has_write
 
 
 class _Preview:

@@ -91,8 +91,7 @@ def export_member(
             sync_directory(target.parent)
     except OSError as error:
         raise StorageError(f"cannot export to {target}: {error.strerror}") from error
-    has_doubts = doubts.is_unconfirmed or bool(doubts.ambiguous_grants)
-    return Exported(state.revision, state.record_count, last - applied, last - committed, has_doubts)
+    return Exported(state.revision, state.record_count, last - applied, last - committed, doubts.is_unconfirmed)
 
 
 def _apply_log(opened: OpenMember, progress: ProgressCallback) -> None:

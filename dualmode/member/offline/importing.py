@@ -18,9 +18,9 @@ from dualmode.errors import StartError, StorageError
 from dualmode.member.directory import store_directories
 from dualmode.member.directory.log_snapshot import LogSnapshot
 from dualmode.member.directory.open_member import Bootstrap, OpenMember, open_member
-from dualmode.member.mixed.etcd_members import assume_checks, can_compare_keys, missing_in_any
+from dualmode.member.mixed.etcd_members import assume_checks, missing_in_any
 from dualmode.member.offline.copying import copy_files
-from dualmode.member.offline.dependent_entries import first_dependent_entry, mixes_alarms_and_writes
+from dualmode.member.offline.dependent_entries import first_dependent_entry
 from dualmode.member.offline.etcd_data import EtcdData, open_etcd_data
 from dualmode.member.offline.etcd_membership import import_membership
 from dualmode.member.offline.restoring import (
@@ -31,7 +31,7 @@ from dualmode.member.offline.restoring import (
 )
 from dualmode.member.state import missing_checks, requests
 from dualmode.member.state.cluster.membership import Membership
-from dualmode.peer.identity_headers import release_of
+from dualmode.member.state.doubts import FROM_ETCD
 from dualmode.peer.member import Member
 from dualmode.raft import EntryType
 from dualmode.storage.backend import Backend
@@ -97,10 +97,7 @@ def import_data(
             members, waiting = Membership(opened.store), check_entries(opened, data.meta.consistent_index)
             peers = [member for member in members.members() if member.id != opened.member_id]
             releases = find_releases(peers) if find_releases else []
-            is_3_4 = release_of(members.cluster_version) < (3, 5)
-            may_repeat = is_3_4 and mixes_alarms_and_writes(opened.unapplied_entries())
-            doubts_keys = bool(peers) and may_repeat and can_compare_keys(releases)
-            assume_checks(opened.store, _omitted_checks(opened, data, releases), doubts_keys)
+            assume_checks(opened.store, _omitted_checks(opened, data, releases), FROM_ETCD if peers else 0)
             version = members.cluster_version if members.knows_releases else None
             return Imported(loaded, len(members), opened.member_id, opened.cluster_id, waiting, version, data.v2_keys)
         finally:

@@ -68,6 +68,11 @@ class Alarms:
         """Whether no alarm is raised."""
         return not self._raised
 
+    @property
+    def is_corrupt(self) -> bool:
+        """Whether CORRUPT is raised for any member."""
+        return bool(self._raised) and CORRUPT in self.types
+
     def raised(self, alarm: int = _ANY) -> list[etcdserverpb.AlarmMember]:
         """Return the AlarmMembers of one type, or of all types by default."""
         return [_alarm_member(*entry) for entry in sorted(self._raised) if alarm in (_ANY, entry[1])]

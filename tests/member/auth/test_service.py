@@ -24,6 +24,7 @@ from dualmode.api.methods import METHODS, Audience
 from dualmode.config.settings import AuthSettings
 from dualmode.errors import Code, RpcError
 from dualmode.member.auth.method_rules import caller_of, guarded
+from dualmode.member.mixed.etcd_members import missing_in
 from dualmode.member.server import MemberServer
 from dualmode.member.state import requests
 from dualmode.peer.member import Member
@@ -637,7 +638,7 @@ async def test_a_grant_that_would_leave_the_old_permission_in_force_is_refused(t
         assert [one.permType for one in (await client("Auth.RoleGet", role="app")).perm] == [after, after]
 
 
-async def test_a_grant_that_the_members_could_apply_to_different_permissions_is_refused(tmp_path):
+async def test_a_grant_that_etcd_could_apply_to_another_permission_is_refused_only_beside_etcd(tmp_path):
     """Go's sort can swap the two permissions for "a" in a role of this size, and etcd replaces only the first."""
     async with running_member(tmp_path) as member:
         client = Client(member)
@@ -645,5 +646,10 @@ async def test_a_grant_that_the_members_could_apply_to_different_permissions_is_
         for key, range_end in ((b"a", b""), (b"a", b"b"), *((b"c%d" % number, b"") for number in range(5))):
             perm = authpb.Permission(permType=READWRITE, key=key, range_end=range_end)
             await client("Auth.RoleGrantPermission", name="app", perm=perm)
+        narrower = authpb.Permission(permType=READ, key=b"a")
+        member.replica.applier.missing_checks.checks = missing_in("3.5.30")
         with pytest.raises(RpcError, match="role revoke-permission"):
-            await client("Auth.RoleGrantPermission", name="app", perm=authpb.Permission(permType=READ, key=b"a"))
+            await client("Auth.RoleGrantPermission", name="app", perm=narrower)
+        await member.etcd_members.check()  # It finds that no etcd is left.
+        await client("Auth.RoleGrantPermission", name="app", perm=narrower)
+        assert (await client("Auth.RoleGet", role="app")).perm[0] == narrower

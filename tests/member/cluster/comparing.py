@@ -27,6 +27,7 @@ class FakePeerClient:
         self.etcd_members: set[MemberServer] = set()
         #: The member that responds at every client URL, if any.
         self.load_balanced_to: MemberServer | None = None
+        self.auth_metric = "etcd_debugging_auth_revision"
 
     def _member(self, url: str) -> MemberServer:
         member = self._group.members[url.removeprefix("http://").partition(":")[0]]
@@ -58,7 +59,8 @@ class FakePeerClient:
     async def metrics(self, url: str) -> str:
         member = self.load_balanced_to or self._member(url)
         return (
-            f"etcd_debugging_auth_revision {member.management.accounts.revision}\n"
+            f"\netcd_debugging_mvcc_current_revision {member.store.revision}\n"
+            f"{self.auth_metric} {member.management.accounts.revision}\n"
             f'etcd_server_id{{server_id="{member.replica.node.id:x}"}} 1\n'
             f"etcd_server_proposals_applied_total {member.store.applied_index:e}\n"
         )

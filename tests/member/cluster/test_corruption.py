@@ -112,7 +112,7 @@ async def test_hashing_after_compactions_takes_a_hundredth_of_the_time(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, is_one_down: bool
 ) -> None:
     compactions = Compactions(cluster, monkeypatch)
-    monkeypatch.setattr(corruption, "_CATCH_UP_ATTEMPTS", 1)
+    monkeypatch.setattr(corruption, "CATCH_UP_ATTEMPTS", 1)
     if is_one_down:
         cluster.peers.unreachable = set(cluster.group.members.values()) - {cluster.leader, cluster.follower}
     await compactions.compact()

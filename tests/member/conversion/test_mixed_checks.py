@@ -1,15 +1,12 @@
 """A member that is converted or joins applies etcd's entries as that etcd did, or refuses."""
 
-import json
-import subprocess
-
 import pytest
 
 from dualmode.api import authpb
 from tests.campaigns.comparison.programs import ETCD as PATCHED_ETCD
 from tests.harness.cluster import ROOT_PASSWORD, Cluster
 from tests.harness.grpc_client import error_of
-from tests.harness.servers import DEBIAN_ETCD, DUALMODE, ETCD_CRASH_FLAGS, make_certificates
+from tests.harness.servers import DEBIAN_ETCD, ETCD_CRASH_FLAGS, make_certificates
 from tests.harness.waiting import eventually
 from tests.member.conversion.sites import back_to_etcd, create_empty_log
 
@@ -190,29 +187,13 @@ def test_a_joining_member_refuses_to_serve_if_the_keys_of_etcd_do_not_follow_fro
     assert SERVES not in refused.running.log_since_launch()
 
 
-@pytest.mark.parametrize(("is_running", "start"), [(False, b"/a b"), (True, b"/a'\xff")])
-def test_a_grant_that_depends_on_the_order_of_a_role_stops_a_member_until_it_is_revoked(cluster, is_running, start):
+def test_a_grant_that_depends_on_the_order_of_a_role_stops_no_member(cluster):
     start_etcd(cluster, "m1")
-    root = cluster.connect(cluster.members["m1"]).log_in("root", ROOT_PASSWORD)
-    if is_running:
-        (joined := join(cluster, "d1", "m1")).running.wait_ready()
-    for key, end in [(start, b""), (start, b"/b"), *((b"/other/%d" % number, b"") for number in range(12))]:
-        root.RoleGrantPermission(name="app", perm={"permType": "READWRITE", "key": key, "range_end": end})
-    root.RoleGrantPermission(name="app", perm={"permType": "READ", "key": start, "range_end": b"/b"})
-    if not is_running:
-        joined = join(cluster, "d1", "m1")
-    log = joined.running.log_since_launch
-    eventually(lambda: "revoke-permission" in log(), "the member gives its advice")
-    remedy = json.loads(next(line for line in log().splitlines() if "revoke-permission" in line))["remedy"]
-    script = "printf '%s\\0' " + remedy.split("`")[1].removeprefix("dualmode ctl ")
-    words = subprocess.run(["bash", "-c", script], capture_output=True, check=True).stdout.split(b"\0")[:-1]
-    if is_running:
-        assert "the outcome is unknown" in str(error_of(app(cluster, "d1").Put, key=b"/app/a"))
-    else:
-        assert SERVES not in log()
-    subprocess.run(
-        [*DUALMODE, "ctl", f"--endpoints={cluster.members['m1'].url}", f"--user={cluster.user}", *words], check=True
-    )
-    joined.running.wait_ready()
-    assert_writes_reach(cluster, "d1", "m1")
-    assert not root.Alarm().alarms
+    join(cluster, "d1", "m1").running.wait_ready()
+    for key, end in [(b"/a", b""), (b"/a", b"/b"), *((b"/other/%d" % number, b"") for number in range(12))]:
+        cluster.root.RoleGrantPermission(name="app", perm={"permType": "READWRITE", "key": key, "range_end": end})
+    cluster.root.RoleGrantPermission(name="app", perm={"permType": "READ", "key": b"/a", "range_end": b"/b"})
+    join(cluster, "d2", "m1").running.wait_ready()
+    for name in ("d1", "d2"):
+        assert_writes_reach(cluster, name, "m1")
+    assert not cluster.root.Alarm().alarms

@@ -48,7 +48,7 @@ def test_a_member_that_its_peers_have_not_confirmed_is_not_given_to_etcd_and_its
     import_data_dir(etcd.path, member_dir.parent)
     with closing(open_member(member_dir, member_dir / "wal", Bootstrap("", {}, ""))) as opened:
         opened.store.begin_batch()
-        Doubts(opened.store).note_dependent_entry(USERS)
+        Doubts(opened.store).add(USERS)
         opened.store.end_batch(10, 2)
     with pytest.raises(StartError, match=f"may differ .* member remove {MEMBER.id:x}"):
         convert_to_etcd(member_dir, member_dir / "wal", lambda *_: None)

@@ -1,269 +1,354 @@
-"""A member that may have applied the log differently acknowledges no write until its peers have confirmed it."""
+"""A member compares itself with etcd members, and stops only for a measured difference."""
 
-import math
-from contextlib import suppress
+from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 import trio
 from structlog.testing import capture_logs
 
 from dualmode.api import etcdserverpb as pb
-from dualmode.errors import Code, RpcError
-from dualmode.member.cluster.corruption import UNKNOWN_MEMBER
+from dualmode.member.cluster import corruption
 from dualmode.member.mixed import agreement as agreement_module
-from dualmode.member.mixed.agreement import Agreement, Verdict, verdict_on
+from dualmode.member.mixed.agreement import Agreement
+from dualmode.member.state import requests
+from dualmode.member.state.alarms import CORRUPT
 from dualmode.member.state.auth.caller import ANONYMOUS, Caller
 from dualmode.member.state.cluster.conf_changes import add_change
-from dualmode.member.state.kv.transaction import parse_transaction
-from dualmode.member.state.missing_checks import ALL_CHECKS
+from dualmode.member.state.doubts import DATA, FROM_ETCD, REPLAYING, USERS
+from dualmode.member.state.missing_checks import PERMITTED_KEYS
 from dualmode.peer.member import Member
 from dualmode.rpc.local_calls import AwaitableReply
 from tests.harness.waiting import until
-from tests.member.auth.harness import READ, permission
+from tests.member.auth.harness import READ, READWRITE, permission
 from tests.member.cluster.comparing import Cluster
 from tests.member.cluster.group import running_group
 
-EMPTY_GRANT = pb.AuthRoleGrantPermissionRequest(name="app", perm=permission(READ, b"a", b"a"))
-NESTED_PUT = pb.TxnRequest(success=[{"request_txn": {"success": [{"request_put": {"key": b"a"}}]}}])
+pytestmark = pytest.mark.slow
+
 PUT = pb.PutRequest(key=b"b")
+JOINED = DATA | USERS | REPLAYING | FROM_ETCD
 
 
-@pytest.mark.parametrize(
-    ("values", "failures", "expected"),
-    [
-        ({1: 5}, {}, Verdict(True)),
-        ({1: 5, 2: 5}, {3: "down"}, Verdict(True, (), "cannot compare with 3: down")),
-        ({1: 5}, {2: "down"}, Verdict(False, (), "cannot compare with 2: down")),
-        ({1: 5, 2: 5, 3: 6}, {}, Verdict(True, (3,), "differ")),
-        ({1: 5, 2: 6, 3: 6}, {}, Verdict(False, (1,), "differ")),
-        ({1: 5, 2: 6}, {}, Verdict(False, (UNKNOWN_MEMBER,), "differ")),
-        ({1: 5, 2: 6}, {3: "down"}, Verdict(False, (UNKNOWN_MEMBER,), "differ")),
-    ],
-)
-def test_only_a_majority_of_all_members_confirms_one(values, failures, expected):
-    assert verdict_on(1, values, failures, "differ") == expected
+def grant(*arguments):
+    return pb.AuthRoleGrantPermissionRequest(name="app", perm=permission(*arguments))
 
 
 class MixedCluster(Cluster):
-    """The follower is the member under test. The others stand for etcd members that omit every check."""
+    """The follower is the member under test. The leader and `third` stand for etcd members."""
 
-    def __init__(self, group, leader, follower):
+    def __init__(self, group, leader, follower, logs):
         super().__init__(group, leader, follower)
-        self.doubts, self.hand_overs = follower.replica.applier.doubts, 0
-        self.others = [member for member in group.members.values() if member is not follower]
-        self.peers.etcd_members = set(self.others)
-        for member in self.others:
-            member.replica.applier.missing_checks.checks = ALL_CHECKS
-        self.agreement = Agreement(
-            follower.replica,
+        [self.third] = set(group.members.values()) - {leader, follower}
+        self.peers.etcd_members = {leader, self.third}
+        self.logs, self.hand_overs, self.readings, self.hashes = logs, 0, 0, 0
+        self.before("metrics", lambda: self._count("readings"))
+        self.before("hash_kv", lambda: self._count("hashes"))
+
+    async def _count(self, name):
+        setattr(self, name, getattr(self, name) + 1)
+
+    def before(self, method, action):
+        """Await `action` before each call of a method of the peer client."""
+        original = getattr(self.peers, method)
+
+        async def call(*arguments):
+            await action()
+            return await original(*arguments)
+
+        setattr(self.peers, method, call)
+
+    def agreement(self, has_etcd_peers=True, **options):
+        member = self.follower
+        return Agreement(
+            replace(member.settings, **{"corrupt_check_seconds": 43_200} | options),
+            member.replica,
             self.peers,
-            self.checks_of(follower),
-            lambda: True,
-            self._hand_over,
-            follower.log_compactor.take_now,
+            self.checks_of(member),
+            SimpleNamespace(has_etcd_peers=has_etcd_peers),
+            lambda: self._count("hand_overs"),
+            member.log_compactor.take_now,
         )
 
-    async def _hand_over(self):
-        self.hand_overs += 1
+    def doubt(self, flags, member=None):
+        replica = (member or self.follower).replica
+        replica.applying.in_batch(lambda _: replica.applier.doubts.add(flags))
 
-    def catch_up_with(self, omitted):
-        self.follower.replica.applier.missing_checks.checks = omitted
-        self.follower.replica.applying.in_batch(lambda _: self.doubts.set_catching_up(True))
-
-    async def submit(self, member, request, user="root", auth_revision=0):
+    async def submit(self, request, member=None):
+        member = member or self.leader
         accounts, reply = member.management.accounts, AwaitableReply()
-        caller = Caller(user, auth_revision or accounts.revision) if accounts.is_enabled else ANONYMOUS
-        parsed = parse_transaction(request) if isinstance(request, pb.TxnRequest) else request
-        member.replica.pending.propose(request.SerializeToString(), parsed, reply, caller)
+        caller = Caller("root", accounts.revision) if accounts.is_enabled else ANONYMOUS
+        member.replica.pending.propose(request.SerializeToString(), request, reply, caller)
         await reply.result()
-        await until(lambda: len({one.store.applied_index for one in self.group.members.values()}) == 1)
+        for one in self.group.members.values():
+            await one.replica.pending.wait_until_readable()
 
-    async def refusal(self):
+    async def add_learner(self):
+        reply, learner = AwaitableReply(), Member(7, ("http://seven:1",), is_learner=True)
+        self.leader.replica.pending.propose_change(add_change(1, learner), reply)
+        await reply.result()
+        await self.submit(PUT)
+
+    async def refusal(self, **options):
         """Return what the member logs instead of serving, or None if it serves."""
-        with capture_logs() as logs:
-            async with trio.open_nursery() as nursery:
+        self.logs.clear()
+        async with trio.open_nursery() as nursery:
 
-                async def confirm():
-                    await self.agreement.confirm()
-                    nursery.cancel_scope.cancel()
-
-                nursery.start_soon(confirm)
-                await until(lambda: self.hand_overs)
+            async def confirm():
+                await self.agreement(**options).confirm()
                 nursery.cancel_scope.cancel()
-        return next((entry for entry in logs if "serves no clients" in entry["event"]), None)
+
+            nursery.start_soon(confirm)
+            await until(lambda: self.logged("serves no clients") and self.hand_overs)
+            nursery.cancel_scope.cancel()
+        return self.logged("serves no clients")
+
+    def logged(self, text):
+        return next((entry for entry in self.logs if text in entry["event"]), None)
+
+    async def rounds(self, count):
+        readings = self.readings + 2 * count
+        await until(lambda: self.readings >= readings or self.alarmed)
+
+
+async def misapply_put(cluster, members, change):
+    tables = [member.replica.applier.effects for member in members]
+    originals = [table[requests.PUT] for table in tables]
+    for table, original in zip(tables, originals, strict=True):
+        table[requests.PUT] = change(original)
+    await cluster.submit(pb.PutRequest(key=b"planted"))
+    for table, original in zip(tables, originals, strict=True):
+        table[requests.PUT] = original
+
+
+async def drop_write(cluster, *members):
+    await misapply_put(cluster, members, lambda put: lambda request: b"")
+
+
+async def change_value(cluster, *members):
+    await misapply_put(cluster, members, lambda put: lambda request: put(pb.PutRequest(key=request.key, value=b"x")))
+
+
+async def drop_grant(cluster, *members):
+    for member in set(cluster.group.members.values()) - set(members):
+        member.replica.applier.missing_checks.checks = PERMITTED_KEYS
+    await cluster.submit(grant(READ, b"a", b"a"))
 
 
 @pytest.fixture
 async def cluster(tmp_path, monkeypatch):
-    monkeypatch.setattr(agreement_module, "CHECK_INTERVAL_SECONDS", 0.05)
-    monkeypatch.setattr(agreement_module, "START_SECONDS", math.inf)
-    async with running_group(tmp_path) as group:
-        cluster = MixedCluster(group, await group.leader(), await group.follower())
-        for member in group.members.values():
-            await member.announcer.publish(group.name_of(member), [f"http://{group.name_of(member)}:2379"])
-        for request in (
-            *(pb.AuthUserAddRequest(name=name, options={"no_password": True}) for name in ("root", "app")),
-            pb.AuthUserGrantRoleRequest(user="root", role="root"),
-            pb.AuthRoleAddRequest(name="app"),
-            pb.AuthEnableRequest(),
-        ):
-            await cluster.submit(cluster.leader, request)
-        yield cluster
+    monkeypatch.setattr(agreement_module, "ROUND_SECONDS", 0.02)
+    monkeypatch.setattr(corruption, "CATCH_UP_POLL_SECONDS", 0.02)
+    with capture_logs() as logs:
+        async with running_group(tmp_path) as group:
+            cluster = MixedCluster(group, await group.leader(), await group.follower(), logs)
+            for member in group.members.values():
+                await member.announcer.publish(group.name_of(member), [f"http://{group.name_of(member)}:2379"])
+            for request in (
+                pb.AuthUserAddRequest(name="root", options={"no_password": True}),
+                pb.AuthUserGrantRoleRequest(user="root", role="root"),
+                pb.AuthRoleAddRequest(name="app"),
+                pb.AuthEnableRequest(),
+                PUT,
+            ):
+                await cluster.submit(request)
+            yield cluster
 
 
-DEPENDENT = [
-    pytest.param(EMPTY_GRANT, "root", "the auth revisions differ", id="users"),
-    pytest.param(NESTED_PUT, "app", "the keys of", id="keys"),
-]
+@pytest.fixture
+def large_store(monkeypatch):
+    """Make a hash so expensive that none is due during a test."""
+    monkeypatch.setattr(corruption, "expected_hash_seconds", lambda size_bytes, records: 100)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(("request_", "user", "reason"), DEPENDENT)
-async def test_a_member_that_assumed_the_wrong_release_does_not_serve(cluster, request_, user, reason):
-    cluster.catch_up_with(0)
-    await cluster.submit(cluster.leader, request_, user)
-    refusal = await cluster.refusal()
+# --- The first comparison ----------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("plant", "doubts", "reason"),
+    [(drop_grant, JOINED, "auth revisions"), (drop_write, JOINED, "hashes"), (change_value, FROM_ETCD, "hashes")],
+)
+async def test_a_new_member_that_differs_does_not_serve(cluster, plant, doubts, reason):
+    cluster.doubt(doubts)
+    await plant(cluster, cluster.follower)
+    refusal = await cluster.refusal(initial_corrupt_check=False)
     assert reason in refusal["error"]
     assert f"member remove {cluster.follower.replica.node.id:x}" in refusal["remedy"]
     assert not cluster.alarmed
+    cluster.peers.unreachable = {cluster.leader, cluster.third}
+    assert await cluster.refusal()
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(("request_", "user", "_"), DEPENDENT)
-async def test_a_member_that_assumed_the_right_release_serves_once_it_is_confirmed(cluster, request_, user, _):
-    cluster.catch_up_with(ALL_CHECKS)
-    await cluster.submit(cluster.leader, request_, user)
-    cluster.peers.unreachable = set(cluster.others)
+async def test_a_joining_member_serves_once_a_majority_of_the_voters_confirms_it(cluster):
+    cluster.doubt(JOINED)
+    await cluster.add_learner()
+    cluster.peers.unreachable = {cluster.leader, cluster.third}
     assert "connection refused" in (await cluster.refusal())["error"]
-    cluster.peers.unreachable, cluster.hand_overs = set(), 0
+    cluster.peers.unreachable = {cluster.third}
     assert await cluster.refusal() is None
-    await cluster.submit(cluster.follower, PUT)
+    assert not cluster.logged("confirmed")
+    assert not cluster.follower.replica.applier.doubts.has()
 
 
-@pytest.mark.slow
-async def test_a_member_that_has_rejected_a_learner_which_the_others_accept_does_not_serve(cluster):
-    cluster.catch_up_with(0)
-    cluster.follower.membership.max_learners, reply = 0, AwaitableReply()
-    cluster.leader.replica.pending.propose_change(add_change(1, Member(7, ("http://seven:1",), is_learner=True)), reply)
-    await reply.result()
-    await until(lambda: cluster.doubts.about_data)
-    assert "its member list differs for 7" in (await cluster.refusal())["error"]
+async def test_without_etcds_auth_revision_a_member_joins_only_as_advised_and_claims_no_confirmation(cluster):
+    cluster.peers.auth_metric = "other"
+    cluster.doubt(JOINED)
+    refusal = await cluster.refusal()
+    assert "3.4.8" in refusal["error"]
+    assert "--initial-corrupt-check=false" in refusal["remedy"]
+    for doubts, is_checked in ((JOINED, False), (FROM_ETCD, True)):
+        cluster.doubt(doubts)
+        assert await cluster.refusal(initial_corrupt_check=is_checked) is None
+        assert cluster.logged("could not compare")
+        assert not cluster.logged("confirmed")
 
 
-@pytest.mark.slow
-async def test_the_keys_are_confirmed_without_etcds_metrics(cluster):
-    cluster.catch_up_with(ALL_CHECKS)
-    await cluster.submit(cluster.leader, NESTED_PUT, "app")
+async def test_without_authentication_a_member_joins_whatever_the_users_and_the_metrics(cluster):
+    cluster.doubt(JOINED)
+    await drop_grant(cluster, cluster.follower)
+    await cluster.submit(pb.AuthDisableRequest())
     cluster.peers.load_balanced_to = cluster.follower
     assert await cluster.refusal() is None
-    assert not cluster.doubts.is_unconfirmed
+    assert cluster.logged("confirmed")
 
 
-@pytest.mark.slow
+async def test_a_member_that_has_rejected_a_learner_which_the_others_accept_does_not_serve(cluster):
+    cluster.doubt(REPLAYING)
+    cluster.follower.membership.max_learners = 0
+    await cluster.add_learner()
+    assert "its member list differs for 7" in (await cluster.refusal(has_etcd_peers=False))["error"]
+
+
 async def test_two_members_that_have_made_the_same_mistake_do_not_confirm_each_other(cluster):
-    [twin] = [member for member in cluster.others if member is not cluster.leader]
-    cluster.peers.etcd_members.remove(twin)
-    cluster.catch_up_with(0)
-    twin.replica.applier.missing_checks.checks = 0
-    twin.replica.applying.in_batch(lambda _: twin.replica.applier.doubts.set_catching_up(True))
-    await cluster.submit(cluster.leader, EMPTY_GRANT)
+    cluster.peers.etcd_members.remove(cluster.third)
+    cluster.doubt(JOINED)
+    cluster.doubt(JOINED, cluster.third)
+    await drop_grant(cluster, cluster.follower, cluster.third)
     assert "the auth revisions differ" in (await cluster.refusal())["error"]
 
 
-@pytest.mark.slow
-async def test_a_quorum_of_the_voters_confirms_a_member_whatever_the_learners(cluster):
-    cluster.catch_up_with(ALL_CHECKS)
-    reply = AwaitableReply()
-    cluster.leader.replica.pending.propose_change(add_change(1, Member(7, ("http://seven:1",), is_learner=True)), reply)
-    await reply.result()
-    await cluster.submit(cluster.leader, EMPTY_GRANT)
-    cluster.peers.unreachable = set(cluster.others) - {cluster.leader}
-    assert await cluster.refusal() is None
+async def test_the_first_comparison_outlasts_compactions_and_finishes_under_writes(cluster):
+    lock, compactions = trio.Lock(), [1, 2, 3, 4]
+
+    async def write_and_compact():
+        async with lock:
+            await cluster.submit(PUT)
+            if compactions and compactions.pop():
+                await cluster.submit(pb.CompactionRequest(revision=cluster.leader.store.revision))
+
+    cluster.before("hash_kv", write_and_compact)
+    cluster.before("metrics", lambda: cluster.submit(PUT))
+    cluster.doubt(JOINED)
+    with trio.fail_after(30):
+        await cluster.agreement().confirm()
+    assert not compactions
+    assert cluster.logged("confirmed")
+    assert not cluster.logged("differs")
 
 
-@pytest.mark.slow
-async def test_a_member_without_doubts_serves_although_it_cannot_compare(cluster):
-    cluster.catch_up_with(0)
-    cluster.peers.unreachable = set(cluster.others)
-    assert await cluster.refusal() is None
-    await cluster.submit(cluster.follower, PUT)
+async def test_a_cluster_without_etcd_is_not_compared(cluster):
+    cluster.doubt(REPLAYING)
+    assert await cluster.refusal(has_etcd_peers=False) is None
+    with trio.move_on_after(0.1):
+        await cluster.agreement(has_etcd_peers=False).run()
+    assert (cluster.readings, cluster.hashes) == (0, 0)
 
 
-@pytest.mark.slow
-async def test_a_running_member_whose_users_come_to_differ_raises_the_alarm(cluster, nursery):
-    await cluster.agreement.confirm()
-    nursery.start_soon(cluster.agreement.run)
-    await cluster.submit(cluster.leader, EMPTY_GRANT)
+# --- Regular comparisons -----------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("plant", "name"), [(drop_write, "follower"), (drop_write, "leader"), (drop_grant, "third")])
+async def test_revisions_reveal_a_member_without_a_hash(cluster, nursery, large_store, plant, name):
+    await plant(cluster, member := getattr(cluster, name))
+    nursery.start_soon(cluster.agreement().run)
     await until(lambda: cluster.alarmed)
-    assert cluster.alarmed == [cluster.follower]
+    assert (cluster.alarmed, cluster.hashes) == ([member], 0)
+    assert all(f"{one:x} has" in cluster.logged("data differs")["error"] for one in member.replica.conf_state.voters)
 
 
-@pytest.mark.slow
-async def test_an_entry_with_a_later_auth_revision_stops_acknowledgements_without_any_comparison(
-    cluster, nursery, monkeypatch
-):
-    monkeypatch.setattr(agreement_module, "CONFIRMATION_SECONDS", 0)
-    await cluster.agreement.confirm()
-    cluster.peers.unreachable = set(cluster.others)
-    await cluster.submit(cluster.leader, EMPTY_GRANT)
-    await cluster.submit(cluster.leader, PUT)
-    with pytest.raises(RpcError, match="users may differ") as raised:
-        await cluster.submit(cluster.follower, PUT)
-    assert raised.value.code == Code.UNAVAILABLE
-    nursery.start_soon(cluster.agreement.run)
+async def test_under_steady_writes_a_dropped_write_brings_the_hash_forward(cluster, nursery, large_store):
+    async def write():
+        await cluster.submit(PUT)
+
+    cluster.before("metrics", write)
+    nursery.start_soon(cluster.agreement().run)
+    await cluster.rounds(12)
+    assert (cluster.alarmed, cluster.hashes) == ([], 0)
+    cluster.third.replica.applying.in_batch(lambda _: cluster.third.store.put(b"only here", b""))
     await until(lambda: cluster.alarmed)
-    assert cluster.alarmed == [cluster.follower]
+    assert cluster.alarmed == [cluster.third]
 
 
-def change_users_during_comparisons(cluster, request, times):
-    """Apply `request` while each of the next `times` readings of etcd's metrics is in flight."""
-    read, left = cluster.peers.metrics, iter(range(times))
-
-    async def metrics(url):
-        if next(left, None) is not None:
-            with suppress(RpcError):
-                await cluster.submit(cluster.leader, request)
-        return await read(url)
-
-    cluster.peers.metrics = metrics
+async def test_a_lasting_suspicion_costs_one_hash_and_stops_nothing(cluster, nursery, large_store, monkeypatch):
+    monkeypatch.setattr(agreement_module, "revision_offset", lambda *positions: 1)
+    nursery.start_soon(cluster.agreement().run)
+    await cluster.rounds(20)
+    assert (cluster.alarmed, cluster.hashes) == ([], 2)
 
 
-@pytest.mark.slow
-async def test_a_member_serves_only_once_its_doubt_is_resolved_although_refused_grants_keep_arriving(cluster):
-    cluster.catch_up_with(ALL_CHECKS)
-    await cluster.submit(cluster.leader, EMPTY_GRANT)
-    refused = pb.AuthRoleGrantPermissionRequest(name="missing", perm=EMPTY_GRANT.perm)
-    change_users_during_comparisons(cluster, refused, 100)
-    await cluster.agreement.confirm()
-    await cluster.submit(cluster.follower, PUT)
+@pytest.mark.parametrize(("plant", "name"), [(change_value, "third"), (drop_write, "third"), (drop_write, "follower")])
+async def test_hashes_reveal_a_member_without_metrics_and_again_after_disarming(cluster, nursery, plant, name):
+    cluster.peers.load_balanced_to = cluster.follower
+    await plant(cluster, member := getattr(cluster, name))
+    await cluster.submit(PUT)
+    nursery.start_soon(cluster.agreement().run)
+    for _ in range(2):
+        await until(lambda: cluster.alarmed)
+        assert cluster.alarmed == [member]
+        await cluster.submit(pb.AlarmRequest(action="DEACTIVATE", memberID=member.replica.node.id, alarm=CORRUPT))
 
 
-@pytest.mark.slow
-async def test_users_that_change_during_the_comparisons_raise_no_alarm(cluster, nursery, monkeypatch):
-    monkeypatch.setattr(agreement_module, "CONFIRMATION_SECONDS", 0)
-    await cluster.agreement.confirm()
-    cluster.catch_up_with(ALL_CHECKS)
-    await cluster.submit(cluster.leader, EMPTY_GRANT)
-    grant = pb.AuthRoleGrantPermissionRequest(name="app", perm=permission(READ, b"a"))
-    change_users_during_comparisons(cluster, grant, 6)
-    nursery.start_soon(cluster.agreement.run)
-    await until(lambda: not cluster.doubts.is_unconfirmed)
+async def test_without_a_majority_the_alarm_blames_no_member(cluster, nursery):
+    cluster.peers.unreachable = {cluster.third}
+    await drop_write(cluster, cluster.follower)
+    nursery.start_soon(cluster.agreement().run)
+    await until(lambda: cluster.alarmed)
+    assert cluster.alarmed == [None]
+    assert "No majority" in cluster.logged("data differs")["remedy"]
+
+
+async def test_other_auth_revisions_matter_only_while_authentication_is_enabled(cluster, nursery):
+    await drop_grant(cluster, cluster.follower)
+    await cluster.submit(pb.AuthDisableRequest())
+    nursery.start_soon(cluster.agreement().run)
+    await cluster.rounds(5)
+    assert not cluster.alarmed
+    await cluster.submit(pb.AuthEnableRequest())
+    await until(lambda: cluster.alarmed)
+
+
+async def test_a_peer_that_cannot_be_compared_is_reported_without_an_alarm(cluster, nursery):
+    cluster.peers.auth_metric = "other"
+    nursery.start_soon(cluster.agreement().run)
+    await until(lambda: cluster.logged("could go unnoticed"))
     assert not cluster.alarmed
 
 
-@pytest.mark.slow
-async def test_a_jwt_from_before_a_restore_casts_no_doubt(cluster):
-    cluster.doubts.are_tokens_current = False
-    await cluster.submit(cluster.leader, PUT, auth_revision=99)
-    await cluster.submit(cluster.follower, PUT)
-    assert not cluster.doubts.about_users
+async def test_a_new_member_that_differs_does_not_stop_the_others(cluster, nursery):
+    cluster.peers.etcd_members.remove(cluster.third)
+    cluster.doubt(JOINED, cluster.third)
+    await drop_write(cluster, cluster.third)
+    nursery.start_soon(cluster.agreement().run)
+    await cluster.rounds(7)
+    assert not cluster.alarmed
 
 
-@pytest.mark.slow
+async def test_ambiguous_grants_during_the_comparisons_stop_nothing(cluster):
+    for bounds in ((b"k",), (b"k", b"l"), *((b"other%d" % number,) for number in range(5))):
+        await cluster.submit(grant(READWRITE, *bounds))
+    cluster.before("metrics", lambda: cluster.submit(grant(READ, b"k")))
+    async with trio.open_nursery() as comparing:
+        comparing.start_soon(cluster.agreement().run)
+        await cluster.rounds(5)
+        comparing.cancel_scope.cancel()
+    await cluster.submit(pb.AuthRoleAddRequest(name="acknowledged"), cluster.follower)
+    assert not cluster.alarmed
+
+
 async def test_the_log_loses_its_start_once_it_has_an_entry_that_depends_on_the_release(cluster):
     group, name = cluster.group, cluster.group.name_of(cluster.follower)
     assert cluster.follower.opened.raft_storage.first_index() == 1
-    await cluster.submit(cluster.leader, EMPTY_GRANT)
+    await drop_grant(cluster, cluster.follower)
     assert {member.opened.raft_storage.first_index() for member in group.members.values()} == {2}
     await group.stop(name)
     assert (await group.start(name)).opened.raft_storage.first_index() == 2

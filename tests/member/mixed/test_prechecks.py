@@ -13,7 +13,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
 from dualmode.member.server import MemberServer
 from dualmode.member.state import missing_checks, requests
-from dualmode.member.state.alarms import NOSPACE
+from dualmode.member.state.alarms import CORRUPT, NOSPACE
 from dualmode.member.state.kv.transaction import RANGE, TXN, parse_transaction
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.rpc.metadata import CallMetadata
@@ -66,6 +66,23 @@ async def test_a_nested_put_under_a_nospace_alarm_is_rejected_before_the_raft_lo
     await txn(member, NESTED_PUT)
     await submit(member, pb.AlarmRequest(action=1, memberID=7, alarm=NOSPACE))
     assert await rejection_of(member, NESTED_PUT) == errors.NO_SPACE
+
+
+async def test_no_write_is_proposed_while_the_members_data_differs(tmp_path):
+    async with running_member(tmp_path) as member:
+        await submit(member, pb.AlarmRequest(action=1, memberID=7, alarm=CORRUPT))
+        index = member.store.applied_index
+        for method, request in (
+            (member.kv.put, pb.PutRequest(key=b"x")),
+            (member.kv.txn, NESTED_PUT),
+            (member.kv.delete_range, pb.DeleteRangeRequest(key=b"x")),
+            (member.kv.compact, pb.CompactionRequest(revision=1)),
+            (member.lease.grant, pb.LeaseGrantRequest(TTL=9)),
+            (member.lease.revoke, pb.LeaseRevokeRequest(ID=9)),
+        ):
+            with pytest.raises(RpcError, match="corrupt cluster"):
+                await call_unary(method, request.SerializeToString())
+        assert member.store.applied_index == index
 
 
 @pytest.mark.parametrize("alarm", [9, -1])

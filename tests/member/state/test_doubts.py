@@ -1,4 +1,4 @@
-"""An entry whose result depends on etcd's release is noticed, and casts doubt if the release was only assumed."""
+"""An entry whose result depends on etcd's release is noticed, and casts doubt in a member that replays the log."""
 
 import pytest
 
@@ -9,7 +9,7 @@ from dualmode.member.state import requests
 from dualmode.member.state.alarms import NOSPACE
 from dualmode.member.state.auth.caller import Caller
 from dualmode.member.state.cluster.conf_changes import add_change, update_change
-from dualmode.member.state.doubts import Doubts
+from dualmode.member.state.doubts import DATA, FROM_ETCD, REPLAYING, USERS, Doubts
 from dualmode.member.state.missing_checks import ALL_CHECKS
 from dualmode.peer.member import Member
 from dualmode.raft import Entry, EntryType
@@ -41,31 +41,31 @@ REVOKE = revoke(b"w")
 TWO_RANGES = [grant(READWRITE, b"k"), grant(READWRITE, b"k", b"l")]
 LARGE_ROLE = [*TWO_RANGES, *(grant(READ, b"other%d" % number) for number in range(5))]
 
-#: The entries, and what the last of them puts in doubt.
+#: The entries, and whether the result of the last one depends on the release.
 HISTORIES = {
-    "a permitted write": ([txn(put(b"w", lease=7))], None),
-    "a write that every release denies": ([txn(put(b"secret"))], None),
-    "a permitted nested write": ([NESTED_WRITE], None),
-    "a nested write after a revocation": ([REVOKE, NESTED_WRITE], "data"),
-    "a previous value that the user may not read": ([txn(put(b"w", prev_kv=True))], "data"),
-    "a shared lease": ([SHARE_LEASE, txn(put(b"w", lease=7))], "data"),
-    "a range that the user may not read": ([txn(put(b"w"), {"request_range": {"key": b"secret"}})], "data"),
-    "a range at a future revision": ([txn(put(b"w"), {"request_range": {"key": b"r", "revision": 99}})], "data"),
-    "a write under an alarm": ([ALARM, txn(put(b"w"))], None),
-    "a nested write under an alarm": ([ALARM, NESTED_WRITE], "data"),
+    "a permitted write": ([txn(put(b"w", lease=7))], False),
+    "a write that every release denies": ([txn(put(b"secret"))], False),
+    "a permitted nested write": ([NESTED_WRITE], False),
+    "a nested write after a revocation": ([REVOKE, NESTED_WRITE], True),
+    "a previous value that the user may not read": ([txn(put(b"w", prev_kv=True))], True),
+    "a shared lease": ([SHARE_LEASE, txn(put(b"w", lease=7))], True),
+    "a range that the user may not read": ([txn(put(b"w"), {"request_range": {"key": b"secret"}})], True),
+    "a range at a future revision": ([txn(put(b"w"), {"request_range": {"key": b"r", "revision": 99}})], True),
+    "a write under an alarm": ([ALARM, txn(put(b"w"))], False),
+    "a nested write under an alarm": ([ALARM, NESTED_WRITE], True),
     "a denied deletion under an alarm": (
         [ALARM, (requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"secret"), "alice")],
-        "data",
+        True,
     ),
     "a denied change of roles under an alarm": (
         [ALARM, (requests.AUTH_ROLE_ADD, pb.AuthRoleAddRequest(name="new"), "alice")],
-        "users",
+        True,
     ),
-    "an ordinary grant": ([grant(READ, b"a", b"b")], None),
-    "a grant of an empty range": ([grant(READ, b"a", b"a")], "users"),
-    "a withdrawal in a small role": ([*TWO_RANGES, grant(READ, b"k")], None),
-    "a withdrawal in a large role": ([*LARGE_ROLE, grant(READ, b"k")], "users"),
-    "a repeated grant in a large role": ([*LARGE_ROLE, grant(READWRITE, b"k")], None),
+    "an ordinary grant": ([grant(READ, b"a", b"b")], False),
+    "a grant of an empty range": ([grant(READ, b"a", b"a")], True),
+    "a withdrawal in a small role": ([*TWO_RANGES, grant(READ, b"k")], False),
+    "a withdrawal in a large role": ([*LARGE_ROLE, grant(READ, b"k")], True),
+    "a repeated grant in a large role": ([*LARGE_ROLE, grant(READWRITE, b"k")], False),
 }
 
 
@@ -79,42 +79,44 @@ def auth(harness):
     return auth
 
 
+def in_batch(store, change):
+    store.begin_batch()
+    change()
+    store.end_batch(store.applied_index, store.applied_term)
+
+
 def apply(auth, history):
     for kind, request, user in history:
         auth.harness.apply(kind, request, pb.LeaseCheckpointResponse, auth.as_user(user))
 
 
-def subject_of(doubts):
-    return "users" if doubts.about_users else "data" if doubts.about_data else None
-
-
 @pytest.mark.parametrize("omitted", [0, ALL_CHECKS])
-@pytest.mark.parametrize(("history", "subject"), HISTORIES.values(), ids=HISTORIES)
-def test_an_entry_that_depends_on_an_assumed_release_casts_a_lasting_doubt(auth, history, subject, omitted):
+@pytest.mark.parametrize(("history", "is_dependent"), HISTORIES.values(), ids=HISTORIES)
+def test_an_entry_that_depends_on_an_assumed_release_casts_a_lasting_doubt(auth, history, is_dependent, omitted):
     applier = auth.harness.applier
     applier.missing_checks.checks = omitted
-    applier.doubts.are_checks_recorded = lambda: False
+    in_batch(applier.store, lambda: applier.doubts.add(REPLAYING))
     apply(auth, history[:-1])
     assert not applier.doubts.has_dependent_entry
     apply(auth, history[-1:])
     reloaded = Doubts(auth.harness.store)
-    assert (subject_of(reloaded), reloaded.has_dependent_entry) == (subject, subject is not None)
+    assert reloaded.is_unconfirmed == reloaded.has_dependent_entry == is_dependent
 
 
-def test_such_an_entry_casts_no_doubt_once_the_releases_are_recorded(auth):
+def test_such_an_entry_casts_no_doubt_in_a_serving_member(auth):
     apply(auth, [REVOKE, NESTED_WRITE, grant(READ, b"a", b"a")])
     doubts = auth.harness.applier.doubts
-    assert (subject_of(doubts), doubts.has_dependent_entry) == (None, True)
+    assert (doubts.has(), doubts.has_dependent_entry) == (False, True)
 
 
-@pytest.mark.parametrize(("history", "subject"), HISTORIES.values(), ids=HISTORIES)
-def test_such_an_entry_is_found_without_applying_it(auth, history, subject):
+@pytest.mark.parametrize(("history", "is_dependent"), HISTORIES.values(), ids=HISTORIES)
+def test_such_an_entry_is_found_without_applying_it(auth, history, is_dependent):
     store, revision = auth.harness.store, auth.accounts.revision
     encoded = [
         requests.encode(kind, request.SerializeToString(), 1, Caller(user, 99)) for kind, request, user in history
     ]
     entries = [Entry(EntryType.NORMAL, 1, index, data) for index, data in enumerate(encoded, 1)]
-    assert first_dependent_entry(store, store.leases, entries) == (len(entries) if subject else None)
+    assert first_dependent_entry(store, store.leases, entries) == (len(entries) if is_dependent else None)
     auth.accounts.load()
     assert auth.accounts.revision == revision
 
@@ -134,23 +136,32 @@ def test_an_empty_range_casts_no_doubt_once_every_release_refuses_it(auth):
     auth.harness.apply(
         requests.CLUSTER_VERSION_SET, membershippb.ClusterVersionSetRequest(ver="3.6.0"), pb.LeaseCheckpointResponse
     )
-    applier.doubts.are_checks_recorded = lambda: False
+    in_batch(applier.store, lambda: applier.doubts.add(REPLAYING))
     apply(auth, [grant(READ, b"a", b"a")])
     assert not applier.doubts.is_unconfirmed
 
 
 @pytest.mark.parametrize(
-    ("has_etcd_peers", "later", "expected"),
+    ("row", "value", "is_unconfirmed"),
     [
-        (False, [], []),
-        (True, [], [("reader", b"k", b"")]),
-        (True, [revoke(b"k", b"l"), grant(READWRITE, b"k")], [("reader", b"k", b"")]),
-        (True, [revoke(b"k")], []),
-        (True, [(requests.AUTH_ROLE_DELETE, pb.AuthRoleDeleteRequest(role="reader"), "root")], []),
+        (b"doubts", b"9", True),
+        (b"doubts", b"10", True),
+        (b"doubts", b"8", False),
+        (b"ambiguousGrants", b'[["team", "2f", ""]]', True),
+        (b"ambiguousGrants", b"[]", False),
     ],
 )
-def test_a_grant_that_etcd_may_apply_differently_is_stored_until_it_is_revoked(auth, has_etcd_peers, later, expected):
-    doubts = auth.harness.applier.doubts
-    doubts.has_etcd_peers = lambda: has_etcd_peers
-    apply(auth, [*LARGE_ROLE, grant(READ, b"k"), *later])
-    assert doubts.ambiguous_grants == Doubts(auth.harness.store).ambiguous_grants == expected
+def test_a_doubt_of_0_9_0_lasts_until_a_comparison(harness, row, value, is_unconfirmed):
+    store = harness.store
+    in_batch(store, lambda: store.bucket_put(b"dualmode", row, value))
+    assert Doubts(store).is_unconfirmed == is_unconfirmed
+    in_batch(store, Doubts(store).resolve)
+    assert not Doubts(store).has()
+
+
+def test_a_member_that_gets_a_snapshot_from_etcd_is_compared_but_needs_no_majority(harness):
+    store, doubts = harness.store, harness.applier.doubts
+    in_batch(store, lambda: doubts.add(DATA | USERS | REPLAYING | FROM_ETCD))
+    in_batch(store, lambda: store.bucket_delete(b"dualmode", b"doubts"))
+    doubts.load()
+    assert (doubts.has(FROM_ETCD), doubts.is_unconfirmed) == (True, False)
