@@ -16,6 +16,7 @@ from dualmode.member.state.alarms import CORRUPT
 from dualmode.member.state.applier import Applier
 from dualmode.member.state.auth.authorization import Authorizer
 from dualmode.member.state.auth.caller import ANONYMOUS, Caller
+from dualmode.member.state.auth.permissions import Permissions
 from dualmode.member.state.kv import nested_ranges
 from dualmode.member.state.kv.transaction import Transaction, parse_transaction
 from dualmode.member.state.missing_checks import PERMISSIONS_UNDER_ALARM, RANGES
@@ -71,6 +72,9 @@ class PrecheckingProposer:
 
     def _propose(self, message: bytes, request: Request, reply: Reply, caller: Caller) -> None:
         applier = self._applier
+        if isinstance(request, etcdserverpb.LeaseRevokeRequest) and Permissions(applier.accounts).is_root(caller):
+            # Root may use an old JWT, which only some releases of etcd accept.
+            caller = Caller(caller.username, max(caller.auth_revision, applier.accounts.revision))
         if (
             isinstance(request, Transaction)
             and applier.missing_checks.for_proposals & RANGES

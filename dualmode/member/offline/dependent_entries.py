@@ -69,7 +69,7 @@ class _Preview:
         request, caller = decoded.request, decoded.caller
         if request is None:
             return False
-        is_refused = self._checks.refusal(request, caller, 0) is not None
+        is_refused = self._checks.may_be_refused(request, caller)
         for put in _puts_of(request):
             if put.lease:
                 self._added.setdefault(put.lease, set()).add(put.key)

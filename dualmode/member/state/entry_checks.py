@@ -13,7 +13,7 @@ from dualmode.member.state.auth.caller import Caller
 from dualmode.member.state.auth.user_permissions import is_permission_range
 from dualmode.member.state.kv import nested_ranges
 from dualmode.member.state.kv.transaction import Transaction
-from dualmode.member.state.missing_checks import ALL_CHECKS, NESTED_SPACE, PERMISSIONS_UNDER_ALARM
+from dualmode.member.state.missing_checks import ALL_CHECKS, NESTED_SPACE, PERMISSIONS_UNDER_ALARM, ROOT_REVOCATIONS
 from dualmode.member.state.quota import cost_bytes
 from dualmode.member.state.requests import Request
 
@@ -42,9 +42,13 @@ class EntryChecks:
                 return errors.copy_of(error)
         return None
 
+    def may_be_refused(self, request: Request, caller: Caller) -> bool:
+        """Return whether some release refuses a request."""
+        return self.refusal(request, caller, ROOT_REVOCATIONS) is not None
+
     def may_be_applied(self, request: Request, caller: Caller) -> bool:
-        """Return whether some etcd member might apply a request that fails with all checks."""
-        refusal = self.refusal(request, caller, ALL_CHECKS)
+        """Return whether some etcd member might apply a request that `may_be_refused`."""
+        refusal = self.refusal(request, caller, ALL_CHECKS & ~ROOT_REVOCATIONS)
         if refusal is None:
             return True
         # Before 3.7, only the responding member checks the permissions of a transaction's ranges.

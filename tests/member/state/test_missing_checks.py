@@ -13,6 +13,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
 from dualmode.member.state import requests
 from dualmode.member.state.alarms import NOSPACE
+from dualmode.member.state.auth.caller import Caller
 from dualmode.member.state.missing_checks import (
     NESTED_PERMISSIONS,
     NESTED_SPACE,
@@ -20,6 +21,7 @@ from dualmode.member.state.missing_checks import (
     PERMITTED_KEYS,
     PUT_PERMISSIONS,
     RANGES,
+    ROOT_REVOCATIONS,
     UPDATED_LEARNERS,
     MissingChecks,
     encode,
@@ -119,6 +121,27 @@ def test_permission_checks_common_to_all_releases_still_apply(auth: AuthHarness,
     """Even with every check disabled that some etcd release lacks, alice cannot access "s" in a top-level operation."""
     set_missing_checks(auth.harness, sum(ALL_CHECKS))
     assert auth.apply(requests.TXN, request_, "alice") == errors.PERMISSION_DENIED
+
+
+@pytest.mark.parametrize(
+    ("omitted", "age", "has_keys", "is_revoked"),
+    [
+        (0, 1, True, True),
+        (ROOT_REVOCATIONS, 1, True, False),
+        (ROOT_REVOCATIONS, 0, True, True),
+        (ROOT_REVOCATIONS, 1, False, True),
+    ],
+)
+def test_beside_an_old_etcd_root_revokes_keys_only_at_the_current_auth_revision(
+    auth, omitted, age, has_keys, is_revoked
+):
+    set_missing_checks(auth.harness, omitted)
+    if not has_keys:
+        auth.apply(requests.PUT, PUT, "root")
+    root = Caller("root", auth.accounts.revision - age)
+    outcome = auth.harness.apply(requests.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=7), pb.LeaseRevokeResponse, root)
+    assert (outcome != errors.AUTH_OLD_REVISION) == is_revoked != auth.harness.leases.has(7)
+    assert auth.harness.applier.doubts.has_dependent_entry == (age > 0 and has_keys)
 
 
 def test_permission_checks_under_an_alarm_can_be_disabled(auth: AuthHarness) -> None:
