@@ -342,6 +342,7 @@ async def test_ambiguous_grants_during_the_comparisons_stop_nothing(cluster):
         await cluster.rounds(5)
         comparing.cancel_scope.cancel()
     await cluster.submit(pb.AuthRoleAddRequest(name="acknowledged"), cluster.follower)
+    assert cluster.logged("on some members only")["role"] == "app"
     assert not cluster.alarmed
 
 
