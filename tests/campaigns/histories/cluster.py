@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 import subprocess
 import time
-from collections import defaultdict
 from contextlib import suppress
 from functools import partial
 
@@ -52,8 +51,6 @@ class Cluster:
         self.mislabelled = set()
         #: The member ID and the kind of each alarm that the operator has ever raised.
         self.raised = set()
-        #: For each role, the range of every grant since its first.
-        self.granted = defaultdict(list)
         self.has_run_dualmode = False
         self._flags = flags
         self._names = 0

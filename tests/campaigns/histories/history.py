@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import shutil
 import subprocess
+import time
 from dataclasses import dataclass, field
 from random import Random
 
 from tests.campaigns.histories import checks
 from tests.campaigns.histories.cluster import BrokenError, Cluster
-from tests.campaigns.histories.moves import Move
-from tests.campaigns.histories.operations import EVENTS, FAMILIES, Step
+from tests.campaigns.histories.moves import UNCONFIRMED, Move
+from tests.campaigns.histories.operations import DAILY_USE, EVENTS, FAMILIES, Step
 
 CLEAN, REFUSED, ETCD_BROKEN, FAILED = OUTCOMES = ("clean", "refused", "etcd-broken", "failed")
 FLAGS = ("--heartbeat-interval=50", "--election-timeout=500", "--bcrypt-cost=4", "--strict-reconfig-check=false")
+#: Long enough for one of dualmode's comparisons, and for the repetition that precedes an alarm.
+_COMPARISON_SECONDS = 4
 _FAMILY_WEIGHTS = {"keys": 3, "leases": 2, "accounts": 4, "members": 6, "alarms": 1, "restarts": 1}
 
 
@@ -54,7 +57,7 @@ class _History:
         flags = [*FLAGS, f"--snapshot-count={rng.choice((5, 20, 100_000, 100_000, 100_000))}"]
         if rng.random() < 0.4:  # A killed etcd then leaves many entries that its database lacks.
             flags.append("--backend-batch-interval=1h")
-        if rng.random() < 0.3:
+        if rng.random() < 0.5:
             (directory / "jwt.key").write_text("a key for the tokens of one history")
             flags.append(f"--auth-token=jwt,priv-key={directory / 'jwt.key'},sign-method=HS256,ttl=1h")
         self.cluster = Cluster(directory, flags)
@@ -69,6 +72,7 @@ class _History:
         self.result.outcome, self.cluster.has_run_dualmode = FAILED, True
         moves = [self._first_move(step)]
         self._check(state, versions, writes)
+        self._use()
         refusals = step.refusals
         for _ in range(self._rng.choice((0, 1, 1, 2))):
             self._period(self._rng.randint(0, 4))
@@ -76,6 +80,7 @@ class _History:
             step = self._step(Move)
             moves.append(self._later_move(step))
             self._check(state, versions)
+            self._use()
             refusals += step.refusals
         step = self._step(Step)
         node = step.rng.choice(self.cluster.nodes)
@@ -121,6 +126,16 @@ class _History:
         for _ in range(length):
             self._do(self._rng.choice(FAMILIES[self._rng.choice(families)]))
 
+    def _use(self):
+        """Use a mixed cluster, and give its members time to raise a false alarm."""
+        if len({node.is_dualmode for node in self.cluster.nodes}) == 1:
+            return
+        deadline = time.monotonic() + _COMPARISON_SECONDS
+        for operation in self._rng.sample(DAILY_USE, 6):
+            self._do(operation)
+        time.sleep(max(0, deadline - time.monotonic()))
+        checks.agreed_state(self.cluster)
+
     def _ask_oracle(self, versions):
         """Restart etcd on copies of the stopped members' directories, and return its state and its users' writes.
 
@@ -164,6 +179,9 @@ class _History:
     def _check(self, expected, versions, writes=None):
         """Require the state from before a move, apart from a member that has joined, and that writes work."""
         state = checks.agreed_state(self.cluster)
+        for node in self.cluster.nodes:
+            if UNCONFIRMED in node.process.log_since_launch():
+                raise BrokenError(f"{node} has waited, although the members agree")
         joined = {f"member {node.id:x}" for node in self.cluster.nodes[-1:] if node.dualmode_flags} - set(expected)
         if text := checks.differences(expected, {name: state[name] for name in state if name not in joined}):
             raise BrokenError(f"the move has changed the state: {text}")

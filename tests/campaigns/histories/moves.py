@@ -3,26 +3,23 @@
 from __future__ import annotations
 
 import re
-import time
 from functools import partial
 
 from tests.campaigns.histories.checks import differences
-from tests.campaigns.histories.cluster import TIMEOUT_SECONDS, BrokenError, UnavailableError, last_words
+from tests.campaigns.histories.cluster import TIMEOUT_SECONDS, BrokenError, last_words
 from tests.campaigns.histories.operations import Step
 from tests.harness.forked import ForkedProcess
 
 #: A refused conversion with this advice is followed. Any other exit of dualmode is a failure.
 _ADVICE = re.compile(r"start etcd once(?: with `(.*?)`)?")
-#: What a new member logs if it may have replayed etcd's entries differently, and what it adds while that can pass.
-_UNCONFIRMED, _TRYING = "this member serves no clients", "It keeps trying"
-_PATIENCE_SECONDS = 20
-_IN_DOUBT = "Start the member, and repeat this once it serves clients"
+#: What a new member logs if it differs from its peers, or cannot be compared with them.
+UNCONFIRMED = "this member serves no clients"
 
 
 class Move(Step):
     """One move, on a cluster that is running unless the method says otherwise."""
 
-    #: How many conversions, in either direction, and joins dualmode has refused.
+    #: How many conversions and joins dualmode has refused.
     refusals = 0
 
     def convert_stopped(self, nodes):
@@ -69,21 +66,11 @@ class Move(Step):
         self.convert_stopped(self._some(is_dualmode=False))
 
     def go_back(self):
-        """Convert some members for etcd. One that is refused first serves again, as it is advised to."""
-        refused = self._go_back_stopped(self._some(is_dualmode=True))
-        self.refusals += len(refused)
-        for node in refused:
-            self.stop([node], is_killed=False)
-            if self._go_back_stopped([node]):
-                raise BrokenError(f"back-to-etcd has refused {node} again after its advice was followed")
-
-    def _go_back_stopped(self, nodes):
-        """Convert and start stopped members, and return those that were refused."""
+        """Convert some members for etcd."""
+        nodes = self._some(is_dualmode=True)
         self.note(f"go back to etcd on {', '.join(node.name for node in nodes)}")
         for node in nodes:
-            if _IN_DOUBT in (output := self._back_to_etcd(node)):
-                self.note(f"  refused: start {node}")
-                continue
+            output = self._back_to_etcd(node)
             # A peer notices the end of a connection a moment later. The command's advice is to repeat it.
             if "still connected" in output:
                 self.cluster.until(lambda node=node: "still connected" not in self._back_to_etcd(node), "the notice")
@@ -92,7 +79,6 @@ class Move(Step):
                 raise BrokenError(f"{node} cannot go back to {node.release}: {allowed[0]}")
             node.is_dualmode = False
         self.cluster.start(nodes)
-        return [node for node in nodes if node.is_dualmode]
 
     def _back_to_etcd(self, node):
         log = self.cluster.directory / f"{node.name}-back.log"
@@ -102,7 +88,7 @@ class Move(Step):
             code = process.wait(TIMEOUT_SECONDS)
         finally:
             process.kill()
-        if code and _IN_DOUBT not in log.read_text():
+        if code:
             raise BrokenError(f"back-to-etcd has failed on {node}: {last_words(log.read_text())}")
         return log.read_text()
 
@@ -112,6 +98,9 @@ class Move(Step):
         node = self._join_once()
         if self._serves(node):
             return self._promote(node)
+        has_users = bool(self.cluster.token(voter))
+        if node.fingerprint(has_users) == voter.fingerprint(has_users):
+            raise BrokenError(f"{node} serves no clients, although it has the keys and the users of {voter}")
         self.refusals += 1
         self.note(f"  refused: remove {node}")
         member_id = int(re.search(r"ctl member remove (\w+)", node.process.log_since_launch())[1], 16)
@@ -131,16 +120,12 @@ class Move(Step):
         return node
 
     def _serves(self, node):
-        """Wait until a new member serves clients, or has lastingly refused to, and return whether it serves."""
-        deadline = time.monotonic() + _PATIENCE_SECONDS
+        """Wait until a new member serves clients, or has refused to, and return whether it serves."""
 
         def decision():
-            reports = [line for line in node.process.log_since_launch().splitlines() if _UNCONFIRMED in line]
-            try:
-                self.cluster.call_once(node, "Status")
-            except UnavailableError:
-                return reports and (_TRYING not in reports[-1] or time.monotonic() > deadline) and "refuses"
-            return "serves"
+            if UNCONFIRMED in node.process.log_since_launch():
+                return "refuses"
+            return self.cluster.call_once(node, "Status") and "serves"
 
         return self.cluster.until(decision, f"{node} serves") == "serves"
 

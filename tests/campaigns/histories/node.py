@@ -94,6 +94,16 @@ class Node:
         text = _get(self.listen_urls[0].removeprefix("http://"), "/version")
         return json.loads(text) if text else {}
 
+    def fingerprint(self, has_users):
+        """Return the revision, the hash and perhaps the auth revision, even if a dualmode member serves no clients."""
+        address = self.listen_urls[0].removeprefix("http://")
+        found = json.loads(_get(address, "/members/hashkv", b"{}"))
+        if self.is_dualmode:
+            auth_revision = json.loads(_get(address, "/dualmode/state"))["auth_revision"]
+        else:
+            auth_revision = self.metric("etcd_debugging_auth_revision")
+        return found["header"]["revision"], found["hash"], has_users and auth_revision
+
     def is_leader(self):
         """Return whether the member leads. Unlike `Status`, this needs no login, and therefore no quorum."""
         return "\netcd_server_is_leader 1" in _get(f"127.0.0.1:{self.port}", "/metrics")
@@ -108,10 +118,10 @@ class Node:
         return {str(path.relative_to(self.data_dir)): (stat.st_size, stat.st_mtime_ns) for path, stat in found.items()}
 
 
-def _get(address, path):
+def _get(address, path, body=None):
     connection = http.client.HTTPConnection(address, timeout=CALL_TIMEOUT_SECONDS)
     try:
-        connection.request("GET", path)
+        connection.request("GET", path, body)
         response = connection.getresponse()
         return response.read().decode() if response.status == 200 else ""
     except (OSError, http.client.HTTPException):

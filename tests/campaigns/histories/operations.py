@@ -12,10 +12,10 @@ ROLES = (*USERS, "extra")
 KEYS = tuple(f"/{owner}/{number}".encode() for owner in (*USERS, "other") for number in (1, 2))
 LEASES = (1, 2, 3)
 NOSPACE, CORRUPT = 1, 2
-#: No lease expires during a history.
+#: None of `LEASES` expires during a history.
 _TTL_SECONDS = 36_000
 _MAX_MEMBERS = 4
-_STABLY_SORTED_PERMISSIONS = 6
+_SHORT_LEASE = 9
 
 
 class Step:
@@ -77,7 +77,35 @@ class Step:
             self.send("Put", user, key=f"/{user}/{self.rng.randint(1, 2)}".encode(), lease=lease)
 
     def revoke_lease(self):
+        if not self.has_one_release:
+            self.cluster.forget_tokens()
         self.send("LeaseRevoke", self._user(), ID=self.rng.choice(LEASES))
+
+    def _change_roles(self, node):
+        """Raise the auth revision. The tokens stay in use, as those of other clients would."""
+        if self.has_one_release:
+            self.cluster.outcome(node, "RoleAdd", name="passing")
+            self.cluster.outcome(node, "RoleDelete", role="passing")
+
+    def release_lock(self):
+        """Hold a key as root while the roles change, and then revoke its lease."""
+        node, lease = self.rng.choice(self.cluster.voters()), self.rng.choice(LEASES)
+        self.send("LeaseGrant", ROOT, node, ID=lease, TTL=_TTL_SECONDS)
+        self.send("Put", ROOT, node, key=self.rng.choice(KEYS), lease=lease)
+        self._change_roles(node)
+        self.send("LeaseRevoke", ROOT, node, ID=lease)
+
+    def expire_lease(self):
+        """Let a key expire while the roles keep changing."""
+        node = self.rng.choice(self.cluster.voters())
+
+        def has_expired():
+            self._change_roles(node)
+            return _SHORT_LEASE not in [lease.ID for lease in self.cluster.call(node, "LeaseLeases").leases]
+
+        self.send("LeaseGrant", ROOT, node, ID=_SHORT_LEASE, TTL=1)
+        self.send("Put", self._user(), key=self.rng.choice(KEYS), lease=_SHORT_LEASE)
+        self.cluster.until(has_expired, "the lease expires")
 
     def raise_alarm(self):
         """Raise an alarm, which some requests then meet. Mostly it is disarmed before long."""
@@ -122,15 +150,15 @@ class Step:
     def grant(self):
         role = self.rng.choice(USERS if self.chance(0.8) else ROLES)
         for _ in range(self.rng.choice((1, 1, 2, 3, 16 if self.has_one_release else 1))):
-            permission, node = self._permission(), self.rng.choice(self.cluster.voters())
-            granted, bounds = self.cluster.granted[role], {"key": permission.key, "range_end": permission.range_end}
-            if not self.send("RoleGrantPermission", ROOT, node, name=role, perm=permission):
-                continue
-            if len(granted) >= _STABLY_SORTED_PERMISSIONS and bounds in granted:
-                # That may have had another effect on dualmode, which then stops until the operator does this.
-                self.send("RoleRevokePermission", ROOT, node, role=role, **bounds)
-                self.send("RoleGrantPermission", ROOT, node, name=role, perm=permission)
-            granted.append(bounds)
+            self.send("RoleGrantPermission", name=role, perm=self._permission())
+
+    def narrow_grant(self):
+        """Withdraw write access to a prefix whose key has a permission too, in a role with several others."""
+        role = self.rng.choice(USERS)
+        prefix = {"key": b"/shared", "range_end": b"/sharee"}
+        others = [{"key": b"/shared" + b"/x" * number} for number in range(self.rng.randint(1, 7))]
+        for permission in (prefix | {"permType": "READWRITE"}, *others, prefix):
+            self.send("RoleGrantPermission", name=role, perm=permission)
 
     def revoke(self):
         permission = self._permission()
@@ -294,5 +322,10 @@ FAMILIES = {
     "alarms": (Step.raise_alarm,),
     "restarts": (Step.restart,),
 }
+#: What a cluster does after a move, in addition to a period.
+DAILY_USE = (
+    *(Step.put, Step.delete, Step.transact, Step.compact, Step.compact, Step.restart, Step.restart),
+    *(Step.release_lock, Step.release_lock, Step.expire_lease, Step.grant, Step.narrow_grant, Step.change_account),
+)
 #: These separate the periods.
 EVENTS = (Step.upgrade, Step.upgrade, Step.upgrade, Step.force, Step.force, Step.force, Step.restore, Step.restart)
