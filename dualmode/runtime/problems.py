@@ -186,8 +186,8 @@ class Problem(StrEnum):
     )
     UNCONFIRMED_DATA = (
         "unconfirmed-data", CRITICAL, "corruption", "a member may have applied etcd's log differently",
-        "A starting member's users or keys differ from its peers', or it cannot confirm them after an entry that "
-        "releases of etcd apply differently",
+        "Beside etcd, the members' users or keys differ, or a new member cannot compare them. A note if a serving "
+        "member cannot compare them",
     )
     WRITES_FAIL = (
         "writes-fail", WARNING, "slow", "some writes keep failing",
