@@ -151,3 +151,9 @@ def _check_field(name: bytes, value: bytes) -> bool:
     if name in _CONNECTION_FIELDS or (name == b"te" and value.lower() != b"trailers"):
         raise MalformedError(f"connection-specific field {name.decode()}")
     return False
+
+
+def expects_continue(head: RequestHead) -> bool:
+    """Return whether the client may hold back its body until it gets the status 100 (RFC 9110 section 10.1.1)."""
+    expectation = head.get(b"expect")
+    return expectation is not None and expectation.lower() == b"100-continue"

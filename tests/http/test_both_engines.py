@@ -94,6 +94,26 @@ def test_a_unary_call_gets_headers_data_and_trailers(engine: str) -> None:
     assert wire.server.open_streams == 0
 
 
+def expecting(stream_id: int) -> bytes:
+    return frame(HEADERS, END_HEADERS, stream_id, block(*PSEUDO, (b"expect", b"100-Continue")))
+
+
+def test_every_request_that_expects_the_status_100_gets_it_before_its_body(engine: str) -> None:
+    wire = Wire(engine)
+    for stream_id in (1, 3, 5):  # A repeated head could come from a cache.
+        wire.feed(expecting(stream_id))
+        assert decode_blocks(wire.of_kind(HEADERS))[-1:] == [[(b":status", b"100")]]
+        wire.feed(data(stream_id, b"hello", end=True))
+        assert decode_blocks(wire.of_kind(HEADERS))[-2:] == [list(HEAD.pairs), list(TRAILERS.pairs)]
+
+
+def test_a_client_that_expects_the_status_100_need_not_wait_for_it(engine: str) -> None:
+    wire = Wire(engine)
+    wire.feed(expecting(1), reset(1), expecting(3), data(3, b"hello", end=True))
+    assert decode_blocks(wire.of_kind(HEADERS))[-2:] == [list(HEAD.pairs), list(TRAILERS.pairs)]
+    assert wire.ended is None
+
+
 def test_a_streamed_call_delivers_and_sends_data_incrementally(engine: str) -> None:
     wire = Wire(engine, body_limit=STREAMED, auto_respond=False)
     wire.feed(OPEN, frame(DATA, PADDED, 1, b"\x02ab\0\0"), data(1), trailers(1, (b"x", b"y")))
@@ -396,7 +416,8 @@ def test_a_rapid_reset_attack_closes_the_connection(engine: str) -> None:
         assert wire.ended is None
         wire.feed(headers(1 + 2 * number), reset(1 + 2 * number))
     assert wire.ended is not None
-    assert wire.ended.error_code == wire.of_kind(GOAWAY)[0].code == ErrorCode.ENHANCE_YOUR_CALM
+    # Calls that expired during a pause look the same, and their client resumes its watches after this code.
+    assert wire.ended.error_code == wire.of_kind(GOAWAY)[0].code == ErrorCode.INTERNAL_ERROR
 
 
 @pytest.mark.parametrize("idle", [PING_FRAME, settings(), data(1), frame(0x77, 0, 0)])

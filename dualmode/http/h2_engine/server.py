@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any
+
+import h2.exceptions
 
 from dualmode.http.h2_engine.connection import PROBE_PING, H2EngineConnection
 from dualmode.http.h2_engine.stream import Stream
@@ -27,7 +30,7 @@ from dualmode.http.keepalive import TOO_MANY_PINGS, PingEnforcement
 from dualmode.http.native.errors import Http2ConnectionError
 from dualmode.http.native.header_blocks import date_field
 from dualmode.http.options import HTTP2_UNWANTED_BODY_SECONDS, Http2Options
-from dualmode.http.validation import MalformedError, request_head
+from dualmode.http.validation import MalformedError, expects_continue, request_head
 from dualmode.runtime.memory_budget import Account
 
 
@@ -90,6 +93,9 @@ class ServerConnection(H2EngineConnection):
         stream.opened_at = self._now
         stream.is_head_method = head.method == b"HEAD"
         stream.content_length = content_length
+        if expects_continue(head):
+            with suppress(h2.exceptions.ProtocolError):  # A later frame of this read may have closed the stream.
+                self._h2.send_headers(stream_id, ((b":status", b"100"),))
         if stream.body_limit == STREAMED:
             self._events.append(RequestStarted(stream_id, head))
 
