@@ -17,3 +17,7 @@ def test_all_files_of_a_store_can_stay_open(descriptor_limit, store_gb):
 def test_the_store_never_takes_the_descriptors_of_the_supported_connections():
     for descriptor_limit in range(11 * 1024, 70_000, 100):
         assert connection_limit(lambda limit=descriptor_limit: limit) >= _SUPPORTED_CONNECTIONS
+
+
+def test_a_proxy_reserves_no_descriptors_for_a_large_store():
+    assert connection_limit(lambda: 16_384) < 14_000 < 15_000 < connection_limit(lambda: 16_384, has_store=False)

@@ -17,8 +17,9 @@ from dualmode.http.routing import Link
 from dualmode.serving import Serving
 from dualmode.urls import parse_url
 from tests.edge.fakes import BufferedRoute
-from tests.edge.peers import H2Peer, dial
+from tests.edge.peers import H2Peer, dial, dial_tls
 from tests.harness.processes import free_port
+from tests.harness.servers import make_certificates
 from tests.proxy.settings import proxy_settings
 
 GRPC = (b"content-type", b"application/grpc")
@@ -100,3 +101,24 @@ def test_a_peer_connection_is_dropped_if_its_data_is_not_acknowledged(
             assert accepted.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT) == expected_ms
     finally:
         serving.abandon()
+
+
+@pytest.mark.parametrize(
+    ("has_tls", "is_shared", "is_limited"), [(True, True, False), (True, False, True), (False, True, True)]
+)
+async def test_pings_are_limited_except_on_a_tls_port_that_also_serves_http(has_tls, is_shared, is_limited, tmp_path):
+    tls, address = make_certificates(tmp_path), f"127.0.0.1:{free_port()}"
+    flags = [f"--listen-client-urls=https://{address},http://{address}", *tls.server_flags()[:2]]
+    if not is_shared:
+        flags.append("--listen-client-http-urls=https://127.0.0.1:0")
+    serving = Serving(proxy_settings(*flags).serving, tmp_path, Flusher())
+    mux = MuxBuilder().grpc(b"/a/b", BufferedRoute(respond_ok)).build()
+    async with trio.open_nursery() as nursery:
+        await nursery.start(serving.run, mux, mux, ())
+        peer = H2Peer(await (dial_tls(address, tls.client_context(), ["h2"]) if has_tls else dial(address)))
+        for _ in range(10):
+            peer.h2.ping(bytes(8))
+        await peer.request(b"/a/b", b"", GRPC)
+        nursery.cancel_scope.cancel()
+    reasons = [event.additional_data for event in peer.events if isinstance(event, h2.events.ConnectionTerminated)]
+    assert reasons == [b"too_many_pings"] * is_limited

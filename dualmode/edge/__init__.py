@@ -22,6 +22,7 @@ neither block nor raise. A connection gets a task only for something that has to
    their first bytes. A TLS handshake is expensive, so it may wait its turn in a `WorkQueue`.
 2. `Polling` finds the socket readable and calls the `Connection`, which reads once and feeds its engine.
 3. `Streams` passes each complete request to its route. The route responds now, or keeps the call to respond later.
+   Only directly after a watch request does a call first wait for a few iterations (`call_order.py`).
 4. A response only marks the connection in the `Flusher`. By the end of the round, each marked connection has written
    all its responses in one call. `OutputMemory` charges whatever the socket did not take to the memory budget.
 5. If no task has work, `IdleWait` sleeps until the next round without returning to trio.

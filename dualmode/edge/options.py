@@ -29,9 +29,11 @@ INPUT_CHUNK_BYTES: Final = 4 * 1024
 
 #: File descriptors reserved for files, peers and the store, as in etcd. Under a high limit the store gets more.
 RESERVED_DESCRIPTORS: Final = 150
+#: The most that a proxy reserves in place of a store's files, for its upstream connections and spooled responses.
+_PROXY_DESCRIPTORS: Final = 1024
 
 
-def connection_limit(descriptor_limit: Callable[[], int] = platform.descriptor_limit) -> int:
+def connection_limit(descriptor_limit: Callable[[], int] = platform.descriptor_limit, *, has_store: bool = True) -> int:
     """Return how many connections the descriptor limit leaves room for.
 
     Like etcd, raises StartError if there is room for none.
@@ -42,7 +44,10 @@ def connection_limit(descriptor_limit: Callable[[], int] = platform.descriptor_l
             f"the limit of {soft} open files leaves none for clients ({RESERVED_DESCRIPTORS} are reserved); "
             "raise it (ulimit -n, LimitNOFILE=)"
         )
-    return soft - RESERVED_DESCRIPTORS - (limits.store_open_files(soft) - limits.MIN_STORE_OPEN_FILES)
+    files = limits.store_open_files(soft)
+    if not has_store:
+        files = min(files, _PROXY_DESCRIPTORS)
+    return soft - RESERVED_DESCRIPTORS - (files - limits.MIN_STORE_OPEN_FILES)
 
 
 def new_http1_engine(classify: Classifier, scheme: bytes, **options: Any) -> Http1ServerConnection:
@@ -58,6 +63,8 @@ class ServerOptions:
 
     #: Creates the engine of an HTTP/2 connection, as selected by `--http2-engine`.
     http2: Callable[[Classifier], HttpServerConnection] = ServerConnection
+    #: If set, it replaces `http2` on connections with TLS.
+    http2_over_tls: Callable[[Classifier], HttpServerConnection] | None = None
     #: Creates the engine of an HTTP/1.1 connection, given the scheme of its requests.
     http1: Callable[[Classifier, bytes], Http1ServerConnection] = new_http1_engine
     #: If False, an HTTP/2 connection is closed without any output.
@@ -71,6 +78,9 @@ class ServerOptions:
     budget: MemoryBudget | None = None
     #: Returns whether a request for a path may wait indefinitely for other requests, as for a lock.
     waits_indefinitely: Callable[[bytes], bool] | None = None
+    #: The paths of the streams that later calls must not overtake, each with the event-loop iterations that its tasks
+    #: need to act on a message (see `call_order.py`).
+    head_starts: dict[bytes, int] = field(default_factory=dict)
     #: Called with the time at every tick, before the connections are checked. They expire call deadlines.
     on_tick: tuple[Callable[[float], None], ...] = ()
     #: Called when a client may have abandoned a request, so that queued work can be skipped.

@@ -11,6 +11,7 @@ from typing import Any
 
 import trio
 
+from dualmode.edge.call_order import CallOrder
 from dualmode.http.interface import (
     BodyTooLarge,
     ConnectionEnded,
@@ -33,10 +34,28 @@ _log = log.get("edge", __name__)
 class Streams:
     """The streams of one connection. The connection passes itself as the `link` of every call."""
 
-    __slots__ = ("_account", "_on_reset", "_scopes", "_serving", "are_over", "sinks")
+    __slots__ = (
+        "_account",
+        "_head_starts",
+        "_leading",
+        "_on_reset",
+        "_order",
+        "_scopes",
+        "_serving",
+        "are_over",
+        "sinks",
+    )
 
-    def __init__(self, account: Account, on_reset: Callable[[], None]) -> None:
-        """Create an empty table. `on_reset` is called for every stream that is reset, even one without a sink."""
+    def __init__(self, account: Account, on_reset: Callable[[], None], head_starts: dict[bytes, int]) -> None:
+        """Create an empty table. `on_reset` is called for every stream that is reset, even one without a sink.
+
+        `head_starts` is described in `ServerOptions`.
+        """
+        self._head_starts = head_starts
+        #: The head start of each open stream that has one.
+        self._leading: dict[int, int] = {}
+        #: Set during a head start.
+        self._order: CallOrder | None = None
         self._account = account
         self._on_reset = on_reset
         #: The sink of each stream. Ending a response removes its sink, which then receives nothing more.
@@ -49,21 +68,48 @@ class Streams:
     def handle(self, link: Link, events: list[Event]) -> None:
         """Dispatch the events from one read or one tick. Never raises."""
         for event in events:
-            try:
-                if type(event) is RequestReceived:  # the hot path: a complete request
-                    self._serving = stream_id = event.stream_id
-                    head = event.head
-                    sink = head.route.serve(link, stream_id, head, event.body)
-                    if sink is not None:
-                        self.sinks[stream_id] = sink
-                elif type(event) is DataReceived and (sink := self.sinks.get(event.stream_id)) is not None:
-                    self._serving = event.stream_id
-                    sink.on_data(event.data, event.flow_bytes)
-                else:
-                    self._serving = getattr(event, "stream_id", 0)
-                    self._handle_rarer(link, event)
-            except Exception:
-                self._fail(link, self._serving)
+            order = self._order
+            if order is None:
+                self._dispatch(link, event)
+            else:
+                for admitted in order.admit(event):
+                    self._dispatch(link, admitted)
+
+    def _dispatch(self, link: Link, event: Event) -> None:
+        try:
+            if type(event) is RequestReceived:  # the hot path: a complete request
+                self._serving = stream_id = event.stream_id
+                head = event.head
+                sink = head.route.serve(link, stream_id, head, event.body)
+                if sink is not None:
+                    self.sinks[stream_id] = sink
+            elif type(event) is DataReceived and (sink := self.sinks.get(event.stream_id)) is not None:
+                self._serving = event.stream_id
+                sink.on_data(event.data, event.flow_bytes)
+                if event.stream_id in self._leading:
+                    self._give_head_start(link, self._leading[event.stream_id])
+            else:
+                self._serving = getattr(event, "stream_id", 0)
+                self._handle_rarer(link, event)
+        except Exception:
+            self._fail(link, self._serving)
+
+    def _give_head_start(self, link: Link, iterations: int) -> None:
+        order = self._order
+        if order is None:
+            order = CallOrder()
+            link.spawn(self._start_waiting_calls, link, order)
+            self._order = order
+        order.give_head_start(iterations)
+
+    async def _start_waiting_calls(self, link: Link, order: CallOrder) -> None:
+        while True:
+            for event in order.advance():
+                self._dispatch(link, event)
+            if order.is_over:
+                self._order = None
+                return
+            await trio.lowlevel.checkpoint()
 
     def _handle_rarer(self, link: Link, event: Event) -> None:
         match event:
@@ -73,6 +119,8 @@ class Streams:
                 sink = head.route.serve(link, stream_id, head, b"")
                 if sink is not None:
                     self.sinks[stream_id] = sink
+                    if head.path in self._head_starts:
+                        self._leading[stream_id] = self._head_starts[head.path]
             case StreamEnded(stream_id, trailers):
                 sink = self.sinks.get(stream_id)
                 if sink is not None:
@@ -97,6 +145,8 @@ class Streams:
     def end(self, stream_id: int) -> None:
         """Remove the sink of a stream whose response is complete or reset, and release the stream's claims."""
         self.sinks.pop(stream_id, None)
+        if self._leading:
+            self._leading.pop(stream_id, None)
         if self._account.stream_claims:
             self._account.end_stream(stream_id)
 

@@ -1,0 +1,88 @@
+"""Calls wait behind an earlier watch request of their connection, but only briefly."""
+
+from contextlib import nullcontext
+
+import h2.events
+import pytest
+import trio
+
+from dualmode.api import etcdserverpb as pb
+from dualmode.edge.call_order import WAITING_CALLS, CallOrder
+from dualmode.http.interface import ConnectionEnded, DataReceived, ErrorCode, RequestReceived, StreamReset
+from dualmode.rpc.grpc.framing import frame, unframed
+from tests.edge.peers import H2Peer, dial
+from tests.harness.servers import start_dualmode, start_proxy
+from tests.rpc.fake_link import grpc_head
+
+GRPC = (b"content-type", b"application/grpc")
+PUT = b"/etcdserverpb.KV/Put"
+
+
+def call(stream_id):
+    return RequestReceived(stream_id, grpc_head(PUT), b"")
+
+
+@pytest.fixture
+def order():
+    order = CallOrder()
+    order.give_head_start(1)
+    return order
+
+
+def test_later_head_starts_do_not_prolong_the_wait_of_a_call(order):
+    calls, started = [call(stream_id) for stream_id in (1, 3, 5, 7)], []
+    for one in calls:
+        order.give_head_start(1)
+        started.append(order.admit(one) + order.advance())
+    assert started == [[], [], calls[:1], calls[1:2]]
+    assert order.advance() + order.advance() == calls[2:]
+    assert order.is_over
+
+
+def test_only_the_events_of_waiting_calls_wait_and_the_end_of_the_connection_comes_last(order):
+    request, reset = call(3), StreamReset(3, ErrorCode.CANCEL, by_peer=True)
+    other, end = DataReceived(1, b"x", 1), ConnectionEnded("", ErrorCode.NO_ERROR)
+    assert [order.admit(event) for event in (request, reset, other, end)] == [[], [], [other], [request, reset, end]]
+
+
+def test_the_waiting_calls_are_bounded(order):
+    calls = [call(1 + 2 * number) for number in range(WAITING_CALLS + 1)]
+    assert [order.admit(one) for one in calls] == [[]] * WAITING_CALLS + [calls]
+
+
+async def count_overtaken_watches(address, *, shares_stream):
+    """Send a watch request and a put in one write, 100 times, and count the watches that start after their put."""
+    peer, watch, count = H2Peer(await dial(address)), 0, 0
+    for number in range(100):
+        key = b"%d" % number
+        watch = watch or peer.open(b"/etcdserverpb.Watch/Watch", GRPC, end=False)
+        peer.h2.send_data(watch, frame(pb.WatchRequest(create_request={"key": key}).SerializeToString()))
+        _, body = await peer.request(PUT, frame(pb.PutRequest(key=key).SerializeToString()), GRPC)
+        while not (created := [one for one in responses(peer, watch) if one.created]):
+            assert not peer.is_ended
+            assert not peer.events_of(watch, h2.events.StreamEnded)
+            await peer.pump()
+        count += created[0].header.revision >= pb.PutResponse.FromString(body[5:]).header.revision
+        peer.events.clear()
+        if not shares_stream:
+            peer.h2.reset_stream(watch)
+            watch = 0
+            await peer.request(PUT, frame(pb.PutRequest(key=b"other").SerializeToString()), GRPC)
+    await peer.stream.aclose()
+    return count
+
+
+def responses(peer, watch):
+    return [pb.WatchResponse.FromString(message) for message in unframed(peer.body(watch))]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_proxy", [False, pytest.param(True, marks=pytest.mark.full)])
+async def test_a_watch_starts_before_the_put_that_follows_it(has_proxy, tmp_path):
+    with (
+        start_dualmode(tmp_path) as member,
+        start_proxy(tmp_path, member.url) if has_proxy else nullcontext(member) as server,
+        trio.fail_after(60),
+    ):
+        assert await count_overtaken_watches(server.target, shares_stream=False) == 0
+        assert await count_overtaken_watches(server.target, shares_stream=True) == 0
