@@ -133,3 +133,9 @@ async def test_a_member_that_fails_again_is_redialled_as_promptly_as_the_first_t
     await trio.sleep(100)
     for (before, after), seconds in zip(pairwise(dialled_at[:16]), [1, 2, 4, 8, 15] * 3, strict=True):
         assert seconds / 2 <= after - before <= seconds
+
+
+async def test_the_status_comes_from_the_member_that_serves_the_watches() -> None:
+    for policy in ("least-in-flight", "round-robin"):
+        async with balancing_proxy(3, policy) as (_, _, upstreams):
+            assert {upstreams.for_call(b"/etcdserverpb.Maintenance/Status") for _ in range(6)} == {upstreams.ready}
