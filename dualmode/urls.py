@@ -19,7 +19,7 @@ class Url(NamedTuple):
     """A parsed URL. `str(url)` returns its text."""
 
     scheme: str
-    host: str = ""  # Without the brackets of an IPv6 address.
+    host: str = ""  # As written, but without the brackets of an IPv6 address.
     port: int = 0
     path: str = ""  # The path of a Unix socket.
 
@@ -30,6 +30,11 @@ class Url(NamedTuple):
     @property
     def is_tls(self) -> bool:
         return self.scheme in ("https", "unixs")
+
+    @property
+    def socket_host(self) -> str:
+        """The host to resolve, bind or connect to."""
+        return decode_zone(self.host)
 
     @property
     def address(self) -> str:
@@ -76,6 +81,15 @@ def parse_address(text: str) -> Url:
     if not url.is_unix and not url.host:
         raise StartError(f"URL must name a host: {text}")
     return url
+
+
+def decode_zone(host: str) -> str:
+    """Return a URL's host as the system spells it: `fe80::1%25eth0` is `fe80::1%eth0` (RFC 6874).
+
+    A bare percent sign is accepted too, so `%25` alone is the interface with that number.
+    """
+    address, _, zone = host.partition("%25")
+    return f"{address}%{zone}" if zone and ":" in address else host
 
 
 def is_loopback(host: str) -> bool:

@@ -112,3 +112,9 @@ def test_any_text_parses_to_a_url_that_round_trips_or_raises_value_error(text: s
         except ValueError:
             continue
         assert parse_url(str(url)) == url
+
+
+@pytest.mark.parametrize(("zone", "expected"), [("%25lan", "%lan"), ("%lan", "%lan"), ("%25", "%25"), ("%2525", "%25")])
+def test_a_zone_is_decoded_for_sockets_but_keeps_its_spelling_from_which_member_ids_derive(zone, expected) -> None:
+    text = f"http://[fe80::1{zone}]:1"
+    assert (parse_url(text).socket_host, str(parse_url(text))) == ("fe80::1" + expected, text)

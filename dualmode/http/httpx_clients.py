@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from dualmode.runtime.lazy_imports import lazily
 from dualmode.runtime.platform import keepalive_options
+from dualmode.urls import decode_zone
 
 if TYPE_CHECKING:
     import ssl
@@ -55,4 +56,12 @@ def new_client(
     transport = new_transport(
         context, idle_connections=idle_connections, local_address=local_address, unix_path=unix_path
     )
-    return httpx.AsyncClient(transport=transport, timeout=timeout, trust_env=False)
+    return httpx.AsyncClient(
+        transport=transport, timeout=timeout, trust_env=False, event_hooks={"request": [_decode_zone]}
+    )
+
+
+async def _decode_zone(request: httpx.Request) -> None:
+    """Decode the IPv6 zone of a request's URL, which httpx would pass to the resolver as it is."""
+    if "%" in request.url.host:
+        request.url = request.url.copy_with(host=decode_zone(request.url.host))

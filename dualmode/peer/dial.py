@@ -69,7 +69,9 @@ class Dialer:
                 if target.is_unix:
                     stream = await trio.open_unix_socket(target.path)
                 else:
-                    stream = await trio.open_tcp_stream(target.host, target.port, local_address=self.local_address)
+                    stream = await trio.open_tcp_stream(
+                        target.socket_host, target.port, local_address=self.local_address
+                    )
         except trio.TooSlowError:
             raise UnreachableError(
                 f"no connection to {target.address} within {self.timeout_seconds:g} s: its machine is down, a firewall "
@@ -219,7 +221,7 @@ def local_address(advertised: Iterable[Url]) -> str | None:
     """
     for url in advertised:
         try:
-            address = ipaddress.ip_address(url.host)
+            address = ipaddress.ip_address(url.socket_host)
         except ValueError:
             continue
         if not address.is_loopback and not address.is_unspecified:

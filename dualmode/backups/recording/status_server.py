@@ -62,9 +62,11 @@ class _Server(socketserver.ThreadingTCPServer):
         self._slots = threading.Semaphore(_MAX_CONNECTIONS)
         # As for a member, 0.0.0.0 includes IPv6, which may be all that a pod has.
         self._is_dual_stack = url.host in ("", "0.0.0.0", "::") and socket.has_dualstack_ipv6()  # noqa: S104
-        host = "::" if self._is_dual_stack else url.host
+        host = "::" if self._is_dual_stack else url.socket_host
         self.address_family = socket.AF_INET6 if ":" in host else socket.AF_INET
-        super().__init__((host, url.port), _Handler)
+        # Only a resolved address includes the IPv6 zone.
+        address: Any = socket.getaddrinfo(host, url.port)[0][4] if "%" in host else (host, url.port)
+        super().__init__(address, _Handler)
 
     def server_bind(self) -> None:
         if self._is_dual_stack:

@@ -46,7 +46,7 @@ def _addresses_of(url: Url) -> list[str]:
     if url.is_unix:
         return [url.path]
     try:
-        hosts = {str(found[4][0]) for found in socket.getaddrinfo(url.host, url.port, type=socket.SOCK_STREAM)}
+        hosts = {str(found[4][0]) for found in socket.getaddrinfo(url.socket_host, url.port, type=socket.SOCK_STREAM)}
     except (OSError, UnicodeError):
         hosts = {url.host.lower()}
     return [f"{host} {url.port}" for host in hosts]

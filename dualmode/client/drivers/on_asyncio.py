@@ -113,10 +113,10 @@ class _Connection(asyncio.Protocol):
             unix_family()
             await self._loop.create_unix_connection(lambda: self, url.path)
         elif not isinstance(self._loop, asyncio.BaseEventLoop):  # uvloop refuses `happy_eyeballs_delay`
-            await self._loop.create_connection(lambda: self, url.host, url.port)
+            await self._loop.create_connection(lambda: self, url.socket_host, url.port)
         else:
             # Without a delay, an address that drops packets would keep the name's other addresses from being tried.
-            await self._loop.create_connection(lambda: self, url.host, url.port, happy_eyeballs_delay=0.25)
+            await self._loop.create_connection(lambda: self, url.socket_host, url.port, happy_eyeballs_delay=0.25)
 
     def _on_connected(self, task: asyncio.Task[None]) -> None:
         error = OSError("connecting was cancelled") if task.cancelled() else task.exception()

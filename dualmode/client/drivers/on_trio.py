@@ -150,7 +150,7 @@ async def _connect(url: Url) -> socket.socket:
         unix_family()
         stream = await trio.open_unix_socket(url.path)
     else:
-        stream = await trio.open_tcp_stream(url.host, url.port)
+        stream = await trio.open_tcp_stream(url.socket_host, url.port)
     return socket.socket(fileno=stream.socket.detach())
 
 

@@ -48,7 +48,7 @@ async def exhausted_descriptors(url: str) -> Finding | None:
         target = parse_address(url)
         if target.is_unix:
             return None
-        resolved = await trio.socket.getaddrinfo(target.host, target.port, type=socket.SOCK_STREAM)
+        resolved = await trio.socket.getaddrinfo(target.socket_host, target.port, type=socket.SOCK_STREAM)
         if evidence := exhaustion({str(one[4][0]) for one in resolved}, target.port):
             remedy = "Stop the clients that leak connections, or raise the limit (ulimit -n, LimitNOFILE) and restart."
             return finding(Problem.DESCRIPTORS, "", f"At {url}: {evidence}.", remedy)

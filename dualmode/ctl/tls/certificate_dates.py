@@ -107,7 +107,7 @@ async def _handshake(target: Url, context: ssl.SSLContext) -> tuple[bytes, str]:
         if target.is_unix:
             transport = await trio.open_unix_socket(target.path)
         else:
-            transport = await trio.open_tcp_stream(target.host, target.port)
+            transport = await trio.open_tcp_stream(target.socket_host, target.port)
         async with transport:
             stream = trio.SSLStream(transport, context, server_hostname="localhost" if target.is_unix else target.host)
             try:

@@ -135,6 +135,8 @@ class ClientContext(ssl.SSLContext):
     ) -> ssl.SSLObject:
         """Create a connection. A trailing dot is left out of the server name, because Go's servers refuse it."""
         name = server_hostname.decode("ascii") if isinstance(server_hostname, bytes) else server_hostname
+        if name and ":" in name:
+            name = name.partition("%")[0]  # With its zone, an IPv6 address would be sent as a host name.
         connection = super().wrap_bio(incoming, outgoing, server_side, name and name.removesuffix("."), session)
         checked = cast(_CheckedObject, connection)
         checked.outgoing, checked.suffix = outgoing, "." if name and name.endswith(".") else ""

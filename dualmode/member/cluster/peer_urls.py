@@ -20,7 +20,7 @@ import trio
 from dualmode import errors
 from dualmode.errors import StartError
 from dualmode.runtime import log
-from dualmode.urls import Url, is_loopback, parse_url
+from dualmode.urls import Url, decode_zone, is_loopback, parse_url
 
 #: A host character in a Go URL. Non-ASCII bytes may be percent-encoded, a percent sign must be, and nothing else may.
 _NAME: Final = r"(?:[^\x00-\x7f]|[\w.~!$&'()*+,;=<>\"-]|%25|%[89A-Fa-f][0-9A-Fa-f])"
@@ -92,10 +92,11 @@ def describe_mismatch(name: str, listed: Sequence[str], advertised: Sequence[str
 async def resolve_host(host: str, port: int) -> set[tuple[str, int]]:
     """Return the TCP addresses of `host` and `port`; none if the name cannot be resolved."""
     try:
-        found = await trio.socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+        found = await trio.socket.getaddrinfo(decode_zone(host), port, type=socket.SOCK_STREAM)
     except (OSError, UnicodeError):
         return set()
-    return {(str(address[0]), int(address[1])) for *_, address in found}
+    _, percent, zone = host.partition("%")  # A link-local address cannot be reached without its zone.
+    return {(str(address[0]) + percent + zone, int(address[1])) for *_, address in found}
 
 
 async def warn_if_not_listening(

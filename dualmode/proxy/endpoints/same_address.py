@@ -53,7 +53,7 @@ async def _is_same(endpoint: Url, listener: Url, resolve: Resolve) -> bool:
 
 async def _addresses(url: Url, resolve: Resolve) -> set[str]:
     try:
-        found = await resolve(url.host, url.port, type=socket.SOCK_STREAM)
+        found = await resolve(url.socket_host, url.port, type=socket.SOCK_STREAM)
     except OSError:
         return set()
     return {str(address[0]).partition("%")[0] for _, _, _, _, address in found}
