@@ -8,12 +8,16 @@ from typing import TYPE_CHECKING, Final
 
 from dualmode import limits
 from dualmode.http.heads import Fields
+from dualmode.version import ETCD_VERSION
 
 if TYPE_CHECKING:
     from dualmode.urls import Url
 
 Metadata = Sequence[tuple[str, str]]
-_USER_AGENT: Final = b"dualmode"
+USER_AGENT: Final = (b"user-agent", b"dualmode")
+#: etcd's Go client sends this field too. It tells a proxy that the client repeats a call after `status.UNSENT`.
+API_VERSION_FIELD: Final = b"client-api-version"
+_API_VERSION: Final = (API_VERSION_FIELD, ETCD_VERSION.rpartition(".")[0].encode())
 
 
 class RequestHeads:
@@ -31,7 +35,7 @@ class RequestHeads:
             return known
         if len(self._made) >= limits.HTTP2_REMEMBERED_BLOCKS:
             self._made.clear()
-        made = self._made[key] = Fields(*request_pairs(self._target, path, metadata, timeout))
+        made = self._made[key] = Fields(*request_pairs(self._target, path, metadata, timeout), _API_VERSION)
         return made
 
 
@@ -44,7 +48,7 @@ def request_pairs(target: Url, path: str, metadata: Metadata, timeout: float | N
         (b":authority", authority(target)),
         (b"te", b"trailers"),
         (b"content-type", b"application/grpc"),
-        (b"user-agent", _USER_AGENT),
+        USER_AGENT,
     ]
     if timeout is not None:
         pairs.append((b"grpc-timeout", timeout_text(timeout)))

@@ -65,6 +65,7 @@ class FakeUpstreams:
     cluster_generation = 0
     has_leader = True
     degradation = ""
+    received_at = 0.0
     reason = "connection reset"
     target = Url("http", "127.0.0.1", 2379)
 
@@ -105,10 +106,10 @@ class FakeUpstreams:
     def count(self, attempt: int) -> None:
         self.attempts.append(attempt)
 
-    def when_ready(self, call: Callable[[Any], None], hold_seconds: float | None = None) -> None:
+    def when_ready(self, call: Callable[[Any], None], hold: object = None) -> None:
         self.waiting.append(call)
 
-    def no_endpoint(self) -> CallError:
+    def no_endpoint(self, hold: object = None) -> CallError:
         return CallError(Code.UNAVAILABLE, "no endpoint is available: nobody is there", may_have_left=False)
 
     def stop_waiting(self, call: Callable[[Any], None]) -> None:

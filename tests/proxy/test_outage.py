@@ -6,6 +6,7 @@ import grpc
 import httpx
 import pytest
 
+import dualmode
 from dualmode.api import etcdserverpb as pb
 from dualmode.proxy.endpoints.waiting_calls import HELD_CALL_BYTES
 from tests.harness.grpc_client import Client
@@ -65,6 +66,11 @@ def test_calls_wait_for_the_member_unless_they_have_ended_or_check_its_health(ki
         failure_of(lambda: client.call("Put", pb.PutRequest(key=b"expired"), 0.5))
         wait_for_held_calls(http, 4)
 
+        put, as_go = client.channel.unary_unary("/etcdserverpb.KV/Put"), [("client-api-version", "3.6")]
+        requests = [pb.PutRequest(key=b"handed back", value=bytes(size)) for size in (1, 1_000_000)]
+        for call in [put.future(request.SerializeToString(), 50, as_go) for request in requests]:
+            assert failure_of(call.result).details() == "there is no connection available"
+
         refused = failure_of(client.Status)
         assert (refused.code(), "no endpoint is available" in refused.details()) == (grpc.StatusCode.UNAVAILABLE, True)
         responses = http.get("/health"), http.get("/proxy/health"), http.post("/v3/kv/put", json={"key": "YQ=="})
@@ -95,3 +101,20 @@ def test_a_shutdown_fails_the_held_calls_with_the_status_that_lets_clients_repea
         failures = [failure_of(write.result) for write in writes]
     unsent = grpc.StatusCode.UNAVAILABLE, "there is no connection available"
     assert [(failure.code(), failure.details()) for failure in failures] == [unsent] * 2
+
+
+def test_the_python_client_moves_a_write_from_a_proxy_that_is_cut_off_to_another(tmp_path):
+    with (
+        start_dualmode(tmp_path) as member,
+        start_proxy(tmp_path, member.url, name="link") as link,
+        start_proxy(tmp_path, link.url, name="first") as first,
+        start_proxy(tmp_path, member.url, name="second") as second,
+        dualmode.Client(first.url, second.url, timeout=50) as client,
+        httpx.Client(base_url=first.url, trust_env=False, timeout=30) as http,
+    ):
+        client.get("key")
+        link.kill()
+        eventually(lambda: not metric(http, "dualmode_proxy_connected"), "the first proxy is cut off")
+        client.put("key", "value")
+        with Client(member.target) as direct:
+            assert direct.Range(key=b"key").kvs[0].version == 1

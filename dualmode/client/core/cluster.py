@@ -473,7 +473,10 @@ class Retries:
         if error.code == Code.DEADLINE_EXCEEDED or (error.may_have_left and not repeatable and not is_refused):
             return None
         self.failures += 1
-        return 0.0 if self.failures % count else self._backoff.next_delay_seconds()
+        if self.failures % count:
+            return 0.0
+        # A proxy that hands a call back has already held it.
+        return CLIENT_RETRY_SECONDS if error.message == status.UNSENT else self._backoff.next_delay_seconds()
 
     def _explained(self, error: CallError, server: ServerEndpoint) -> CallError:
         """Prepare the final error for the caller: add a remedy and drop the client's internal frames."""

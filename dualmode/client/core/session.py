@@ -553,6 +553,8 @@ class ConnectionSession:
         error = status.from_trailers(exchange.http_status, exchange.fields, trailers)
         if error is not None and error.is_from_intermediary:
             self._retire(exchange, error.message)
+        elif error is not None and (error.code, error.message) == (Code.UNAVAILABLE, status.UNSENT):
+            error.may_have_left = False
         exchange.end(error)
 
     def _retire(self, exchange: CallState, reason: str) -> None:

@@ -17,6 +17,7 @@ from dualmode.http.interface import Fields, Pairs
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.endpoints.internal_calls import ready_connection
 from dualmode.proxy.endpoints.probing import request_head
+from dualmode.proxy.endpoints.waiting_calls import Hold
 from dualmode.proxy.forwarding import headers
 from dualmode.proxy.forwarding.response_credit import ResponseCredit
 from dualmode.proxy.forwarding.retry_rule import call_reads, hold_time, may_send_again
@@ -124,9 +125,9 @@ class MessageForward:
         With `gathered`, the response stays at the member until the memory budget has room for it.
         """
         attempts, client = 0, None if gathered is None else gathered.client
-        hold_seconds = self._hold(path, metadata)
+        hold = self._hold(path, metadata)
         while True:
-            connection = await ready_connection(self.upstreams, path, client, hold_seconds=hold_seconds)
+            connection = await ready_connection(self.upstreams, path, client, hold=hold)
             attempts += 1
             self.upstreams.count(attempts)
             self._on_endpoint(connection.target)
@@ -145,19 +146,21 @@ class MessageForward:
                 reads, may_have_left = call_reads(path), error.may_have_left
                 if not may_send_again(reads=reads, attempts=attempts, may_have_left=may_have_left):
                     raise RpcError(error.code, f"the endpoint was lost: {error.message}") from None
-                hold_seconds = None if may_have_left else hold_seconds
+                hold = None if may_have_left else hold
 
     async def stream(self, path: bytes, metadata: Metadata) -> ClientStream:
         """Open a streaming call and return it. Raises UNAVAILABLE if no endpoint is reachable."""
-        connection = await ready_connection(self.upstreams, hold_seconds=self._hold(path, metadata))
+        connection = await ready_connection(self.upstreams, hold=self._hold(path, metadata))
         self.upstreams.count(1)
         self._on_endpoint(connection.target)
         call = ClientStream(connection)
         call.start(self._head(connection, path, metadata))
         return call
 
-    def _hold(self, path: bytes, metadata: Metadata) -> float | None:
-        return hold_time(path, metadata.timeout_seconds, is_json=metadata.is_gateway) if self._holds_calls else None
+    def _hold(self, path: bytes, metadata: Metadata) -> Hold | None:
+        if not self._holds_calls:
+            return None
+        return hold_time(path, metadata.timeout_seconds, metadata.pairs, is_json=metadata.is_gateway)
 
     def _head(self, connection: UpstreamConnection, path: bytes, metadata: Metadata) -> Fields:
         return _head_of(connection.target, path, metadata.pairs, metadata.is_gateway and not self._lends_certificate)

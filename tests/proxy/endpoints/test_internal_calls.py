@@ -37,10 +37,10 @@ class FakeUpstreams:
         self.ready: Any = None
         self._waiting: list[Any] = []
 
-    def when_ready(self, call: Any, hold_seconds: float | None) -> None:
+    def when_ready(self, call: Any, hold: object) -> None:
         self._waiting.append(call)
 
-    def no_endpoint(self) -> CallError:
+    def no_endpoint(self, hold: object = None) -> CallError:
         return CallError(Code.UNAVAILABLE, "no endpoint is available: nobody is there", may_have_left=False)
 
     def stop_waiting(self, call: Any) -> None:

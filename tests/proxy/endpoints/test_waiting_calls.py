@@ -37,3 +37,11 @@ def test_calls_beyond_the_bound_fail(limit_bytes, count):
         waiting.add(call, 9)
     assert waiting.end_round(1, is_connected=False) == ([], [count])
     assert waiting.end_round(2, is_connected=True) == (list(range(count)), [])
+
+
+def test_a_slow_round_does_not_prolong_a_hold():
+    waiting = WaitingCalls(MemoryBudget())
+    for call, until in {"not held": None, "short": 1, "long": 9}.items():
+        waiting.add(call, until)
+    assert waiting.take_expired(1) == ["short"]
+    assert waiting.end_round(5, is_connected=True) == (["not held", "long"], [])

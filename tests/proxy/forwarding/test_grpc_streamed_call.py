@@ -70,10 +70,10 @@ class FakeMember:
     def when_capacity(self, full: FakeMember, call: Callable[[], None]) -> None:
         self._calls.append(call)
 
-    def when_ready(self, call: Callable[[Any], None], hold_seconds: float | None) -> None:
+    def when_ready(self, call: Callable[[Any], None], hold: object) -> None:
         self._calls.append(lambda: call(self.ready))
 
-    def no_endpoint(self) -> CallError:
+    def no_endpoint(self, hold: object = None) -> CallError:
         return CallError(Code.UNAVAILABLE, "no endpoint is available: nobody is there", may_have_left=False)
 
     def stop_waiting(self, call: Callable[[Any], None]) -> None:
