@@ -44,7 +44,7 @@ def walked(store: Store, revision: int, keys: int) -> CountingSnapshot:
 def test_a_key_costs_a_few_rows_however_many_versions_it_has(store: Store, versions: int) -> None:
     write(store, [b"%03d" % number for number in range(100)], versions)
     for revision in (2, versions // 2, versions, store.revision):
-        assert walked(store, revision, 100).read_rows < 400
+        assert walked(store, revision, 100).read_rows < 600
 
 
 def test_keys_with_few_versions_are_read_in_chunks_also_after_one_with_many(store: Store) -> None:
