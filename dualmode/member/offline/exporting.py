@@ -131,7 +131,7 @@ def write_database(
     stage = "writing the snapshot" if is_snapshot else "writing the database"
     progress(stage, None)
     path.touch(mode=0o600)
-    view = opened.backend.view(rows.RECORDS)
+    view = opened.backend.view(rows.RECORDS, has_twin=True)
     try:
         with path.open("r+b") as file:
             readable_by = OLDEST_RESTORING_RELEASE if is_snapshot else None

@@ -83,7 +83,7 @@ class SnapshotFiles:
         """Write a snapshot, and return the file, positioned at its start, and its size in bytes. `stack` closes it.
 
         The snapshot shows the store at the moment `conf_state` is called. See `dump` for `readable_by`.
-        `verifies_keys` first compares the records with the store's digest, which can take ten times as long as the
+        `verifies_keys` first compares the records with the keys' head rows, which can take ten times as long as the
         rest. Raises `NoSpaceError` if there is too little disk space, and `StorageError` for other failures.
         """
         async with self._lock:
@@ -97,7 +97,7 @@ class SnapshotFiles:
         self, stack: ExitStack, conf_state: ConfState, readable_by: tuple[int, int] | None, verifies_keys: bool
     ) -> tuple[IO[bytes], int]:
         encoded = encode_conf_state(conf_state)
-        view = self._store.backend.view(rows.RECORDS)
+        view = self._store.backend.view(rows.RECORDS, has_twin=True)
         try:
             if verifies_keys:
                 await self._run_blocking(verify_keys, view, self._pause)
@@ -108,6 +108,14 @@ class SnapshotFiles:
             raise StorageError(f"cannot create a snapshot in {self._directory}: {error.strerror}") from error
         finally:
             view.close()
+
+    def has_space(self) -> bool:
+        """Return whether a file would fit on the disk now."""
+        try:
+            self._check_free_space()
+        except StorageError:
+            return False
+        return True
 
     def _check_free_space(self) -> None:
         """Raise `NoSpaceError` if the file would use disk space that the log and the store need."""
