@@ -19,6 +19,8 @@ import trio.testing
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import NoSpaceError
+from dualmode.storage.backend import Backend
+from tests.harness.waiting import until
 from tests.member.harness import running_member, submit
 
 #: RocksDB tries to recover every 5 seconds.
@@ -27,6 +29,17 @@ RECOVERY_SECONDS = 30.0
 
 def put(key: bytes) -> pb.PutRequest:
     return pb.PutRequest(key=key, value=b"v")
+
+
+async def check_memory_of_a_retry(backend: Backend) -> None:
+    assert not backend.has_recovered
+    number = backend._engine._database.property_int_value
+    # The active memtables already have their filters, and RocksDB reports the size of one only once it is sealed.
+    errors = number("rocksdb.background-errors")
+    await until(lambda: number("rocksdb.background-errors") > errors, RECOVERY_SECONDS)
+    errors, size_bytes = number("rocksdb.background-errors"), number("rocksdb.size-all-mem-tables")
+    await until(lambda: number("rocksdb.background-errors") > errors, RECOVERY_SECONDS)
+    assert number("rocksdb.size-all-mem-tables") - size_bytes < 20_000
 
 
 async def main(disk: Path) -> None:
@@ -43,6 +56,8 @@ async def main(disk: Path) -> None:
         await submit(member, put(b"then"))
         assert member.store.get(b"then") is not None
         assert len(member.store.select(b"a", b"z", 3)) == 2
+        if member.store.backend.engine_name == "rocksdb":
+            await check_memory_of_a_retry(member.store.backend)
         for other in others.iterdir():
             other.unlink()
         with trio.fail_after(RECOVERY_SECONDS):

@@ -219,7 +219,7 @@ async def test_a_batch_that_the_store_has_no_space_for_is_visible_and_written_la
         assert member.store.revision == 5
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_a_member_survives_a_disk_that_has_space_but_cannot_create_files(tmp_path: Path) -> None:
     """The assertions are in a child program, which mounts a small file system and uses up its inodes."""
     run_with_own_mounts("tests.member.replica.on_a_disk_without_inodes", tmp_path)

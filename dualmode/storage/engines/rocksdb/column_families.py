@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from threading import Lock
 from typing import Any, Final
@@ -29,6 +30,7 @@ from dualmode.storage.engines.rocksdb.options import (
     Families,
     compact_fully,
     flush_atomically,
+    memtable_filter_option,
     open_families,
     raise_memtable_limit,
 )
@@ -181,6 +183,12 @@ class Database:
                 self._marks.put(TRIGGER_ROW, _LARGE_VALUE)
             finally:
                 self._flushing.release()
+
+    def set_memtable_filters(self, has_filters: bool) -> None:
+        """Choose whether new memtables have Bloom filters, which changes the result of no read."""
+        for family in (self.main, self.records):
+            with suppress(Exception):  # The option takes effect even if RocksDB cannot write its file of options.
+                family.set_options(memtable_filter_option(has_filters))
 
     def compact_range(self, low: bytes, high: bytes) -> None:
         """Rewrite the table and blob files that hold [low, high), without their deleted rows."""

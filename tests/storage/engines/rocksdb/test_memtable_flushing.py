@@ -28,6 +28,7 @@ class FakeDatabase:
     def __init__(self) -> None:
         self.memory_bytes = self.running_flushes = self.errors = self.flushes = 0
         self.is_stopped = False
+        self.filter_changes: list[bool] = []
 
     def property_int_value(self, name: str) -> int | None:
         return {
@@ -42,6 +43,9 @@ class FakeDatabase:
         self.flushes += 1
         self.running_flushes = 1
         self.memory_bytes = 0
+
+    def set_memtable_filters(self, has_filters: bool) -> None:
+        self.filter_changes.append(has_filters)
 
     def rows_from(self, key: bytes):
         return iter(())
@@ -153,3 +157,12 @@ def test_slow_scans_start_a_flush_only_if_it_pays_off_and_cannot_stall_writes(pr
     for _ in range(2):
         harness.flushing.note_written(1)
     assert harness.database.flushes == flushes
+
+
+def test_memtables_have_no_filters_only_while_flushes_fail() -> None:
+    harness = FlushHarness()
+    for is_stopped in (True, True, False, False):
+        harness.database.errors += 1
+        harness.database.is_stopped = is_stopped
+        assert harness.flushing.has_recovered != is_stopped
+    assert harness.database.filter_changes == [False, True]
