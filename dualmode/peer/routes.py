@@ -56,8 +56,8 @@ def peer_mux(transport: PeerTransport, service: PeerService, more: Mapping[str, 
     for path, route in (more or {}).items():
         builder.path(path.encode(), route)
     builder.path(b"/raft", PipelineRoute(transport))
-    builder.path(SNAPSHOT_PATH.encode(), SnapshotRoute(transport, DatabaseFile))
-    builder.path(STORE_FILES_PATH.encode(), SnapshotRoute(transport, Unpacker))
+    builder.path(SNAPSHOT_PATH.encode(), SnapshotRoute(transport, DatabaseFile, lambda: service.state().size_bytes))
+    builder.path(STORE_FILES_PATH.encode(), SnapshotRoute(transport, Unpacker, lambda: service.state().size_bytes))
     for kind in (MESSAGE, APPEND):
         builder.prefix(f"/raft/stream/{kind}/".encode(), StreamRoute(transport, kind))
     endpoints = PeerEndpoints(transport, service)

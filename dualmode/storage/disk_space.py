@@ -39,6 +39,17 @@ def usable_share(status: os.statvfs_result) -> float:
     return max(reserve_share(status), free_bytes(status) / 2 / limits.FREE_SPACE_BYTES)
 
 
+def snapshot_space_bytes(status: os.statvfs_result, replaced_bytes: int, held_bytes: int = 0) -> int:
+    """Return the space that a received snapshot may take, of which it already has `held_bytes`.
+
+    That leaves the reserve free. But a snapshot that is smaller than the store it replaces frees space, which is what
+    the reserve is for, so it may take half of what is free. A full member could otherwise never learn of a clean-up.
+    """
+    free = free_bytes(status) + held_bytes
+    reserve = reserve_bytes(status.f_blocks * status.f_frsize, limits.FREE_SPACE_BYTES)
+    return max(free - reserve, min(free // 2, replaced_bytes))
+
+
 def lacks_inodes(status: os.statvfs_result) -> bool:
     """Return whether too few files can be created. Btrfs and others have no such limit, and report a total of 0."""
     return status.f_files > 0 and status.f_favail < _MIN_INODES

@@ -9,7 +9,6 @@ Integers are big-endian. `tarfile` has no checksum of the contents, and cannot b
 
 from __future__ import annotations
 
-import errno
 import os
 import re
 import struct
@@ -22,7 +21,6 @@ from google_crc32c import extend as extend_crc
 from dualmode import limits
 from dualmode.runtime import platform
 from dualmode.runtime.directories import sync_directory
-from dualmode.storage.disk_space import free_bytes
 
 _NAME: Final = re.compile(rb"[0-9A-Za-z][0-9A-Za-z.-]*")
 _SIZE: Final = struct.Struct(">Q")
@@ -59,6 +57,8 @@ class Unpacker:
     def __init__(self, directory: Path) -> None:
         directory.mkdir(mode=0o700)
         self._directory = directory
+        #: The size of all files, or 0 until the archive has announced it.
+        self.total_bytes = 0
         self._data = b""
         self._is_complete = False
         self._steps = self._write_files()
@@ -86,10 +86,7 @@ class Unpacker:
     def _write_files(self) -> Generator[None, None, None]:
         """Parse the archive, yielding whenever more data is needed."""
         [total_bytes] = _SIZE.unpack((yield from self._take(_SIZE.size)))
-        available_bytes = free_bytes(platform.disk_status(self._directory))
-        if total_bytes > available_bytes:
-            detail = f"{available_bytes} bytes are free, {total_bytes} needed"
-            raise OSError(errno.ENOSPC, f"{os.strerror(errno.ENOSPC)}: {detail}")
+        self.total_bytes = total_bytes
         while length := (yield from self._take(1))[0]:
             name = yield from self._take(length)
             [size_bytes] = _SIZE.unpack((yield from self._take(_SIZE.size)))

@@ -71,6 +71,9 @@ class RecordingReceiver:
     def report_snapshot(self, member_id: int, ok: bool) -> None:
         self.snapshots.append((member_id, ok))
 
+    def term(self) -> int:
+        return 2
+
     def is_removed(self, member_id: int) -> bool:
         return member_id in self.removed
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import datetime
 import gc
+import os
 from collections.abc import AsyncIterator
 from contextlib import suppress
 from functools import partial
@@ -450,11 +451,81 @@ async def test_files_that_were_damaged_on_their_way_leave_nothing_behind(tmp_pat
         assert (a.receiver.snapshots, b.receiver.received, list(b.snapshot_dir.iterdir())) == ([(B, False)], [], [])
 
 
-async def test_a_peer_reports_the_format_of_its_files(tmp_path: Path) -> None:
+async def test_a_peer_reports_the_format_of_its_files_and_its_space(tmp_path: Path) -> None:
     async with running_peer(A, tmp_path) as a, running_peer(B, tmp_path) as b:
         add_as_peers(a, b)
-        b.service.state = lambda: MemberState("3.6.0", 1, 1, 1, 0, file_format="theirs")
-        assert (await a.transport.file_format(B), await a.transport.file_format(0xC)) == ("theirs", "")
+        b.service.state = lambda: MemberState("3.6.0", 1, 1, 1, 0, file_format="theirs", snapshot_space_bytes=0)
+        assert (await a.transport.state_of(B), await a.transport.state_of(0xC)) == (b.service.state(), None)
+
+
+@pytest.mark.parametrize("has_files", [False, True])
+@pytest.mark.parametrize(
+    ("free_bytes", "store_bytes", "fits"),
+    [(12_000, 0, True), (10_500, 0, False), (3000, 5000, True), (1500, 5000, False)],
+)
+async def test_a_snapshot_uses_the_receivers_reserve_only_to_replace_a_larger_store(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_files: bool, free_bytes: int, store_bytes: int, fits: bool
+) -> None:
+    """The snapshot has 1,000 bytes, and the reserve 10,000."""
+
+    def disk_status(path: Path) -> os.statvfs_result:
+        free = free_bytes - sum(one.stat().st_size for one in path.rglob("*") if one.is_file())
+        return os.statvfs_result((1, 1, 100_000, free, free, 0, 0, 0, 0, 255))
+
+    monkeypatch.setattr("dualmode.runtime.platform.disk_status", disk_status)
+    async with running_peer(A, tmp_path) as a, running_peer(B, tmp_path) as b:
+        add_as_peers(a, b)
+        b.service.state = lambda: MemberState("3.6.0", 1, store_bytes, 1, 0)
+        source = store_files(tmp_path, bytes(1000)) if has_files else FakeSnapshotSource(bytes(1000))
+        a.transport.send_snapshot(snapshot_message(A, B), source)
+        await until(lambda: a.receiver.snapshots)
+        assert (a.receiver.snapshots, list(b.snapshot_dir.iterdir())) == ([(B, fits)], [])
+
+
+async def test_a_transfer_ends_when_the_receiver_learns_of_a_later_term(tmp_path: Path) -> None:
+    async with running_peer(A, tmp_path) as a, running_peer(B, tmp_path) as b:
+        add_as_peers(a, b)
+        b.receiver.term = iter((2, 3)).__next__
+        a.transport.send_snapshot(snapshot_message(A, B), source := store_files(tmp_path, bytes(8_000_000)))
+        await until(lambda: a.receiver.snapshots)
+        assert (a.receiver.snapshots, source.is_refused) == ([(B, False)], False)
+        assert (b.receiver.received, list(b.snapshot_dir.iterdir())) == ([], [])
+
+
+async def test_files_that_cannot_fit_are_refused_as_soon_as_their_size_arrives(tmp_path: Path) -> None:
+    async with running_peer(A, tmp_path) as a, running_peer(B, tmp_path) as b:
+        add_as_peers(a, b)
+        source = FakeSnapshotSource((1 << 62).to_bytes(8))
+        source.is_store_files = True
+        with capture_logs() as logs:
+            a.transport.send_snapshot(snapshot_message(A, B), source)
+            await until(lambda: a.receiver.snapshots)
+        assert f"needs at least {1 << 62} bytes" in str(logs)
+
+
+@pytest.mark.full
+async def test_a_snapshot_times_out_only_once_its_bytes_stop_arriving(tmp_path: Path) -> None:
+    """For three timeouts, the peer reads so slowly that the sender's buffer never has room for more."""
+    has_stopped = trio.Event()
+
+    async def read_slowly(stream: trio.SocketStream) -> None:
+        with suppress(trio.BrokenResourceError):
+            if b"/raft/snapshot" in await stream.receive_some():
+                for _ in range(60):
+                    await trio.sleep(0.05)
+                    await stream.receive_some(8192)
+                has_stopped.set()
+        await trio.sleep_forever()
+
+    async with running_peer(A, tmp_path, write_seconds=1) as a, trio.open_nursery() as nursery:
+        [listener] = await nursery.start(partial(trio.serve_tcp, read_slowly, 0, host="127.0.0.1"))
+        listener.socket.setsockopt(trio.socket.SOL_SOCKET, trio.socket.SO_RCVBUF, 8192)
+        a.transport.add_peer(B, (f"http://127.0.0.1:{listener.socket.getsockname()[1]}",))
+        a.transport.send_snapshot(snapshot_message(A, B), FakeSnapshotSource(*[bytes(1 << 20)] * 64))
+        await until(lambda: a.receiver.snapshots, 30)
+        assert has_stopped.is_set()
+        assert a.receiver.snapshots == [(B, False)]
+        nursery.cancel_scope.cancel()
 
 
 @pytest.mark.parametrize(("store_bytes", "is_accepted"), [(0, False), (1 << 45, True)])

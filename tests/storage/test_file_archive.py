@@ -1,6 +1,5 @@
 """An archive arrives as it was sent, or is refused."""
 
-import errno
 import os
 import struct
 from contextlib import closing
@@ -48,9 +47,3 @@ def test_a_name_cannot_leave_the_directory(tmp_path, name):
     with pytest.raises(ArchiveError, match="invalid name"):
         unpack(tmp_path / "copy", archive)
     assert list(tmp_path.rglob("*")) == [tmp_path / "copy"]
-
-
-def test_files_that_cannot_fit_are_refused_before_they_fill_the_disk(tmp_path):
-    with pytest.raises(OSError, match="bytes are free, 4611686018427387904 needed") as caught:
-        unpack(tmp_path / "copy", (1 << 62).to_bytes(8))
-    assert caught.value.errno == errno.ENOSPC

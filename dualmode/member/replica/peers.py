@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 from typing import Protocol
 
 from dualmode.peer.interface import SnapshotSource
+from dualmode.peer.member_state import MemberState
 from dualmode.raft import Message
 from dualmode.version import ETCD_VERSION
 
@@ -16,8 +17,8 @@ class Peers(Protocol):
     def send(self, messages: Sequence[Message]) -> None:
         """Send `messages` without blocking. Those that cannot be sent are dropped and reported."""
 
-    async def file_format(self, member_id: int) -> str:
-        """Ask a member for the format of its store's files, and return "" unless it reports one."""
+    async def state_of(self, member_id: int) -> MemberState | None:
+        """Ask a member for its state, and return None unless it reports one."""
 
     def send_snapshot(self, message: Message, source: SnapshotSource) -> None:
         """Start sending a snapshot. The outcome is reported to the replica."""
@@ -47,9 +48,9 @@ class NoPeers:
     def send(self, messages: Sequence[Message]) -> None:
         """Discard the messages."""
 
-    async def file_format(self, member_id: int) -> str:
-        """Return "", because no peer reports a format."""
-        return ""
+    async def state_of(self, member_id: int) -> MemberState | None:
+        """Return None, because no peer reports a state."""
+        return None
 
     def send_snapshot(self, message: Message, source: SnapshotSource) -> None:
         """Discard the snapshot."""

@@ -286,13 +286,13 @@ class SimulatedTransport:
 
     # --- Snapshots ----------------------------------------------------------------------------------------------
 
-    async def file_format(self, member_id: int) -> str:
+    async def state_of(self, member_id: int) -> MemberState | None:
         """See PeerTransport."""
         network, own_id = self._network, self.identity.member_id
         await trio.sleep(network.delay())
         if not network.reaches(own_id, member_id) or {own_id, member_id} & set(network.etcd_ids):
-            return ""
-        return network.processes[member_id].peer_service.state().file_format
+            return None
+        return network.processes[member_id].peer_service.state()
 
     def send_snapshot(self, message: Message, source: Any) -> None:
         """See PeerTransport."""

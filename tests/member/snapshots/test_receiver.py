@@ -51,7 +51,7 @@ async def test_the_file_of_a_sent_snapshot_is_deleted_outside_the_event_loop(tmp
 
     async with running_member(tmp_path) as member, running_sender(member, run_blocking=run_blocking) as sending:
         _, source = await sending.request()
-        file = source.read.func.__self__
+        [file] = source.read.args
         source.close()
         assert not file.closed
         may_run.set()
@@ -126,6 +126,7 @@ async def test_concurrent_snapshots_are_loaded_sequentially(tmp_path: Path, monk
         messages = [with_index(await make_snapshot(member, file), 1000 + number) for number, file in enumerate(files)]
         arrived: list[Message] = []
         monkeypatch.setattr(member.replica.peer_messages, "receive", arrived.append)
+        monkeypatch.setattr(type(member.replica.peer_messages), "has_snapshot", True)
         async with trio.open_nursery() as nursery:
             for message, file in zip(messages, files, strict=True):
                 nursery.start_soon(member.snapshot_receiver.receive, message, file)
@@ -247,3 +248,16 @@ async def test_a_learner_that_etcd_stored_as_a_voter_remains_a_learner(tmp_path:
     [written] = Membership(Store(backend)).members()
     backend.close()
     assert (written.id, written.is_learner, written.is_promotable) == (own_id, True, False)
+
+
+@pytest.mark.parametrize("is_former_leader", [True, False], ids=["earlier term", "not a member in it"])
+async def test_a_store_that_raft_ignores_is_deleted(tmp_path, monkeypatch, is_former_leader) -> None:
+    monkeypatch.setattr(receiver, "REPLACED_STORE_CHECK_SECONDS", 0.01)
+    async with running_member(tmp_path) as member:
+        message = with_index(await make_snapshot(member, tmp_path / "db"), 1000)
+        message.term = member.replica.node.term + (-1 if is_former_leader else 1)
+        message.snapshot = Snapshot(message.snapshot.data, SnapshotMetadata(ConfState((PEER,)), 1000, message.term))
+        await member.snapshot_receiver.receive(message, tmp_path / "db")
+        assert extra_files(tmp_path / "member") == {store_directories.incoming(tmp_path, 1000).name}
+        await until(lambda: not extra_files(tmp_path / "member"))
+        assert member.store.applied_index < 1000
