@@ -41,6 +41,7 @@ async def transfer_with_fault(world, side, fault, step):
         world.network.cut(node.member_id, follower.node.member_id)
     while leader.opened.raft_storage.first_index() <= follower.member.replica.node.last_index + 2:
         await checked_call(world.oracle, leader, "Put", pb.PutRequest(key=b"k", value=b"%d" % step))
+    await until(lambda: not leader.member.wanted_snapshots._holds)  # One that began meanwhile would be a database.
     victim, former_store = leader if side == "sender" else follower, follower.member.store.backend
     files, steps, has_struck = victim.node.disk.files, count(), False
 
