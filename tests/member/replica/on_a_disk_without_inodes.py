@@ -35,10 +35,10 @@ async def check_memory_of_a_retry(backend: Backend) -> None:
     assert not backend.has_recovered
     number = backend._engine._database.property_int_value
     # The active memtables already have their filters, and RocksDB reports the size of one only once it is sealed.
-    errors = number("rocksdb.background-errors")
-    await until(lambda: number("rocksdb.background-errors") > errors, RECOVERY_SECONDS)
-    errors, size_bytes = number("rocksdb.background-errors"), number("rocksdb.size-all-mem-tables")
-    await until(lambda: number("rocksdb.background-errors") > errors, RECOVERY_SECONDS)
+    sealed = number("rocksdb.num-immutable-mem-table")
+    await until(lambda: number("rocksdb.num-immutable-mem-table") > sealed + 1, RECOVERY_SECONDS)
+    sealed, size_bytes = number("rocksdb.num-immutable-mem-table"), number("rocksdb.size-all-mem-tables")
+    await until(lambda: number("rocksdb.num-immutable-mem-table") > sealed + 1, RECOVERY_SECONDS)
     assert number("rocksdb.size-all-mem-tables") - size_bytes < 20_000
 
 
