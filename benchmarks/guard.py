@@ -21,7 +21,7 @@ from typing import Any, Final
 
 import click
 
-from benchmarks import flush_writes, patterns, queue_writes
+from benchmarks import flush_writes, patterns, queue_writes, uncached_reads
 from benchmarks.reference.loads import Load
 from dualmode.api import etcdserverpb
 from dualmode.http.interface import WHOLE_OR_STREAMED, Fields
@@ -110,15 +110,26 @@ def cluster_in_loops(names: Sequence[str]) -> dict[str, float]:
     return found
 
 
-def pattern_in_loops(name: str) -> float:
-    """Return a member's CPU time for 1,000 operations of a pattern at its larger size, in calibration loops.
+def once_in_loops(measure: Callable[[str], float], name: str) -> float:
+    """Return the CPU seconds that `measure` finds for `name`, in calibration loops.
 
-    A pattern takes seconds, so it runs once, and is compared with the typical loop rather than the best.
+    That takes seconds, so it runs once, and is compared with the typical loop rather than the best.
     """
     loops = [seconds_of(calibration) for _ in range(REPETITIONS)]
-    seconds = patterns.measure("dualmode", name, patterns.PATTERNS[name][1])
+    seconds = measure(name)
     loops += [seconds_of(calibration) for _ in range(REPETITIONS)]
-    return 1000 * seconds / median(loops)
+    return seconds / median(loops)
+
+
+def pattern_seconds(name: str) -> float:
+    """Return a member's CPU time for 1,000 operations of a guarded pattern at its larger size."""
+    pattern = PATTERNS_GUARDED[name]
+    return 1000 * patterns.measure("dualmode", pattern, patterns.PATTERNS[pattern][1])
+
+
+def read_seconds(name: str) -> float:
+    """Return a member's CPU time for a row of `uncached_reads`."""
+    return dict(uncached_reads.measure("dualmode", uncached_reads.ROWS[name][0], [name]))[name]
 
 
 def seconds_of(work: Callable[[], None]) -> float:
@@ -395,12 +406,15 @@ CLUSTER_GUARDED: Final = {
 
 #: The keys of `patterns.PATTERNS`, by the names of their baselines.
 PATTERNS_GUARDED: Final = {name.format(size): name for name, (_, size) in patterns.PATTERNS.items()}
+#: The reads after a restart that are slowest beside etcd. Each list includes a count.
+READS_GUARDED: Final = ("Past list, 20 versions", "Past list, 10 deleted keys each")
 
 
 def measured(names: Sequence[str]) -> dict[str, float]:
     """Return the CPU time of each named workload in calibration loops."""
     found = {name: in_loops(GUARDED[name]) for name in names if name in GUARDED}
-    found |= {name: pattern_in_loops(PATTERNS_GUARDED[name]) for name in names if name in PATTERNS_GUARDED}
+    found |= {name: once_in_loops(pattern_seconds, name) for name in names if name in PATTERNS_GUARDED}
+    found |= {name: once_in_loops(read_seconds, name) for name in names if name in READS_GUARDED}
     in_cluster = [name for name in names if name in CLUSTER_GUARDED]
     return found | cluster_in_loops(in_cluster) if in_cluster else found
 
@@ -433,7 +447,7 @@ def check_flush_writes() -> bool:
 @click.option("--record", is_flag=True, help="Record the current measurements as the baseline.")
 def main(record: bool) -> None:
     """Compare the CPU cost of the hot path, a three-member cluster and the patterns with the recorded values."""
-    now = measured([*GUARDED, *CLUSTER_GUARDED, *PATTERNS_GUARDED])
+    now = measured([*GUARDED, *CLUSTER_GUARDED, *PATTERNS_GUARDED, *READS_GUARDED])
     if record:
         RECORD.write_text(json.dumps({name: round(ratio, 2) for name, ratio in now.items()}, indent=1) + "\n")
     recorded = json.loads(RECORD.read_text())

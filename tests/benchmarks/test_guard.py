@@ -19,7 +19,9 @@ def test_the_performance_guard_fails_on_a_twofold_slowdown_or_on_excess_disk_wri
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, factor: float, job_bytes: int, per_byte: int, code: int
 ) -> None:
     """The guard compares CPU costs with recorded baselines. Here, one workload costs `factor` times its baseline."""
-    recorded = dict.fromkeys([*guard.GUARDED, *guard.CLUSTER_GUARDED, *guard.PATTERNS_GUARDED], 3.0)
+    recorded = dict.fromkeys(
+        [*guard.GUARDED, *guard.CLUSTER_GUARDED, *guard.PATTERNS_GUARDED, *guard.READS_GUARDED], 3.0
+    )
     monkeypatch.setattr(guard, "RECORD", tmp_path / "guard.json")
     monkeypatch.setattr(
         guard, "measured", lambda names: {name: 3.0 * (factor if name == "applied puts" else 1.0) for name in names}
@@ -43,5 +45,5 @@ def test_every_measurement_runs_and_has_a_baseline(name: str, monkeypatch: pytes
     assert json.loads(Path(guard.__file__).with_name("guard.json").read_text())[name] > 0
 
 
-def test_every_pattern_has_a_baseline() -> None:
-    assert guard.PATTERNS_GUARDED.keys() <= json.loads(guard.RECORD.read_text()).keys()
+def test_every_pattern_and_read_has_a_baseline() -> None:
+    assert {*guard.PATTERNS_GUARDED, *guard.READS_GUARDED} <= json.loads(guard.RECORD.read_text()).keys()
