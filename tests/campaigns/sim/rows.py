@@ -144,6 +144,9 @@ class Database:
     def delete(self, key: bytes) -> None:
         self.write(Batch([("delete", key, b"")]))
 
+    def set_memtable_filters(self, has_filters: bool) -> None:
+        pass
+
     def flush(self, _: bool = True) -> None:
         self.check()
         if self._directory.rows is self.state:
