@@ -13,6 +13,7 @@ class ThreadReads:
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
         self._lock = threading.Lock()
+        self._large_turn = threading.Lock()
         self._readers = 0
         self._is_closed = False
         self._have_left = threading.Event()
@@ -27,6 +28,11 @@ class ThreadReads:
             return self._engine.get_many(keys)
         finally:
             self._leave()
+
+    def touch_large(self, key: bytes) -> None:
+        """Bring a very large row into the page cache. Threads take turns, because a read holds several copies."""
+        with self._large_turn:
+            self.get_many([key])
 
     def _leave(self) -> None:
         with self._lock:

@@ -6,25 +6,28 @@ the caches, because a write can outdate it at any moment. A record never changes
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Final
 
 from dualmode.storage.mvcc import large_records
+from dualmode.storage.thread_reads import ThreadReads
 
-#: The records that a thread reads with one call, and that it hands over, unless a single one is larger.
+#: The records that a thread reads with one call, unless a single one is larger, and that it hands over.
 THREAD_BYTES: Final = 256 * 1024
 
 
-def fetch(get_many: Callable[[list[bytes]], list[bytes | None]], targets: list[bytes]) -> dict[bytes, bytes]:
-    """Read the targets, and return the first `THREAD_BYTES` of their records by revision row."""
-    heads = get_many([target for target in targets if not large_records.is_reference(target)])
+def fetch(reads: ThreadReads, targets: list[bytes]) -> dict[bytes, bytes]:
+    """Read the targets, and return up to `THREAD_BYTES` of their records by revision row."""
+    heads = reads.get_many([target for target in targets if not large_records.is_reference(target)])
     references = [head for head in [*heads, *targets] if head and large_records.is_reference(head)]
     records: dict[bytes, bytes] = {}
     left_bytes = THREAD_BYTES
     for group in in_groups(references, len(references), THREAD_BYTES, THREAD_BYTES):
         wanted = [large_records.row_of(reference) for reference in group]
-        for row, record in zip(wanted, get_many(wanted), strict=True):
-            if record is not None and left_bytes > 0:
+        if large_records.estimated_bytes(group[0]) > THREAD_BYTES:
+            reads.touch_large(wanted[0])
+            continue
+        for row, record in zip(wanted, reads.get_many(wanted), strict=True):
+            if record is not None and len(record) <= left_bytes:
                 records[row] = record
                 left_bytes -= len(record)
     return records

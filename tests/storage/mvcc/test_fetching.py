@@ -1,6 +1,9 @@
 """A thread's reads are bounded in bytes."""
 
+from types import SimpleNamespace
+
 from dualmode.storage.mvcc import fetching, large_records, rows
+from dualmode.storage.thread_reads import ThreadReads
 
 
 def test_a_thread_reads_all_targets_but_holds_few_large_records_and_hands_over_no_head_row(store):
@@ -8,6 +11,7 @@ def test_a_thread_reads_all_targets_but_holds_few_large_records_and_hands_over_n
     store.begin_batch()
     store.put_all([(key, bytes(fetching.THREAD_BYTES * 2 // 5)) for key in keys])
     store.put(b"small", b"v")
+    store.put(b"huge", bytes(fetching.THREAD_BYTES))
     store.end_batch(1, 1)
     counts = []
 
@@ -15,7 +19,10 @@ def test_a_thread_reads_all_targets_but_holds_few_large_records_and_hands_over_n
         counts.append(len(wanted))
         return store.backend.get_many(wanted)
 
-    heads = [rows.HEAD + key for key in (b"small", b"absent", *keys[:4])]
-    records = fetching.fetch(get_many, [*heads, large_records.reference_to(2, 4), large_records.reference_to(2, 5)])
-    assert counts == [6, 2, 2, 1, 1]
-    assert records == {rows.revision_row(2, sub): store.get(keys[sub]) for sub in range(3)}
+    heads = [rows.HEAD + key for key in (b"huge", b"small", b"absent", *keys[:4])]
+    records = fetching.fetch(
+        ThreadReads(SimpleNamespace(get_many=get_many)),
+        [*heads, large_records.reference_to(2, 4), large_records.reference_to(2, 5)],
+    )
+    assert counts == [7, 1, 2, 2, 1, 1]
+    assert records == {rows.revision_row(2, sub): store.get(keys[sub]) for sub in range(2)}
