@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from dualmode.member.cluster.corruption import outvoted_members
@@ -30,21 +30,18 @@ def verdict_on(own_id: int, subject: str, values: Mapping[int, int], failures: M
 
 
 def verdict_on_revisions(own_id: int, found: Positions) -> Verdict:
-    """Judge the revisions. While they change, or if a peer has none, they are only a hint (`revision_offset`)."""
-    values, failures = {own_id: found.after.revision}, dict(found.failures)
+    """Judge the revisions. Under writes, only one that this member did not pass meanwhile proves anything."""
+    lowest, highest = found.before.revision, found.after.revision
+    values, failures = {own_id: highest}, dict(found.failures)
     for member_id, peer in found.peers.items():
-        if peer.revision < 0 or found.before.revision != found.after.revision:
+        if peer.revision < 0 or (lowest < highest and lowest <= peer.revision <= highest):
             failures[member_id] = ""
         else:
             values[member_id] = peer.revision
     return verdict_on(own_id, "revisions", values, failures)
 
 
-def revision_offset(before: Position, peer: Position, after: Position) -> int:
-    """Return how far a peer's revision is from any that this member can have had at the same index.
-
-    An entry adds at most one revision, so the result is exact if all entries or none from `before` to `after` did.
-    """
-    lowest = max(before.revision, after.revision - (after.applied_index - peer.applied_index))
-    highest = min(after.revision, before.revision + (peer.applied_index - before.applied_index))
-    return 0 if peer.revision < 0 else peer.revision - min(max(peer.revision, lowest), highest)
+def revision_offset(peer: Position, trail: Iterable[tuple[int, int]], last_revision: int) -> int:
+    """Return by how much a peer's revision exceeds this member's at the same index, given the `Applier.trail`."""
+    own = next((revision for index, revision in trail if index > peer.applied_index), last_revision)
+    return 0 if peer.revision < 0 else peer.revision - own

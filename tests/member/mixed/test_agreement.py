@@ -266,17 +266,49 @@ async def test_revisions_reveal_a_member_without_a_hash(cluster, nursery, large_
     assert all(f"{one:x} has" in cluster.logged("data differs")["error"] for one in member.replica.conf_state.voters)
 
 
-async def test_under_steady_writes_a_dropped_write_brings_the_hash_forward(cluster, nursery, large_store):
-    async def write():
-        await cluster.submit(PUT)
+def keep_writing(cluster):
+    """Surround each reading of the metrics with writes, and with entries that add no revision."""
+    read, lock = cluster.peers.metrics, trio.Lock()
 
-    cluster.before("metrics", write)
-    nursery.start_soon(cluster.agreement().run)
-    await cluster.rounds(12)
-    assert (cluster.alarmed, cluster.hashes) == ([], 0)
-    cluster.third.replica.applying.in_batch(lambda _: cluster.third.store.put(b"only here", b""))
+    async def metrics(url):
+        async with lock:
+            await write()
+            text = await read(url)
+            await write()
+        return text
+
+    async def write():
+        for request in () if cluster.alarmed else (PUT, pb.DeleteRangeRequest(key=b"absent")):
+            await cluster.submit(request)
+
+    cluster.peers.metrics = metrics
+
+
+def write_only_at(member, count):
+    member.replica.applying.in_batch(lambda _: [member.store.put(b"only here", b"") for _ in range(count)])
+
+
+async def test_under_writes_a_dropped_write_brings_the_hash_forward_even_after_a_retry(cluster, nursery, large_store):
+    cluster.doubt(FROM_ETCD)
+    agreement, cluster.peers.unreachable = cluster.agreement(), {cluster.third}
+    await agreement.confirm()
+    cluster.hashes, cluster.peers.unreachable = 0, set()
+    keep_writing(cluster)
+    nursery.start_soon(agreement.run)
+    await cluster.rounds(6)
+    assert (cluster.alarmed, cluster.hashes) == ([], 2)
+    write_only_at(cluster.third, 1)
     await until(lambda: cluster.alarmed)
     assert cluster.alarmed == [cluster.third]
+
+
+async def test_under_writes_many_dropped_writes_need_no_hash_and_are_attributed_later(cluster, nursery, large_store):
+    keep_writing(cluster)
+    write_only_at(cluster.third, 20)
+    nursery.start_soon(cluster.agreement().run)
+    blame = f"differs from {cluster.third.replica.node.id:x}"
+    await until(lambda: any(blame in entry.get("remedy", "") for entry in cluster.logs))
+    assert (cluster.alarmed, cluster.hashes) == ([None], 0)
 
 
 async def test_a_lasting_suspicion_costs_one_hash_and_stops_nothing(cluster, nursery, large_store, monkeypatch):

@@ -26,19 +26,19 @@ def test_only_a_majority_of_all_members_confirms_or_blames_one(values, failures,
     assert (verdict.is_confirmed, verdict.outvoted) == (is_confirmed, outvoted)
 
 
-@pytest.mark.parametrize(("after", "peer", "outvoted"), [(5, 5, []), (5, 4, [3]), (5, 6, [3]), (7, 6, []), (5, -1, [])])
-def test_revisions_prove_a_difference_only_while_they_stand_still(after, peer, outvoted):
+@pytest.mark.parametrize(
+    ("after", "peer", "outvoted"),
+    [(5, 5, []), (5, 4, [3]), (5, 6, [3]), (7, 6, []), (5, -1, []), (7, 4, [0]), (7, 8, [0])],
+)
+def test_a_revision_that_this_member_did_not_pass_meanwhile_proves_a_difference(after, peer, outvoted):
     peers = {2: Position(11, 5, 1), 3: Position(11, peer, 1)}
     found = Positions(Position(10, 5, 1), peers, Position(12, after, 1), {})
     assert verdict_on_revisions(1, found).outvoted == outvoted
 
 
-def test_a_peer_that_has_applied_the_same_log_has_no_offset():
-    for writes in product((0, 1), repeat=6):
-        log = [Position(index, revision, 1) for index, revision in enumerate(accumulate(writes, initial=1))]
-        assert {revision_offset(log[0], peer, log[-1]) for peer in log} == {0}
-
-
-@pytest.mark.parametrize("offset", [-2, -1, 1])
-def test_a_dropped_write_shows_among_many_writes(offset):
-    assert revision_offset(Position(100, 50, 1), Position(140, 90 + offset, 1), Position(200, 150, 1)) == offset
+@pytest.mark.parametrize("offset", [-1, 0, 1])
+def test_the_offset_is_exact_whichever_entries_have_written(offset):
+    for writes in product((0, 1), repeat=5):
+        *earlier, last = revisions = list(accumulate(writes, initial=5))
+        for index, revision in enumerate(revisions):
+            assert revision_offset(Position(index, revision + offset, 1), enumerate(earlier, 1), last) == offset
