@@ -20,7 +20,6 @@ BENCHMARKS: Final = {
     "queue-writes": ("queue_writes", "Disk writes for each job of a queue, in stores of two sizes"),
     "flush-writes": ("flush_writes", "Disk writes for scattered updates, on a small and on a large disk"),
     "scale": ("scale", "One member with very many connections or leases"),
-    "pagination": ("pagination", "What each read cache contributes to a paginated list"),
     "rewind-job": ("rewind_job", "CPU and memory of a continuous backup"),
     "rewind": ("rewind", "CPU of preparing a restore from a continuous backup"),
     "uncached-reads": ("uncached_reads", "CPU of each kind of read just after a restart, in stores of several shapes"),
