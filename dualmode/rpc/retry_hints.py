@@ -1,4 +1,4 @@
-"""The headers that tell a rate-limited client when to retry."""
+"""The headers that tell a rate-limited client when to retry, and the error after which gRPC itself retries."""
 
 from __future__ import annotations
 
@@ -27,3 +27,7 @@ def http_hints(error: RpcError) -> Pairs:
     if not isinstance(error, LimitReached) or error.retry_after_seconds is None:
         return ()
     return ((RETRY_AFTER, b"%d" % max(1, ceil(error.retry_after_seconds))),)
+
+
+class UnstartedStreamError(RpcError):
+    """The failure of a stream that has had no effect. Over gRPC it is sent as REFUSED_STREAM instead of a status."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dualmode.errors import RpcError
-from dualmode.http.interface import STREAMED, RequestHead
+from dualmode.http.interface import STREAMED, ErrorCode, RequestHead
 from dualmode.http.routing import Link, Sink
 from dualmode.rpc.calls import Kind
 from dualmode.rpc.grpc import framing
@@ -11,6 +11,7 @@ from dualmode.rpc.grpc.framing import Unframer
 from dualmode.rpc.grpc.status import HEAD, OK_ONLY, error_only, error_trailers
 from dualmode.rpc.metadata import CallMetadata, metadata_of
 from dualmode.rpc.method_table import MethodEntry
+from dualmode.rpc.retry_hints import UnstartedStreamError
 from dualmode.rpc.stream import StreamBase
 
 
@@ -58,6 +59,8 @@ class GrpcStream(StreamBase):
     def _send_end(self, error: RpcError | None) -> None:
         if self._has_started:
             self.link.end_stream(self.stream_id, error_trailers(error))
+        elif isinstance(error, UnstartedStreamError):
+            self.link.reset_stream(self.stream_id, ErrorCode.REFUSED_STREAM)
         else:
             self.link.respond(self.stream_id, OK_ONLY if error is None else error_only(error), b"")
 
