@@ -26,7 +26,7 @@ from benchmarks.tables import table
 from dualmode import Client
 from dualmode.api import etcdserverpb as pb
 from tests.campaigns.comparison.memory import limited, own_cgroup
-from tests.harness import costs
+from tests.harness import costs, processes
 from tests.harness.cluster import Cluster, ClusterMember
 from tests.harness.programs import label, member_command
 from tests.harness.servers import make_certificates
@@ -35,6 +35,7 @@ from tests.harness.servers import make_certificates
 _COMPACTED, _FILLED = "benchmark/compacted", "benchmark/filled"
 _PAGE_KEYS: Final = 10_000
 _SECTOR_BYTES: Final = 512
+_START_AND_STOP_SECONDS: Final = 300
 
 
 @contextlib.contextmanager
@@ -45,7 +46,7 @@ def _running(directory: Path, command: tuple[str, ...]) -> Iterator[tuple[Cluste
     ):
         member = cluster.prepare("first", command)
         cluster.launch(member, state="new")
-        member.running.wait_ready()
+        member.running.wait_ready(_START_AND_STOP_SECONDS)
         with connect(member) as client:
             yield member, client
         cluster.stop(member.name)
@@ -149,6 +150,7 @@ def main(
     """Update and compact pods as fast as one member with a memory limit can, and report what its disk does."""
     if cgroup is None:
         raise click.UsageError("there is no memory cgroup of version 1; name a writable one of version 2 in --cgroup")
+    processes.STOP_TIMEOUT_SECONDS = _START_AND_STOP_SECONDS
     figures, command = {}, member_command(program)
     with tempfile.TemporaryDirectory(prefix="bench-") as root, limited(cgroup, memory_mib) as confined:
         directory, began = (directory or Path(root)).absolute(), time.monotonic()
