@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-import selectors
+import select
 import socket
 from collections.abc import Sequence
 from itertools import zip_longest
@@ -67,14 +67,24 @@ def _begin(family: socket.AddressFamily, address: Any) -> socket.socket:
 
 def _take_connected(attempts: list[socket.socket], timeout_seconds: float) -> socket.socket | None:
     """Wait briefly for an attempt to finish, and remove and return it. Raises OSError if that attempt has failed."""
-    with getattr(selectors, "PollSelector", selectors.SelectSelector)() as selector:  # These need no descriptor.
-        for position, attempt in enumerate(attempts):
-            selector.register(attempt, selectors.EVENT_WRITE, position)
-        finished = selector.select(max(0.001, min(timeout_seconds, _STAGGER_SECONDS)))
+    finished = _wait_for_any(attempts, max(0.001, min(timeout_seconds, _STAGGER_SECONDS)))
     if not finished:
         return None
-    sock: socket.socket = attempts.pop(finished[0][0].data)
+    sock = finished[0]
+    attempts.remove(sock)
     if number := sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
         sock.close()
         raise OSError(number, os.strerror(number))
     return sock
+
+
+def _wait_for_any(attempts: list[socket.socket], timeout_seconds: float) -> list[socket.socket]:
+    """Return the attempts that have succeeded or failed, as soon as there is one."""
+    if not hasattr(select, "poll"):  # Windows and eventlet. Elsewhere, `select` fails for descriptors above 1023.
+        _, writable, failed = select.select([], attempts, attempts, timeout_seconds)
+        return writable + failed
+    poller = select.poll()
+    for attempt in attempts:
+        poller.register(attempt, select.POLLOUT)
+    events = dict(poller.poll(timeout_seconds * 1000))
+    return [attempt for attempt in attempts if attempt.fileno() in events]
