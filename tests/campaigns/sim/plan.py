@@ -158,6 +158,8 @@ class Plan:
     step_seconds: float = 0.0
     #: The mean duration of a prefetch, or 0 if no store is ever cold.
     prefetch_seconds: float = 0.0
+    #: Whether the leader's log becomes full during a prefetch, after the healthy phase.
+    fills_log: bool = True
     #: The size from which a record is stored by reference.
     large_record_bytes: int = LARGE_RECORD_BYTES
     #: Whether the store is filled with many keys and the work of each event-loop iteration is bounded.

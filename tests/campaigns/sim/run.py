@@ -93,7 +93,7 @@ async def simulate(world: World) -> None:
         await wait_for_convergence(world, load.operator)
         await load.finish()
         await load.use_healthy_cluster(await wait_for_convergence(world, load.operator))
-        if world.plan.prefetch_seconds:
+        if world.plan.prefetch_seconds and world.plan.fills_log:
             await fill_log_during_prefetch(world, await wait_for_convergence(world, load.operator))
         await inject_single_fault(world, await wait_for_convergence(world, load.operator))
         load.check()

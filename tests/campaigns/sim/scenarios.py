@@ -52,6 +52,7 @@ def frequent_faults_plan(seed: int, **changes: Any) -> Plan:
         shortest_timeout_seconds=2.0,
         aimed_faults=(),
         single_fault="",
+        fills_log=False,
         burstiness=0.0,
         shrunk_share=0.0,
         apply_budget_keys=1000,
