@@ -12,6 +12,7 @@ import pkgutil
 import queue
 import random
 import select
+import selectors
 import signal
 import socket
 import subprocess
@@ -38,6 +39,7 @@ _FORBIDDEN: Final = (
     (_socket, ("socket", "socketpair", "getaddrinfo", "getnameinfo")),
     (socket, ("gethostbyname", "gethostbyname_ex", "gethostbyaddr", "getnameinfo")),
     (select, ("select",)),
+    (selectors.SelectSelector, ("_select",)),
     (subprocess, ("Popen",)),
     (os, ("system", "posix_spawn", "kill", "pipe")),
 )
@@ -118,6 +120,8 @@ def _install_sockets() -> None:
     socket.socket, socket.socketpair, socket.getaddrinfo = sockets.Socket, sockets.socketpair, sockets.getaddrinfo
     socket.gethostname = lambda: KERNEL.running.process.host.name
     select.epoll, select.poll = sockets.Epoll, sockets.Poll
+    # `selectors` has bound the real ones, which would report on this process's descriptors with the same numbers.
+    selectors.EpollSelector._selector_cls, selectors.PollSelector._selector_cls = sockets.Epoll, sockets.Poll
 
 
 def _install_randomness() -> None:
