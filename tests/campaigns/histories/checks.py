@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from itertools import count
 
 from dualmode.storage.bbolt.files import open_mapped
@@ -91,6 +92,24 @@ def _access(permissions):
     """
     allowed = (("read",), ("write",), ("read", "write"))
     return sorted({(one.key, one.range_end, action) for one in permissions for action in allowed[one.permType]})
+
+
+def align_roles(cluster):
+    """If a role really differs, require dualmode's warning about it, and follow that. Return whether one did."""
+    voters, has_differed = cluster.voters(), False
+    for role in set(cluster.call(voters[0], "RoleList").roles) - {ROOT}:
+        found = [set(_access(cluster.call(node, "RoleGet", role=role).perm)) for node in voters]
+        for key, end in {one[:2] for one in set.union(*found) - set.intersection(*found)}:
+            cluster.until(partial(_has_warned, cluster, role), f"a warning that the role {role} may differ")
+            cluster.call(voters[0], "RoleRevokePermission", role=role, key=key, range_end=end)
+            cluster.outcome(voters[0], "RoleGrantPermission", name=role, perm={"key": key, "range_end": end})
+            has_differed = True
+    return has_differed
+
+
+def _has_warned(cluster, role):
+    lines = (line for node in cluster.running for line in node.process.log_since_launch().splitlines())
+    return any("on some members only" in line and f'"role":"{role}"' in line for line in lines)
 
 
 def cluster_versions(cluster):

@@ -13,7 +13,7 @@ from tests.campaigns.histories.cluster import BrokenError, Cluster
 from tests.campaigns.histories.moves import UNCONFIRMED, Move
 from tests.campaigns.histories.operations import DAILY_USE, EVENTS, FAMILIES, Step
 
-CLEAN, REFUSED, ETCD_BROKEN, FAILED = OUTCOMES = ("clean", "refused", "etcd-broken", "failed")
+CLEAN, REFUSED, WARNED, ETCD_BROKEN, FAILED = OUTCOMES = ("clean", "refused", "warned", "etcd-broken", "failed")
 FLAGS = ("--heartbeat-interval=50", "--election-timeout=500", "--bcrypt-cost=4", "--strict-reconfig-check=false")
 #: Long enough for one of dualmode's comparisons, and for the repetition that precedes an alarm.
 _COMPARISON_SECONDS = 4
@@ -54,6 +54,7 @@ class _History:
         self._skipped = skipped
         self._rng = rng = Random(seed)
         self._number = 0
+        self._was_warned = False
         flags = [*FLAGS, f"--snapshot-count={rng.choice((5, 20, 100_000, 100_000, 100_000))}"]
         if rng.random() < 0.4:  # A killed etcd then leaves many entries that its database lacks.
             flags.append("--backend-batch-interval=1h")
@@ -87,7 +88,7 @@ class _History:
         self._note(f"kill {node}, write, and start it again")
         checks.stop_one(self.cluster, node)
         checks.agreed_state(self.cluster)
-        self.result.outcome = REFUSED if refusals else CLEAN
+        self.result.outcome = WARNED if self._was_warned else REFUSED if refusals else CLEAN
         self.result.summary = f"{', '.join(moves)} after {self._number} steps"
 
     def _note(self, text):
@@ -102,6 +103,14 @@ class _History:
         if self._number not in self._skipped:
             operation(step)
             self.cluster.settle()
+            if self.cluster.has_run_dualmode:
+                self._align_roles()
+
+    def _align_roles(self):
+        if has_differed := checks.align_roles(self.cluster):
+            self._note("  warned: revoke the ranges that differ, and grant them again")
+            self._was_warned = True
+        return has_differed
 
     def _live_on_etcd(self):
         rng = self._rng
@@ -178,7 +187,11 @@ class _History:
 
     def _check(self, expected, versions, writes=None):
         """Require the state from before a move, apart from a member that has joined, and that writes work."""
+        has_aligned = self._align_roles()
         state = checks.agreed_state(self.cluster)
+        if has_aligned:
+            access = {name: state[name] for name in state if name.startswith(("role ", "readable ", "auth revision"))}
+            expected, writes = expected | access, None
         for node in self.cluster.nodes:
             if UNCONFIRMED in node.process.log_since_launch():
                 raise BrokenError(f"{node} has waited, although the members agree")

@@ -378,6 +378,14 @@ async def test_ambiguous_grants_during_the_comparisons_stop_nothing(cluster):
     assert not cluster.alarmed
 
 
+@pytest.mark.parametrize("kept_version", ["", "3.5"])
+async def test_without_etcd_only_a_converted_cluster_warns_of_an_ambiguous_grant(cluster, kept_version):
+    cluster.follower.replica.applier.doubts.ambiguous_roles.append("app")
+    with trio.move_on_after(0):
+        await cluster.agreement(has_etcd_peers=False, kept_version=kept_version).run()
+    assert bool(cluster.logged("on some members only")) == bool(kept_version)
+
+
 async def test_the_log_loses_its_start_once_it_has_an_entry_that_depends_on_the_release(cluster):
     group, name = cluster.group, cluster.group.name_of(cluster.follower)
     assert cluster.follower.opened.raft_storage.first_index() == 1
