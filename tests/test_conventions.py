@@ -17,6 +17,7 @@ PACKAGE = Path(dualmode.__file__).parent
 RAISED_ONCE = {
     "edge/handshake.py: self._error",
     "http/native/connection.py: reader.error",
+    "member/prefetching/prefetcher.py: job.bug",
     "member/replica/log_writer.py: operation.failure",
     "member/replica/log_writer.py: self._error",
     "member/replica/replica.py: self._error",
