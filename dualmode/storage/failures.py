@@ -15,7 +15,8 @@ from __future__ import annotations
 
 import copy
 import errno
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -30,10 +31,13 @@ REPLACE_OR_RESTORE: Final = (
     "if this member belongs to a cluster, remove it and add it again with an empty data directory; if it is the only "
     "member, restore the newest backup"
 )
+_LIVE_COPY: Final = (
+    "the directory was copied while the member ran, as for the rollback of a kubeadm upgrade "
+    "(see `dualmode help kubeadm`)"
+)
 #: A member that has forgotten what it acknowledged must not vote, so it can only continue without its peers.
 LOST_LOG_END_ADVICE: Final = (
-    "a disk has lost writes, or the directory was copied while the member ran, as for the rollback of a kubeadm "
-    f"upgrade (see `dualmode help kubeadm`); {REPLACE_OR_RESTORE}, or start it once with --force-new-cluster to "
+    f"a disk has lost writes, or {_LIVE_COPY}; {REPLACE_OR_RESTORE}, or start it once with --force-new-cluster to "
     "continue without the lost writes; `dualmode snapshot export --accept-lost-writes` saves the remaining data"
 )
 
@@ -47,6 +51,18 @@ _DEVICE_ERROR_TEXT: Final = "Input/output error"
 def corruption(path: Path, detail: str, remedy: str = REPLACE_OR_RESTORE) -> CorruptionError:
     """Return the error for corrupt or missing data in the file or directory `path`."""
     return CorruptionError(f"data corruption in {path}: {detail}; {remedy}")
+
+
+@contextmanager
+def naming_causes_at_start() -> Iterator[None]:
+    """Add the possible causes to a `CorruptionError` without advice of its own, while a data directory is opened."""
+    try:
+        yield
+    except CorruptionError as error:
+        if not str(error).endswith(REPLACE_OR_RESTORE):
+            raise
+        finding = str(error).removesuffix(REPLACE_OR_RESTORE)
+        raise CorruptionError(f"{finding}files were damaged or lost, or {_LIVE_COPY}; {REPLACE_OR_RESTORE}") from error
 
 
 def classify(operation: str, path: Path, error: BaseException) -> StorageError:

@@ -57,3 +57,26 @@ async def test_accepting_lost_writes_does_not_accept_a_changed_write(tmp_path):
     segment.write_bytes(segment.read_bytes().replace(b"first", b"wrong"))
     with pytest.raises(CorruptionError, match="at offset"):
         data_dirs.export(copy, tmp_path / "snapshot.db", None, lambda *_: None, True)
+
+
+def miss_a_table(member_dir):
+    """A flush has added the table after the directory was listed, and before the MANIFEST was copied."""
+    max(member_dir.glob("store/*.sst")).unlink()
+
+
+def miss_log_writes(member_dir):
+    """The member has written past the part of the log that was just copied as zeros."""
+    [(_, _, segment)] = list_segments(member_dir / "wal")
+    segment.write_bytes(bytes(8) + segment.read_bytes()[8:])
+
+
+BEYOND_RESCUE = [pytest.param(miss_a_table, marks=pytest.mark.rocksdb), miss_log_writes]
+
+
+@pytest.mark.parametrize("miss", BEYOND_RESCUE)
+async def test_a_copy_with_a_gap_is_refused_with_its_cause_and_without_advice_to_force_it(tmp_path, miss):
+    member_dir = await copy_between_two_writes(tmp_path, "store") / "member"
+    miss(member_dir)
+    for forced_peer_urls in (None, ("http://localhost:2380",)):
+        with pytest.raises(CorruptionError, match=r"copied while.*restore the newest backup$"):
+            open_member(member_dir, member_dir / "wal", Bootstrap("", {}, ""), forced_peer_urls)
