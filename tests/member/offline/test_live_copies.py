@@ -80,3 +80,14 @@ async def test_a_copy_with_a_gap_is_refused_with_its_cause_and_without_advice_to
     for forced_peer_urls in (None, ("http://localhost:2380",)):
         with pytest.raises(CorruptionError, match=r"copied while.*restore the newest backup$"):
             open_member(member_dir, member_dir / "wal", Bootstrap("", {}, ""), forced_peer_urls)
+
+
+@pytest.mark.parametrize("miss", BEYOND_RESCUE)
+async def test_a_refused_export_names_the_damaged_original(tmp_path, miss):
+    copy = await copy_between_two_writes(tmp_path, "store")
+    miss(copy / "member")
+    wal_dir = (copy / "member/wal").rename(tmp_path / "log")
+    with pytest.raises(CorruptionError) as refusal:
+        data_dirs.export(copy, tmp_path / "snapshot.db", wal_dir, lambda *_: None, True)
+    assert f"in {copy / 'member/store' if miss is miss_a_table else wal_dir}" in str(refusal.value)
+    assert ".export-" not in str(refusal.value)
