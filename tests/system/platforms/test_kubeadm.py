@@ -106,7 +106,7 @@ def test_kubeadm_manages_dualmode_from_the_swap_to_the_way_back(directory):
         check_member(second, old, ["n1", "n2"])
         check_writes(second, first)
 
-        follow(first, "Backing up and restoring")
+        first.run(MANUAL["Backing up and restoring"] + "etcdctl endpoint health")  # with the job's variables
         assert json.loads(first.run("etcdctl snapshot status snapshot.db -w json"))["totalKey"] > 100
         first.edit_configuration(settings(NEW_TAG))
         for machine, command in zip((first, second), re.findall("`(kubeadm upgrade .*?)`", PAGE), strict=True):
