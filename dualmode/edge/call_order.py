@@ -5,23 +5,29 @@ overtake the watch request before it, and the watch would miss its event. etcd d
 always keeps it, and programs whose client does not wait for a watch's confirmation rely on it.
 
 Such a message gets a *head start*: the calls that follow it wait for a fixed number of event-loop iterations. They
-never wait for the stream itself, so a slow or idle stream delays nothing.
+never wait for the stream itself, so a slow or idle stream delays nothing. The count only pauses, for a limited
+time, while a proxy asks a member about the watch's token (`routing.Preparations`).
 """
 
 from __future__ import annotations
 
+from collections.abc import Container
 from typing import Final
 
-from dualmode.http.interface import ConnectionEnded, Event, RequestReceived
+from dualmode.http.interface import ConnectionEnded, Event, RequestReceived, RequestStarted
 
 #: The most calls that wait. More would start in one iteration, outside the time limit of the read that brought them.
 WAITING_CALLS: Final = 128
+#: How long a run of head starts may pause for preparations. It covers a login and a few round trips to a member.
+PREPARATION_SECONDS: Final = 0.25
 
 
 class CallOrder:
     """The calls of one connection that wait for the end of a head start."""
 
-    def __init__(self) -> None:
+    def __init__(self, leading_paths: Container[bytes]) -> None:
+        """Streams to `leading_paths` are those that get head starts, and never wait."""
+        self._leading_paths = leading_paths
         self._iteration = 0
         self._ends_at = 0
         #: The iteration in which each call starts, and its events so far, by stream ID in the order of arrival.
@@ -41,7 +47,10 @@ class CallOrder:
         """Take the connection's next event, and return the events to dispatch now."""
         if type(event) is ConnectionEnded:
             return [*self._take(self._ends_at), event]
-        if type(event) is RequestReceived:
+        # With the h2 engine, a proxy streams even the request of a unary call.
+        if type(event) is RequestReceived or (
+            type(event) is RequestStarted and event.head.path not in self._leading_paths
+        ):
             self._waiting[event.stream_id] = (self._ends_at, [event])
             return self._take(self._ends_at) if len(self._waiting) > WAITING_CALLS else []
         waiting = self._waiting.get(getattr(event, "stream_id", 0))

@@ -11,7 +11,7 @@ from typing import Any
 
 import trio
 
-from dualmode.edge.call_order import CallOrder
+from dualmode.edge.call_order import PREPARATION_SECONDS, CallOrder
 from dualmode.http.interface import (
     BodyTooLarge,
     ConnectionEnded,
@@ -97,13 +97,17 @@ class Streams:
     def _give_head_start(self, link: Link, iterations: int) -> None:
         order = self._order
         if order is None:
-            order = CallOrder()
+            order = CallOrder(self._head_starts)
             link.spawn(self._start_waiting_calls, link, order)
             self._order = order
         order.give_head_start(iterations)
 
     async def _start_waiting_calls(self, link: Link, order: CallOrder) -> None:
+        preparations, deadline = link.peer.preparations, trio.current_time() + PREPARATION_SECONDS
         while True:
+            if preparations.count and trio.current_time() < deadline:
+                with trio.move_on_at(deadline):
+                    await preparations.wait()
             for event in order.advance():
                 self._dispatch(link, event)
             if order.is_over:

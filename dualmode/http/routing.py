@@ -14,6 +14,34 @@ from typing import Any, Protocol
 from dualmode.http.interface import Fields, Pairs, RequestHead
 from dualmode.runtime.frozen import frozen
 from dualmode.runtime.memory_budget import Account, Claim
+from dualmode.runtime.waking import Signal
+
+
+class Preparations:
+    """The round trips that a connection's watch requests need before they can take effect, such as token checks.
+
+    The calls behind those requests wait for them briefly (see `edge/call_order.py`).
+    """
+
+    __slots__ = ("_ended", "count")
+
+    def __init__(self) -> None:
+        self.count = 0
+        self._ended = Signal()
+
+    def begin(self) -> None:
+        """Count a preparation until `end` is called."""
+        self.count += 1
+
+    def end(self) -> None:
+        """Undo one `begin`."""
+        self.count -= 1
+        self._ended.set()
+
+    async def wait(self) -> None:
+        """Wait until none is left."""
+        while self.count:
+            await self._ended.wait()
 
 
 @frozen
@@ -25,6 +53,7 @@ class PeerIdentity:
     common_name: str | None = None
     #: The memory that the connection holds. It is None for callers that are not charged, such as other members.
     account: Account | None = field(default=None, compare=False, repr=False)
+    preparations: Preparations = field(default_factory=Preparations, compare=False, repr=False)
 
 
 class Sink(Protocol):

@@ -1,20 +1,32 @@
 """Calls wait behind an earlier watch request of their connection, but only briefly."""
 
 from contextlib import nullcontext
+from unittest.mock import Mock
 
 import h2.events
 import pytest
 import trio
 
 from dualmode.api import etcdserverpb as pb
-from dualmode.edge.call_order import WAITING_CALLS, CallOrder
-from dualmode.http.interface import ConnectionEnded, DataReceived, ErrorCode, RequestReceived, StreamReset
+from dualmode.edge.call_order import PREPARATION_SECONDS, WAITING_CALLS, CallOrder
+from dualmode.edge.streams import Streams
+from dualmode.http.interface import (
+    ConnectionEnded,
+    DataReceived,
+    ErrorCode,
+    RequestReceived,
+    RequestStarted,
+    StreamReset,
+)
 from dualmode.rpc.grpc.framing import frame, unframed
-from tests.edge.peers import H2Peer, dial
-from tests.harness.servers import start_dualmode, start_proxy
-from tests.rpc.fake_link import grpc_head
+from dualmode.runtime.memory_budget import Account, MemoryBudget
+from tests.edge.peers import H2Peer, dial, dial_tls
+from tests.harness.grpc_client import Client
+from tests.harness.servers import make_certificates, start_dualmode, start_proxy
+from tests.rpc.fake_link import FakeLink, grpc_head
 
 GRPC = (b"content-type", b"application/grpc")
+WATCH = b"/etcdserverpb.Watch/Watch"
 PUT = b"/etcdserverpb.KV/Put"
 
 
@@ -24,7 +36,7 @@ def call(stream_id):
 
 @pytest.fixture
 def order():
-    order = CallOrder()
+    order = CallOrder({WATCH})
     order.give_head_start(1)
     return order
 
@@ -50,12 +62,32 @@ def test_the_waiting_calls_are_bounded(order):
     assert [order.admit(one) for one in calls] == [[]] * WAITING_CALLS + [calls]
 
 
-async def count_overtaken_watches(address, *, shares_stream):
+def test_a_call_with_a_streamed_request_waits_but_another_watch_does_not(order):
+    put, body, watch = RequestStarted(3, grpc_head(PUT)), DataReceived(3, b"x", 1), RequestStarted(5, grpc_head(WATCH))
+    assert [order.admit(event) for event in (put, body, watch)] == [[], [], [watch]]
+    assert [order.advance() for _ in range(3)] == [[], [], [put, body]]
+
+
+@pytest.mark.parametrize("check_seconds", [0.01, 60])
+async def test_a_call_waits_for_a_preparation_but_only_briefly(check_seconds, nursery, autojump_clock):
+    link, streams = FakeLink(nursery), Streams(Account(MemoryBudget(), "test"), lambda: None, {WATCH: 1})
+    watch, put, started_at = RequestStarted(1, grpc_head(WATCH)), call(3), []
+    watch.head.route, put.head.route = Mock(), Mock(serve=lambda *_: started_at.append(trio.current_time()))
+    link.peer.preparations.begin()
+    streams.handle(link, [watch, DataReceived(1, b"x", 1), put])
+    await trio.sleep(check_seconds)
+    link.peer.preparations.end()
+    await trio.sleep(1)
+    assert started_at == [min(check_seconds, PREPARATION_SECONDS)]
+
+
+async def count_overtaken_watches(server, *, shares_stream):
     """Send a watch request and a put in one write, 100 times, and count the watches that start after their put."""
-    peer, watch, count = H2Peer(await dial(address)), 0, 0
+    dialling = dial_tls(server.target, server.tls.client_context(), ["h2"]) if server.tls else dial(server.target)
+    peer, watch, count = H2Peer(await dialling), 0, 0
     for number in range(100):
         key = b"%d" % number
-        watch = watch or peer.open(b"/etcdserverpb.Watch/Watch", GRPC, end=False)
+        watch = watch or peer.open(WATCH, GRPC, end=False)
         peer.h2.send_data(watch, frame(pb.WatchRequest(create_request={"key": key}).SerializeToString()))
         _, body = await peer.request(PUT, frame(pb.PutRequest(key=key).SerializeToString()), GRPC)
         while not (created := [one for one in responses(peer, watch) if one.created]):
@@ -84,5 +116,26 @@ async def test_a_watch_starts_before_the_put_that_follows_it(has_proxy, tmp_path
         start_proxy(tmp_path, member.url) if has_proxy else nullcontext(member) as server,
         trio.fail_after(60),
     ):
-        assert await count_overtaken_watches(server.target, shares_stream=False) == 0
-        assert await count_overtaken_watches(server.target, shares_stream=True) == 0
+        assert await count_overtaken_watches(server, shares_stream=False) == 0
+        assert await count_overtaken_watches(server, shares_stream=True) == 0
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@pytest.mark.parametrize("engine", ["native", "h2"])
+async def test_a_put_also_stays_behind_a_watch_whose_token_the_proxy_checks(engine, tmp_path):
+    (tmp_path / "users").write_text("interop-client:secret\n")
+    flags = (f"--user-credentials={tmp_path}/users", f"--http2-engine={engine}")
+    with (
+        start_dualmode(tmp_path, flags=("--bcrypt-cost=4",)) as member,
+        start_proxy(tmp_path, member.url, make_certificates(tmp_path / "certs"), flags=flags) as proxy,
+        Client(member.target) as direct,
+        trio.fail_after(60),
+    ):
+        for name in ("root", "interop-client"):
+            direct.UserAdd(name=name, password="secret")
+            direct.UserGrantRole(user=name, role="root")
+        direct.AuthEnable()
+        # A put does not wait for a check that a busy machine has stalled.
+        assert await count_overtaken_watches(proxy, shares_stream=False) <= 3
+        assert await count_overtaken_watches(proxy, shares_stream=True) <= 3
