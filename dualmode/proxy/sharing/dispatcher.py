@@ -44,6 +44,8 @@ class ResponseDispatcher:
         #: The highest revision of the upstream calls that carried these clients before. Every position that a watch has
         #: brought along is valid only in a cluster that has reached it.
         self.inherited_revision = 0
+        #: The serialized header field of the latest progress response.
+        self._progress_head = b""
 
     @property
     def fragment_bytes(self) -> int:
@@ -84,6 +86,7 @@ class ResponseDispatcher:
         if message.created:
             self._on_created(message, response)
         elif message.watch_id == NO_WATCH and not message.canceled:
+            self._progress_head = response.head
             self._subscriptions.progress.on_progress_response(response, list(self._subscriptions.streams))
         elif (
             message.canceled
@@ -99,6 +102,29 @@ class ResponseDispatcher:
                 self._subscriptions.upstream.fragmented = upstream
             else:
                 self._on_events(upstream, response)
+
+    def report_progress(self) -> None:
+        """Tell the watches that accept progress notifications the revision after which the proxy would resume them.
+
+        Their clients are about to do that instead, and the last revision that a quiet watch has seen may be compacted.
+        """
+        notification = etcdserverpb.WatchResponse.FromString(self._progress_head)
+        for watch, revision in self._unreported_progress():
+            if watch.request.progress_notify:
+                notification.watch_id, notification.header.revision = watch.watch_id, revision
+                watch.stream.client.send_now(notification.SerializeToString())
+
+    def can_report_progress(self) -> bool:
+        """Return whether `report_progress` would reach every watch that needs it."""
+        return all(watch.request.progress_notify for watch, _ in self._unreported_progress())
+
+    def _unreported_progress(self) -> list[tuple[ClientWatch, int]]:
+        return [
+            (watch, upstream.progress[0])
+            for upstream in self._subscriptions.upstream.by_id.values()
+            for watch in upstream.members
+            if upstream.progress[0] > max(watch.floor, watch.reported)
+        ]
 
     def _on_created(self, message: etcdserverpb.WatchResponse, response: ParsedResponse) -> None:
         upstream = self._subscriptions.upstream.take_created(message.watch_id, message.canceled)
