@@ -12,7 +12,7 @@ from __future__ import annotations
 import tempfile
 import time
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import IO, Final
 
@@ -74,33 +74,26 @@ class SnapshotFiles:
         self.seconds = Histogram(exponential_buckets(0.01, 2, 17))
 
     async def make(
-        self,
-        stack: ExitStack,
-        conf_state: Callable[[], ConfState],
-        readable_by: tuple[int, int] | None,
-        verifies_keys: bool = False,
+        self, stack: ExitStack, conf_state: Callable[[], ConfState], readable_by: tuple[int, int] | None
     ) -> tuple[IO[bytes], int]:
         """Write a snapshot, and return the file, positioned at its start, and its size in bytes. `stack` closes it.
 
         The snapshot shows the store at the moment `conf_state` is called. See `dump` for `readable_by`.
-        `verifies_keys` first compares the records with the keys' head rows, which can take ten times as long as the
-        rest. Raises `NoSpaceError` if there is too little disk space, and `StorageError` for other failures.
+        Raises `NoSpaceError` if there is too little disk space, and `StorageError` for other failures.
         """
         async with self._lock:
             self._check_free_space()
             started = time.monotonic()
-            result = await self._make(stack, conf_state(), readable_by, verifies_keys)
+            result = await self._make(stack, conf_state(), readable_by)
             self.seconds.observe(time.monotonic() - started)
             return result
 
     async def _make(
-        self, stack: ExitStack, conf_state: ConfState, readable_by: tuple[int, int] | None, verifies_keys: bool
+        self, stack: ExitStack, conf_state: ConfState, readable_by: tuple[int, int] | None
     ) -> tuple[IO[bytes], int]:
         encoded = encode_conf_state(conf_state)
         view = self._store.backend.view(rows.RECORDS, has_twin=True)
         try:
-            if verifies_keys:
-                await self._run_blocking(verify_keys, view, self._pause)
             file = tempfile.TemporaryFile(dir=self._directory, buffering=limits.SNAPSHOT_READ_BYTES)  # noqa: SIM115
             stack.enter_context(file)
             return file, await self._run_blocking(_write, view, encoded, file, self._pause, readable_by)
@@ -108,6 +101,12 @@ class SnapshotFiles:
             raise StorageError(f"cannot create a snapshot in {self._directory}: {error.strerror}") from error
         finally:
             view.close()
+
+    async def verify_store(self) -> None:
+        """Compare the records with the head rows, which can take ten times as long as `make`. Raises `StorageError`."""
+        async with self._lock:
+            with closing(self._store.backend.view(rows.RECORDS)) as view:
+                await self._run_blocking(verify_keys, view, self._pause)
 
     def has_space(self) -> bool:
         """Return whether a file would fit on the disk now."""
