@@ -21,6 +21,7 @@ import pytest
 
 from dualmode.member.directory import store_directories
 from dualmode.member.directory.start_checks import StoredState
+from dualmode.member.offline import data_dirs
 from dualmode.storage.backend import Backend
 from dualmode.storage.failures import CORRUPTION_MARKER
 from dualmode.storage.layout import FORMAT, STATE_ROW
@@ -194,3 +195,10 @@ def test_the_verification_after_a_corruption_finds_none_in_an_intact_directory(n
     (directory / CORRUPTION_MARKER).touch()
     assert StoredState.read(directory).exists
     assert not (directory / CORRUPTION_MARKER).exists()
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("name", [*SINGLE_MEMBER, *OF_THREE])
+def test_the_export_of_an_intact_directory_matches_its_digest(name: str, tmp_path: Path) -> None:
+    unstarted_member(name, tmp_path, lambda *_: True)
+    assert data_dirs.export(tmp_path / name, tmp_path / "snapshot.db", None, lambda *_: None).records
