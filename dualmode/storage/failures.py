@@ -40,6 +40,10 @@ LOST_LOG_END_ADVICE: Final = (
     f"a disk has lost writes, or {_LIVE_COPY}; {REPLACE_OR_RESTORE}, or start it once with --force-new-cluster to "
     "continue without the lost writes; `dualmode snapshot export --accept-lost-writes` saves the remaining data"
 )
+#: Records that are readable but wrong may be the only copy of the writes since the last backup.
+DAMAGED_KEYS_ADVICE: Final = (
+    f"{REPLACE_OR_RESTORE}; `dualmode snapshot export --accept-damaged-keys` saves the keys as they are"
+)
 
 # The RocksDB binding raises plain exceptions, so their text is all there is to go by.
 _NO_SPACE_TEXTS: Final = ("No space left on device", "Disk quota exceeded")
@@ -126,9 +130,9 @@ class FailureLatch:
         """Whether a fatal error was recorded."""
         return self._fatal is not None
 
-    def report_corruption(self, detail: str) -> CorruptionError:
+    def report_corruption(self, detail: str, remedy: str = REPLACE_OR_RESTORE) -> CorruptionError:
         """Record that the store's contents are inconsistent, and return the error to raise."""
-        failure = corruption(self._directory, detail)
+        failure = corruption(self._directory, detail, remedy)
         self._keep(failure)
         return failure
 

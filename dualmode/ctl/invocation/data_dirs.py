@@ -46,7 +46,14 @@ class DataDirs(Protocol):
         """Copy a data directory as a new single-member cluster."""
 
     def export(
-        self, data_dir: Path, target: Path, wal_dir: Path | None, progress: ProgressCallback, accepts_lost_end: bool, /
+        self,
+        data_dir: Path,
+        target: Path,
+        wal_dir: Path | None,
+        progress: ProgressCallback,
+        accepts_lost_end: bool,
+        accepts_damaged_keys: bool,
+        /,
     ) -> Any:
         """Write the member's data to an etcd snapshot file."""
 

@@ -52,11 +52,18 @@ def copy_data_dir(
 
 
 def export(
-    data_dir: Path, target: Path, wal_dir: Path | None, progress: ProgressCallback, accepts_lost_end: bool = False
+    data_dir: Path,
+    target: Path,
+    wal_dir: Path | None,
+    progress: ProgressCallback,
+    accepts_lost_end: bool = False,
+    accepts_damaged_keys: bool = False,
 ) -> Exported:
     """Write a stopped member's data to the etcd snapshot `target`; see `export_member`."""
     with stopped_member(data_dir, wal_dir) as member_dir:
-        return export_member(member_dir, wal_dir or member_dir / "wal", target, progress, accepts_lost_end)
+        return export_member(
+            member_dir, wal_dir or member_dir / "wal", target, progress, accepts_lost_end, accepts_damaged_keys
+        )
 
 
 def defragment(data_dir: Path) -> Sizes:

@@ -60,12 +60,18 @@ class Exported:
 
 
 def export_member(
-    member_dir: Path, wal_dir: Path, target: Path, progress: ProgressCallback, accepts_lost_end: bool = False
+    member_dir: Path,
+    wal_dir: Path,
+    target: Path,
+    progress: ProgressCallback,
+    accepts_lost_end: bool = False,
+    accepts_damaged_keys: bool = False,
 ) -> Exported:
     """Write the member's data to the snapshot file `target`, which appears only once it is complete.
 
     The caller must hold the lock of `member_dir`. Raises StartError for an unusable `target`, and StorageError if the
-    data is damaged or the disk is full. With `accepts_lost_end`, the log may lack its last synced writes.
+    data is damaged or the disk is full. With `accepts_lost_end`, the log may lack its last synced writes. With
+    `accepts_damaged_keys`, the records must be readable and complete, but need not match the store's digest.
     """
     if target.is_dir() or any(
         target.resolve().is_relative_to(directory.resolve()) for directory in (member_dir, wal_dir)
@@ -75,13 +81,21 @@ def export_member(
         with tempfile.TemporaryDirectory(prefix=".export-", dir=target.parent) as scratch:
             file = Path(scratch, "snapshot")
             opened = open_copy(
-                member_dir, wal_dir, Path(scratch), Path(scratch, "wal"), progress, accepts_lost_end=accepts_lost_end
+                member_dir,
+                wal_dir,
+                Path(scratch),
+                Path(scratch, "wal"),
+                progress,
+                accepts_lost_end=accepts_lost_end,
+                accepts_damaged_keys=accepts_damaged_keys,
             )
             try:
                 applied, last = opened.store.applied_index, opened.raft_storage.last_index()
                 is_sole_voter = opened.conf_state.voters == (opened.member_id,)
                 committed = last if is_sole_voter else max(applied, opened.raft_storage.initial_state()[0].commit)
                 _apply_log(opened, progress)
+                if accepts_damaged_keys:
+                    _drop_digest(opened)
                 kept_version = version_to_pass_on(member_dir, Membership(opened.store).cluster_version)
                 write_database(opened, file, progress, is_snapshot=True, kept_version=kept_version)
                 state, doubts = opened.store.state, Doubts(opened.store)
@@ -92,6 +106,12 @@ def export_member(
     except OSError as error:
         raise StorageError(f"cannot export to {target}: {error.strerror}") from error
     return Exported(state.revision, state.record_count, last - applied, last - committed, doubts.is_unconfirmed)
+
+
+def _drop_digest(opened: OpenMember) -> None:
+    batch = opened.backend.new_batch()
+    batch.delete(rows.DIGEST)
+    opened.backend.write(batch)
 
 
 def _apply_log(opened: OpenMember, progress: ProgressCallback) -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from dualmode.storage.failures import DAMAGED_KEYS_ADVICE
 from dualmode.storage.mvcc import history, keyvalue, rows
 from dualmode.storage.mvcc.digest import Digest, checksum_of, stored_digest
 from dualmode.storage.mvcc.revision_flags import RevisionFlags
@@ -71,4 +72,6 @@ class DigestCheck:
     def finish(self) -> None:
         """Raise `CorruptionError` unless the records of the live keys add up to the digest."""
         if self._stored.is_complete and self._found.value != self._stored.value:
-            raise self._view.report_corruption("the keys in a snapshot do not match the store's digest")
+            raise self._view.report_corruption(
+                "the keys in a snapshot do not match the store's digest", DAMAGED_KEYS_ADVICE
+            )

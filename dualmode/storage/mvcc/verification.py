@@ -11,6 +11,7 @@ from contextlib import closing
 from typing import Final
 
 from dualmode.api.key_range import prefix_end
+from dualmode.storage.failures import DAMAGED_KEYS_ADVICE
 from dualmode.storage.layout import END, RECORDS_FROM
 from dualmode.storage.mvcc import keyvalue, large_records, rows
 from dualmode.storage.mvcc.digest import Digest, checksum_of, stored_digest
@@ -102,7 +103,7 @@ def verify_keys(view: View, pause: Callable[[], None]) -> None:
     _read(view, rows.HEAD, rows.HEAD_END, totals.add_rows, pause)
     _read(view, rows.REVISION, rows.revision_row(state.revision + 1, 0), totals.add_records, pause)
     if difference := totals.difference_of_keys(stored_digest(view.get(rows.DIGEST), state)):
-        raise view.report_corruption(difference)
+        raise view.report_corruption(difference, DAMAGED_KEYS_ADVICE)
 
 
 def _head_in(view: View, row: bytes, revision: int) -> bytes | None:
