@@ -49,6 +49,11 @@ class State:
                 accounts.check_keys(user, WRITE, self.keys_of(leaf.lease))
 
 
+def is_stopped_by_corruption(state: State, request: Any) -> bool:
+    """Return whether a CORRUPT alarm in `state` refuses a request that would be logged."""
+    return isinstance(request, _DATA_CHANGES) and any(kind == _CORRUPT for _, kind in state.alarms)
+
+
 def adds_data(request: Any) -> bool:
     """Return whether a request is one that a full store refuses."""
     return any(isinstance(leaf, pb.PutRequest | pb.LeaseGrantRequest) for leaf in leaves(request))
@@ -107,7 +112,7 @@ class Model:
 
     def _check_alarms(self, request: Any) -> None:
         raised = {kind for _, kind in self.state.alarms}
-        refuse_if(_CORRUPT in raised and isinstance(request, _DATA_CHANGES), errors.CORRUPT)
+        refuse_if(is_stopped_by_corruption(self.state, request), errors.CORRUPT)
         refuse_if(_NOSPACE in raised and adds_data(request), errors.NO_SPACE)
 
     def _check_proposer(self, user: str, auth_revision: int) -> None:

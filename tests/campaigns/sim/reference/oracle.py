@@ -27,7 +27,7 @@ from tests.campaigns.sim.reference.accounts import Identity
 from tests.campaigns.sim.reference.calls import Call, without_header
 from tests.campaigns.sim.reference.keys import Changes, is_in_range
 from tests.campaigns.sim.reference.members import MemberHistory
-from tests.campaigns.sim.reference.model import KEY_WRITES, Model, State, adds_data
+from tests.campaigns.sim.reference.model import KEY_WRITES, Model, State, adds_data, is_stopped_by_corruption
 from tests.campaigns.sim.reference.refusal import RefusalError
 from tests.campaigns.sim.reference.validation import defects, leaves
 from tests.campaigns.sim.reference.writes import Entry, Writes
@@ -262,6 +262,8 @@ class Oracle:
             may_be_full = self.has_had_full_disk and not self._is_healthy(call)
             has_cause = may_be_full or any(state.alarms for state in self.states_since(call.local_index))
             return has_cause and (adds_data(call.request) or (call.method == "Txn" and _is_logged(call)))
+        if error == errors.CORRUPT and _is_logged(call):
+            return any(is_stopped_by_corruption(one, call.request) for one in self.states_since(call.applied_index))
         if call.method == "RoleGrantPermission" and "revoke-permission" in error.message:
             return any(state.accounts.keeps_access(call.request) for state in self.states_since(call.applied_index))
         if error == errors.AUTH_OLD_REVISION and call.identity.jwt_revision:

@@ -77,7 +77,7 @@ def test_no_error_is_excused_in_a_healthy_cluster(oracle: Oracle, error: RpcErro
         oracle.failed(oracle.begin("Put", PUT, NOBODY), error)
 
 
-@pytest.mark.parametrize("error", [errors.NO_SPACE(), errors.TOO_MANY_REQUESTS()])
+@pytest.mark.parametrize("error", [errors.NO_SPACE(), errors.TOO_MANY_REQUESTS(), errors.CORRUPT()])
 def test_a_refusal_needs_its_own_cause_even_during_faults(oracle: Oracle, error: RpcError) -> None:
     with pytest.raises(Violation):
         oracle.failed(oracle.begin("Put", PUT, NOBODY), error)
