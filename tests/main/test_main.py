@@ -209,7 +209,7 @@ def test_a_log_setup_error_is_reported_in_one_line(dualmode: Dispatcher, monkeyp
         ("-h --nmae=x", "Usage:"),
         ("help", "Usage:"),
         ("member --help", "dualmode member: a full etcd v3 server"),
-        ("help proxy", "dualmode proxy: a gateway"),
+        ("help proxy", "dualmode proxy: a proxy"),
         ("config --help", "dualmode config"),
         ("--version", "etcd Version: "),
         ("version", "dualmode Version: "),
