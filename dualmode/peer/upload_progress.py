@@ -17,6 +17,7 @@ from dualmode.runtime import platform
 
 #: Where the system does not count acknowledged bytes, a chunk may take this multiple of the timeout.
 _CHUNK_TIMEOUTS: Final = 12
+_CHECKS_PER_TIMEOUT: Final = 32
 
 
 class UploadProgress:
@@ -54,13 +55,13 @@ class UploadProgress:
             raise PeerError(f"timed out: the peer has taken no data for at least {self._timeout_seconds:g} s")
 
     async def watch(self) -> None:
-        """Compare the progress after each timeout, until the block of `guard` ends."""
+        """Check the progress regularly, until the block of `guard` ends."""
         before, stalls = None, 0
         with self._watch:
             while True:
-                await trio.sleep(self._timeout_seconds)
+                await trio.sleep(self._timeout_seconds / _CHECKS_PER_TIMEOUT)
                 acknowledged = None if self._socket is None else platform.acknowledged_bytes(self._socket)
                 now = self._chunks, acknowledged
                 before, stalls = now, stalls + 1 if self._is_writing and now == before else 0
-                if stalls >= (1 if acknowledged else _CHUNK_TIMEOUTS):
+                if stalls >= _CHECKS_PER_TIMEOUT * (1 if acknowledged else _CHUNK_TIMEOUTS):
                     self._request.cancel()

@@ -84,8 +84,10 @@ async def test_raft_read_timeout_closes_a_silent_stream(autojump_clock: MockCloc
 
 
 async def test_raft_write_timeout_fails_a_snapshot_that_the_peer_does_not_read(
-    autojump_clock: MockClock, tmp_path: Path
+    autojump_clock: MockClock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    # The kernel delays its last acknowledgement by the real clock.
+    monkeypatch.setattr("dualmode.runtime.platform.acknowledged_bytes", lambda socket: 1)
     timeout_seconds = member_settings(tmp_path, free_url(), "--raft-write-timeout=13s").core.peer_write_seconds
     with socket.create_server(("127.0.0.1", 0)) as never_reads:
         async with running_peer(A, tmp_path, write_seconds=timeout_seconds) as member:
