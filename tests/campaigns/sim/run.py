@@ -98,10 +98,20 @@ async def simulate(world: World) -> None:
         await inject_single_fault(world, await wait_for_convergence(world, load.operator))
         load.check()
         load.leave()
-        await check_at_rest(lambda: {process.node.name: process.member for process in world.processes})
+        await check_at_rest(partial(_unremoved_members, world))
         await _cut_all_power(world)
         await wait_for_convergence(world, load.operator)
         world.nursery.cancel_scope.cancel()
+
+
+def _unremoved_members(world: World) -> dict[str, object]:
+    """Return the running members that the cluster has not removed, by name.
+
+    A learner that missed its removal rightly keeps trying to publish its name. Only a refused stream would tell it, but
+    this network has no streams, and all the peers that it knows may be gone.
+    """
+    removed = world.oracle.members.since(world.oracle.applied_index)[-1].removed
+    return {one.node.name: one.member for one in world.processes if one.node.member_id not in removed}
 
 
 async def _cut_all_power(world: World) -> None:

@@ -20,6 +20,7 @@ from dualmode.raft import Message, MessageType
 from tests.campaigns.sim.__main__ import describe_failure
 from tests.campaigns.sim.calls import call_member
 from tests.campaigns.sim.faults import FaultInjector
+from tests.campaigns.sim.membership_changes import Operator
 from tests.campaigns.sim.node import MemberProcess
 from tests.campaigns.sim.run import run_plan, run_seed
 from tests.campaigns.sim.scenarios import SEEDS, frequent_faults_plan, in_every_member, is_detected, single_fault_plan
@@ -69,6 +70,36 @@ def test_a_run_that_needs_forcing_gets_its_final_checks(monkeypatch: pytest.Monk
     outcome = run_plan(replace(plan, has_autopilot=False, single_fault=""), prepare=worlds.append)
     assert outcome.violation is None, describe_failure(outcome)
     assert (outcome.counts["forced"], outcome.counts["healthy phase"]) == (1, 1)
+
+
+@pytest.mark.slow
+def test_a_learner_that_missed_its_removal_need_not_come_to_rest(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Its proposals are lost, so it is still trying to publish its name when it is removed."""
+    worlds: list[World] = []
+
+    async def add_and_remove(injector: FaultInjector, seconds: float) -> None:
+        [world] = worlds
+        await trio.sleep(2.0)
+        leader, send = world.leader, world.network.send
+        request = pb.MemberAddRequest(peerURLs=["http://learner:2380"], isLearner=True)
+        learner_id = (await call_member(leader, "MemberAdd", request, timeout_seconds=1.0)).member.ID
+        is_isolated = False
+
+        def send_some(process: MemberProcess, message: Message) -> None:
+            is_lost = is_isolated or message.type is MessageType.PROPOSAL
+            if not (is_lost and learner_id in (message.sender, message.to)):
+                send(process, message)
+
+        world.network.send = send_some
+        Operator(world).start_added()
+        await trio.sleep(2.0)
+        is_isolated = True
+        await call_member(leader, "MemberRemove", pb.MemberRemoveRequest(ID=learner_id), timeout_seconds=1.0)
+
+    monkeypatch.setattr(FaultInjector, "run", add_and_remove)
+    plan = replace(single_fault_plan(0, "crash"), members=1, fewest_voters=1, changes_members=False, etcd_members=0)
+    outcome = run_plan(replace(plan, has_autopilot=False, single_fault=""), prepare=worlds.append)
+    assert outcome.violation is None, describe_failure(outcome)
 
 
 #: Prints the digest of a seed on a machine that appears to be 100 times slower.
