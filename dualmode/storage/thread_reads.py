@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 import threading
+from typing import Final
 
 from dualmode.storage.engines.interface import Engine
+
+#: The threads that may read rows of unknown size concurrently. Each row can be as large as a request.
+_UNSIZED_READERS: Final = 4
 
 
 class ThreadReads:
@@ -14,6 +18,7 @@ class ThreadReads:
         self._engine = engine
         self._lock = threading.Lock()
         self._large_turn = threading.Lock()
+        self._unsized_turns = threading.Semaphore(_UNSIZED_READERS)
         self._readers = 0
         self._is_closed = False
         self._have_left = threading.Event()
@@ -28,6 +33,11 @@ class ThreadReads:
             return self._engine.get_many(keys)
         finally:
             self._leave()
+
+    def get_unsized(self, keys: list[bytes]) -> list[bytes | None]:
+        """Return what `get_many` does, for rows that may be very large. Only a few threads do so at a time."""
+        with self._unsized_turns:
+            return self.get_many(keys)
 
     def touch_large(self, key: bytes) -> None:
         """Bring a very large row into the page cache. Threads take turns, because a read holds several copies."""

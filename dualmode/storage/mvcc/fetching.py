@@ -22,15 +22,22 @@ def fetch(reads: ThreadReads, targets: list[bytes]) -> dict[bytes, bytes]:
     records: dict[bytes, bytes] = {}
     left_bytes = THREAD_BYTES
     for group in in_groups(references, len(references), THREAD_BYTES, THREAD_BYTES):
-        wanted = [large_records.row_of(reference) for reference in group]
-        if large_records.estimated_bytes(group[0]) > THREAD_BYTES:
-            reads.touch_large(wanted[0])
-            continue
-        for row, record in zip(wanted, reads.get_many(wanted), strict=True):
-            if record is not None and len(record) <= left_bytes:
-                records[row] = record
-                left_bytes -= len(record)
+        left_bytes = _fetch_group(reads, group, records, left_bytes)
     return records
+
+
+def _fetch_group(reads: ThreadReads, group: list[bytes], records: dict[bytes, bytes], left_bytes: int) -> int:
+    """Add the records that fit into `left_bytes`, and return what is left. The others are freed on return."""
+    wanted = [large_records.row_of(reference) for reference in group]
+    size_bytes = large_records.estimated_bytes(group[0])
+    if size_bytes > THREAD_BYTES:
+        reads.touch_large(wanted[0])
+        return left_bytes
+    for row, record in zip(wanted, reads.get_many(wanted) if size_bytes else reads.get_unsized(wanted), strict=True):
+        if record is not None and len(record) <= left_bytes:
+            records[row] = record
+            left_bytes -= len(record)
+    return left_bytes
 
 
 def in_groups(heads: list[bytes], most_references: int, most_bytes: int, unknown_bytes: int) -> list[list[bytes]]:
