@@ -96,7 +96,7 @@ def _install_clocks() -> None:
 
 
 def _install_threads() -> None:
-    for name in ("Thread", "Event", "Lock", "RLock", "get_ident"):
+    for name in ("Thread", "Event", "Lock", "RLock", "Semaphore", "get_ident"):
         setattr(threading, name, getattr(threads, name))
     threading.local, queue.SimpleQueue = kernel.Local, threads.SimpleQueue
     real = threading.current_thread()

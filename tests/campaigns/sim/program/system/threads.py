@@ -107,6 +107,22 @@ class RLock(Lock):
             super().release()
 
 
+class Semaphore:
+    """See `threading.Semaphore`. It can be used only as a context manager."""
+
+    def __init__(self, value: int = 1) -> None:
+        self._value = value
+        self._waiters = Waiters()
+
+    def __enter__(self) -> None:
+        self._waiters.until(lambda: self._value)
+        self._value -= 1
+
+    def __exit__(self, *_: object) -> None:
+        self._value += 1
+        self._waiters.notify()
+
+
 class SimpleQueue:
     """See `queue.SimpleQueue`."""
 
