@@ -13,6 +13,7 @@ import trio
 from dualmode import AsyncClient, errors
 from dualmode.client.status import CallError
 from tests.campaigns.sim.program.certificates import common_name
+from tests.campaigns.sim.program.cut_offs import is_cut_off
 from tests.campaigns.sim.program.history import History
 from tests.campaigns.sim.program.relays import claim_interrupted_relay
 from tests.campaigns.sim.program.system.kernel import KERNEL
@@ -81,7 +82,7 @@ class Application:
         if what == "a watch" and error.code is errors.Code.UNAVAILABLE and claim_interrupted_relay(self.world.trace):
             return
         is_token_rejected = self.world.has_auth and errors.INVALID_AUTH_TOKEN.message in error.message
-        if self.world.plan.spares_proxy and not is_token_rejected:
+        if self.world.plan.spares_proxy and not is_token_rejected and not is_cut_off(self.world.trace, error):
             raise Violation(f"{self.name}: the proxy did not resume {what}: {error.message}")
 
     def may_have_expired_token(self, error: CallError) -> bool:
