@@ -7,13 +7,16 @@ import trio
 
 from dualmode import datadir
 from dualmode.api import etcdserverpb as pb
+from dualmode.config.load import load
 from dualmode.config.option import Mode
 from dualmode.errors import CorruptionError, IncompleteDataError
 from dualmode.main import main
 from dualmode.member.directory.open_member import Bootstrap, open_member
 from dualmode.member.offline import data_dirs
+from dualmode.member.startup.forcing import inspect_data
 from dualmode.storage.wal.files import list_segments
 from tests.member.harness import running_member, submit
+from tests.member.startup.reports import empty_report
 
 #: By the files that were copied after the second write, the revision that the copy holds.
 REVISIONS = {"mark": 2, "store": 3, "mark and store": 3}
@@ -80,6 +83,9 @@ async def test_a_copy_with_a_gap_is_refused_with_its_cause_and_without_advice_to
     for forced_peer_urls in (None, ("http://localhost:2380",)):
         with pytest.raises(CorruptionError, match=r"copied while.*restore the newest backup$"):
             open_member(member_dir, member_dir / "wal", Bootstrap("", {}, ""), forced_peer_urls)
+    settings = load("member", [f"--data-dir={member_dir.parent}"], {}).settings(Mode.MEMBER)
+    with pytest.raises(CorruptionError, match=r"copied while.*restore the newest backup$"):
+        inspect_data(settings, empty_report(0))  # A start with --force-new-cluster does this first.
 
 
 @pytest.mark.parametrize("miss", BEYOND_RESCUE)
