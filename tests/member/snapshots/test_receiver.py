@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from dualmode.api import etcdserverpb as pb
-from dualmode.errors import StorageError
+from dualmode.errors import NoSpaceError, StorageError
 from dualmode.member.directory import store_directories
 from dualmode.member.replica.environment import Environment, run_in_thread
 from dualmode.member.server import MemberServer
@@ -95,6 +95,21 @@ async def test_a_snapshot_with_invalid_membership_is_rejected(tmp_path: Path, da
             await member.snapshot_receiver.receive(message, file)
         assert not file.exists()
         assert extra_files(tmp_path / "member") == set()
+
+
+@pytest.mark.plain
+async def test_a_conversion_that_fills_the_disk_names_the_size(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A leader that runs etcd does not ask for the space first."""
+
+    def fill(*arguments: object) -> None:
+        raise NoSpaceError("No space left on device")
+
+    monkeypatch.setattr(receiver, "_fill", fill)
+    async with running_member(tmp_path) as member:
+        file = tmp_path / "db"
+        message = with_index(await make_snapshot(member, file), 1000)
+        with pytest.raises(NoSpaceError, match=f"has {file.stat().st_size} bytes.*No space left"):
+            await member.snapshot_receiver.receive(message, file)
 
 
 async def test_an_outdated_snapshot_is_skipped(tmp_path: Path) -> None:
