@@ -144,6 +144,14 @@ def http_response(body: bytes, status: int = 200) -> bytes:
     return b"HTTP/1.1 %d OK\r\nx-etcd-cluster-id: c1\r\ncontent-length: %d\r\n\r\n%b" % (status, len(body), body)
 
 
+async def test_a_hash_from_an_old_etcd_of_another_cluster_is_rejected() -> None:
+    async with fixed_response_server(http_response(b'{"header": {"revision": 9}, "hash": 5}')) as url:
+        assert (await PeerClient(None).hash_kv(url, 7, 0xC1)).hash == 5
+        with pytest.raises(RpcError) as caught:
+            await PeerClient(None).hash_kv(url, 7, 0xC2)
+    assert caught.value == errors.CLUSTER_ID_MISMATCH
+
+
 @pytest.mark.usefixtures("deep_recursion")
 @pytest.mark.parametrize(
     "response",

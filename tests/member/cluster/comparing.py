@@ -23,6 +23,7 @@ class FakePeerClient:
         self._group = group
         self.tampered: dict[MemberServer, Callable[[KvHash], KvHash]] = {}
         self.unreachable: set[MemberServer] = set()
+        self.in_other_cluster: set[MemberServer] = set()
         #: These report their auth revision only as a metric, as etcd does.
         self.etcd_members: set[MemberServer] = set()
         #: The member that responds at every client URL, if any.
@@ -47,7 +48,8 @@ class FakePeerClient:
         return None if self._member(url) in self.etcd_members else await self._service(url).digest(revision)
 
     async def members(self, url: str) -> tuple[int, list[Member]]:
-        return 1, self._service(url).members()
+        member = self._member(url)
+        return member.opened.cluster_id + (member in self.in_other_cluster), self._service(url).members()
 
     async def state(self, url: str) -> MemberState | None:
         return (

@@ -356,6 +356,15 @@ async def test_a_peer_that_cannot_be_compared_is_reported_without_an_alarm(clust
     assert not cluster.alarmed
 
 
+async def test_the_revisions_of_another_cluster_at_a_peers_address_stop_nothing(cluster, nursery, large_store):
+    cluster.peers.in_other_cluster = {cluster.third}
+    write_only_at(cluster.third, 20)
+    nursery.start_soon(cluster.agreement().run)
+    await until(lambda: cluster.logged("could go unnoticed") or cluster.alarmed)
+    assert not cluster.alarmed
+    assert "another cluster" in cluster.logged("could go unnoticed")["error"]
+
+
 async def test_a_new_member_that_differs_does_not_stop_the_others(cluster, nursery):
     cluster.peers.etcd_members.remove(cluster.third)
     cluster.doubt(JOINED, cluster.third)
