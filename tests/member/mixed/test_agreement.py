@@ -7,6 +7,7 @@ import pytest
 import trio
 from structlog.testing import capture_logs
 
+from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from dualmode.member.cluster import corruption
 from dualmode.member.mixed import agreement as agreement_module
@@ -17,6 +18,7 @@ from dualmode.member.state.auth.caller import ANONYMOUS, Caller
 from dualmode.member.state.cluster.conf_changes import add_change
 from dualmode.member.state.doubts import DATA, FROM_ETCD, REPLAYING, USERS
 from dualmode.member.state.missing_checks import PERMITTED_KEYS
+from dualmode.peer.interface import KvHash
 from dualmode.peer.member import Member
 from dualmode.rpc.local_calls import AwaitableReply
 from tests.harness.waiting import until
@@ -244,6 +246,26 @@ async def test_the_first_comparison_outlasts_compactions_and_finishes_under_writ
     assert not compactions
     assert cluster.logged("confirmed")
     assert not cluster.logged("differs")
+
+
+async def test_a_peer_that_lags_behind_a_compaction_does_not_delay_the_first_comparison(cluster):
+    hash_kv, stuck = cluster.peers.hash_kv, KvHash(cluster.third.store.revision, 1, -1)
+
+    async def lagging_hash_kv(url, revision, *more):
+        if cluster.group.name_of(cluster.third) not in url:
+            return await hash_kv(url, revision, *more)
+        if revision:
+            raise errors.FUTURE_REVISION
+        return stuck
+
+    await cluster.submit(PUT)
+    await cluster.submit(pb.CompactionRequest(revision=cluster.leader.store.revision))
+    await cluster.submit(PUT)
+    cluster.peers.hash_kv = lagging_hash_kv
+    cluster.doubt(JOINED)
+    with trio.fail_after(10):
+        await cluster.agreement().confirm()
+    assert f"{cluster.third.replica.node.id:x}: it is at revision" in cluster.logged("could not compare")["error"]
 
 
 async def test_a_cluster_without_etcd_is_not_compared(cluster):
