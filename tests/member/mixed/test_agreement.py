@@ -333,6 +333,13 @@ async def test_under_writes_many_dropped_writes_need_no_hash_and_are_attributed_
     assert (cluster.alarmed, cluster.hashes) == ([None], 0)
 
 
+async def test_under_writes_a_new_member_is_not_blamed_for_a_peer_that_differs(cluster):
+    cluster.doubt(JOINED)
+    keep_writing(cluster)
+    write_only_at(cluster.third, 20)
+    assert await cluster.refusal() is None
+
+
 async def test_a_lasting_suspicion_costs_one_hash_and_stops_nothing(cluster, nursery, large_store, monkeypatch):
     monkeypatch.setattr(agreement_module, "revision_offset", lambda *positions: 1)
     nursery.start_soon(cluster.agreement().run)
