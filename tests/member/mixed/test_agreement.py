@@ -378,6 +378,18 @@ async def test_other_auth_revisions_matter_only_while_authentication_is_enabled(
     await until(lambda: cluster.alarmed)
 
 
+async def test_a_removed_member_is_no_longer_reported(cluster, nursery, large_store):
+    cluster.doubt(FROM_ETCD)
+    agreement, cluster.peers.unreachable = cluster.agreement(), {cluster.third}
+    await agreement.confirm()
+    cluster.follower.replica.applying.in_batch(
+        lambda _: cluster.follower.membership.remove(cluster.third.replica.node.id)
+    )
+    nursery.start_soon(agreement.run)
+    await cluster.rounds(7)
+    assert not cluster.logged("could go unnoticed")
+
+
 async def test_a_peer_that_cannot_be_compared_is_reported_without_an_alarm(cluster, nursery):
     cluster.peers.auth_metric = "other"
     nursery.start_soon(cluster.agreement().run)
