@@ -159,6 +159,14 @@ def test_a_doubt_of_0_9_0_lasts_until_a_comparison(harness, row, value, is_uncon
     assert not Doubts(store).has()
 
 
+def test_a_grant_that_0_9_0_has_recorded_is_reported_because_no_comparison_covers_it(harness):
+    store = harness.store
+    in_batch(store, lambda: store.bucket_put(b"dualmode", b"ambiguousGrants", b'[["team", "2f", ""]]'))
+    doubts = Doubts(store)
+    in_batch(store, doubts.resolve)
+    assert list(doubts.ambiguous_roles) == ["team"]
+
+
 def test_a_member_that_gets_a_snapshot_from_etcd_is_compared_but_needs_no_majority(harness):
     store, doubts = harness.store, harness.applier.doubts
     in_batch(store, lambda: doubts.add(DATA | USERS | REPLAYING | FROM_ETCD))
