@@ -243,6 +243,7 @@ def test_a_volume_without_inodes_is_not_said_to_lack_space():
         pytest.param({"may_be_etcd": True}, (UP,), "", id="etcd"),
         pytest.param({"is_voter": False}, (UP,), " --learner", id="a learner"),
         pytest.param({}, (UP, ObservedPeer("m4", is_voter=False)), "", id="a voter beside a learner"),
+        pytest.param({}, (ObservedPeer("m2", may_be_etcd=True),), "", id="dualmode beside etcd"),
     ],
 )
 def test_a_member_that_cannot_replace_itself_gets_the_commands(lost, others, flags):
