@@ -98,8 +98,7 @@ class Move(Step):
         node = self._join_once()
         if self._serves(node):
             return self._promote(node)
-        has_users = bool(self.cluster.token(voter))
-        if node.fingerprint(has_users) == voter.fingerprint(has_users):
+        if node.fingerprint() == voter.fingerprint():
             raise BrokenError(f"{node} serves no clients, although it has the keys and the users of {voter}")
         self.refusals += 1
         self.note(f"  refused: remove {node}")

@@ -94,15 +94,15 @@ class Node:
         text = _get(self.listen_urls[0].removeprefix("http://"), "/version")
         return json.loads(text) if text else {}
 
-    def fingerprint(self, has_users):
-        """Return the revision, the hash and perhaps the auth revision, even if a dualmode member serves no clients."""
+    def fingerprint(self):
+        """Return the revision, the hash and the auth revision, even if a dualmode member serves no clients."""
         address = self.listen_urls[0].removeprefix("http://")
         found = json.loads(_get(address, "/members/hashkv", b"{}"))
         if self.is_dualmode:
             auth_revision = json.loads(_get(address, "/dualmode/state"))["auth_revision"]
         else:
             auth_revision = self.metric("etcd_debugging_auth_revision")
-        return found["header"]["revision"], found["hash"], has_users and auth_revision
+        return found["header"]["revision"], found["hash"], auth_revision
 
     def is_leader(self):
         """Return whether the member leads. Unlike `Status`, this needs no login, and therefore no quorum."""

@@ -205,13 +205,24 @@ async def test_without_etcds_auth_revision_a_member_joins_only_as_advised_and_cl
         assert not cluster.logged("confirmed")
 
 
-async def test_without_authentication_a_member_joins_whatever_the_users_and_the_metrics(cluster):
+async def test_without_authentication_a_member_joins_without_the_metrics(cluster):
     cluster.doubt(JOINED)
-    await drop_grant(cluster, cluster.follower)
     await cluster.submit(pb.AuthDisableRequest())
     cluster.peers.load_balanced_to = cluster.follower
     assert await cluster.refusal() is None
     assert cluster.logged("confirmed")
+
+
+async def test_without_authentication_only_a_member_that_has_computed_other_users_is_refused(cluster):
+    await drop_grant(cluster, cluster.follower)
+    await cluster.submit(pb.AuthDisableRequest())
+    cluster.doubt(FROM_ETCD)
+    assert await cluster.refusal() is None
+    cluster.doubt(JOINED)
+    refusal = await cluster.refusal()
+    assert refusal is not None
+    assert "the auth revisions differ" in refusal["error"]
+    assert not cluster.alarmed
 
 
 async def test_a_member_that_has_rejected_a_learner_which_the_others_accept_does_not_serve(cluster):
