@@ -78,8 +78,10 @@ def test_failed_members_of_a_manual_cluster(manual):
     root = cluster.connect(cluster.members["m1"], cluster.tls.for_user("root"))
     root.Alarm(action=pb.AlarmRequest.ACTIVATE, memberID=cluster.members["m2"].id, alarm="CORRUPT")
     remedy = manual.finds("corrupt", "Stop m2", "alarm disarm", status=2)
+    save, flags, _ = remedy.split("`")[1::2]
+    assert save == "dualmode ctl snapshot save FILE"
     manual.lose("m2")
-    manual.restart("m2", *remedy.split("`")[1].split())
+    manual.restart("m2", *flags.split())
     manual.finds("corrupt", "no current member", status=2)
     assert manual.ctl("alarm", "disarm", "--command-timeout=30s")[0] == 0
     manual.is_healthy_again()
