@@ -18,10 +18,10 @@ _NOISE_FACTOR: Final = 1.25
 _SECTIONS: Final = ("real-networks", "failover", "reference", "steady-load")
 _BUILDS: Final = ("Compiled", "Plain")
 
-#: For each of the README's labels, the row in Benchmarks.
+#: For each of the README's labels, the row in Benchmarks. The braces stand for etcd's figure.
 _LOADS: Final = {
-    "A put by a single client": "1 writer: Put, ms",
-    "Puts by 32 concurrent clients": "32 writers: Puts/s",
+    "A put by a single client (etcd: {} ms)": "1 writer: Put, ms",
+    "Puts by 32 concurrent clients (etcd: {} per second)": "32 writers: Puts/s",
 }
 _FAILURES: Final = {
     "After the leader's process is killed": "leader killed",
@@ -91,8 +91,9 @@ def _speed_rows(section: str) -> Iterator[list[str]]:
     for heading, column, loads in _SPEED_GROUPS:
         yield [f"**{heading}**", "", ""]
         for label, name in loads.items():
-            ratios = (rows[names.index(f"{build}, ratio", names.index(name))][head.index(column)] for build in _BUILDS)
-            yield [label, *(speed_in_words(float(ratio)) for ratio in ratios)]
+            cells, etcd_row = [row[head.index(column)] for row in rows], names.index(name)
+            ratios = (cells[names.index(f"{build}, ratio", etcd_row)] for build in _BUILDS)
+            yield [label.format(cells[etcd_row]), *(speed_in_words(float(ratio)) for ratio in ratios)]
 
 
 def _failover_rows(section: str, etcd: str) -> Iterator[list[str]]:

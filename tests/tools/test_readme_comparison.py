@@ -36,6 +36,11 @@ def test_each_build_gets_its_own_ratio() -> None:
     assert "with 1 client | 50% less | 300% more |" in with_comparison(README, benchmarks)
 
 
+def test_a_speed_is_given_beside_etcds_figure_for_the_same_disk() -> None:
+    benchmarks = re.sub(r"(\| \*\*1 writer: Put, ms\*\* \|)[^|]+\|[^|]+", r"\1 3.00 | 9.00 ", BENCHMARKS)
+    assert re.findall(r"single client \(etcd: (\S+) ms\)", with_comparison(README, benchmarks)) == ["3.00", "9.00"]
+
+
 def test_a_failover_is_given_as_the_median_in_seconds() -> None:
     etcd = re.search(r"compared with (etcd [\d.]+)", README)[1]
     outages_ms = {
