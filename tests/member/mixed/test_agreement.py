@@ -63,7 +63,7 @@ class MixedCluster(Cluster):
     def agreement(self, has_etcd_peers=True, **options):
         member = self.follower
         return Agreement(
-            replace(member.settings, **{"corrupt_check_seconds": 43_200} | options),
+            replace(member.settings, **options),
             member.replica,
             self.peers,
             self.checks_of(member),
@@ -297,6 +297,14 @@ async def test_revisions_reveal_a_member_without_a_hash(cluster, nursery, large_
     await until(lambda: cluster.alarmed)
     assert (cluster.alarmed, cluster.hashes) == ([member], 0)
     assert all(f"{one:x} has" in cluster.logged("data differs")["error"] for one in member.replica.conf_state.voters)
+
+
+async def test_etcds_default_of_no_periodic_check_does_not_stop_the_comparisons(cluster, nursery):
+    cluster.follower.replica.applier.doubts.ambiguous_roles.append("app")
+    await drop_write(cluster, cluster.follower)
+    nursery.start_soon(cluster.agreement(corrupt_check_seconds=0).run)
+    await until(lambda: cluster.alarmed)
+    assert cluster.logged("on some members only")["role"] == "app"
 
 
 def keep_writing(cluster):
