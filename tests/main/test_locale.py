@@ -9,14 +9,26 @@ import pytest
 
 @pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="other systems always encode paths as UTF-8")
-@pytest.mark.parametrize("option", ["name", "wal-dir", "log-outputs"])
-def test_the_error_names_the_path_and_a_remedy_that_works(tmp_path, option):
+@pytest.mark.parametrize(
+    "lines",
+    [
+        "name: Zoë",
+        "wal-dir: Zoë",
+        "log-outputs: Zoë",
+        "auth-token: jwt,pub-key=Zoë,sign-method=RS256",
+        "restore-from: Zoë\ncluster-hosts: localhost\ncluster-size: 1\ncluster-allow-insecure-peers: true",
+        "listen-metrics-urls: unix://Zoë:0",
+        "initial-cluster: default=http://localhost:2380,other=unix://Zoë:0",
+    ],
+    ids=lambda lines: lines.partition(":")[0],
+)
+def test_the_error_names_the_path_and_a_remedy_that_works(tmp_path, lines):
     def run(uses_utf_8):
         command = [sys.executable, "-m", "dualmode", "config", "member", "--config-file=member.yml"]
         variables = os.environ | {"LC_ALL": "C", "PYTHONUTF8": uses_utf_8}
         return subprocess.run(command, cwd=tmp_path, env=variables, capture_output=True, timeout=60)
 
-    (tmp_path / "member.yml").write_text(f"{option}: Zoë", encoding="utf-8")
+    (tmp_path / "member.yml").write_text(lines, encoding="utf-8")
     error = run("0").stderr
     assert b"Traceback" not in error
     assert rb"Zo\xeb" in error
