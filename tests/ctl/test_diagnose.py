@@ -24,6 +24,14 @@ def test_an_endpoint_is_asked_for_only_if_the_member_has_started(monkeypatch, ca
     assert ("Only 1 of 2" in capsys.readouterr().err) == asks
 
 
+@pytest.mark.parametrize(("members", "warns"), [((), True), ((ListedMember("a", ("http://m1:1",)),), False)])
+def test_an_endpoint_that_lists_no_members_does_not_vouch_for_them(monkeypatch, capsys, members, warns):
+    outcomes = {"http://proxy:1": Diagnosis("", "follower", members=members)}
+    monkeypatch.setattr(diagnose, "diagnose_members", AsyncMock(return_value=outcomes))
+    main(["diagnose"], lambda: None, "ctl")
+    assert ("the members' own URLs" in capsys.readouterr().err) == warns
+
+
 @pytest.mark.parametrize("local", ["0100007F", "0000000000000000FFFF00000100007F"])
 @pytest.mark.parametrize(
     ("address", "inodes", "is_exhausted"),

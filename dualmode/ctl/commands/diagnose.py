@@ -61,6 +61,8 @@ async def diagnose(session: ConcurrentSession, words: tuple[str, ...]) -> int:
     size = max((sum(bool(listed.client_urls) for listed in one.members) for one in diagnoses), default=0)
     if len(outcomes) < size:
         session.warn(f"Only {len(outcomes)} of {size} members were checked. Give an endpoint for each member.")
+    elif not (size or withheld) and any(one.state in ("leader", "follower") for one in diagnoses):
+        session.warn("No endpoint lists the members, as with some proxies. To check all, give the members' own URLs.")
     return status
 
 
