@@ -1,16 +1,18 @@
 """A proxy or a load balancer in front of one cluster never causes a destructive remedy."""
 
 from types import SimpleNamespace
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 import trio
 
 from dualmode.api import etcdserverpb as pb
+from dualmode.client.status import CallError
 from dualmode.ctl.diagnosis import queries
 from dualmode.ctl.invocation.concurrent_session import ConcurrentSession
 from dualmode.ctl.invocation.global_flags import GlobalOptions
 from dualmode.diagnosis.comparison import compare
+from dualmode.errors import USER_EMPTY, Code
 from dualmode.peer.failures import Failure
 
 FIRST, SECOND, STOPPED = "http://proxy-1:1", "http://proxy-2:1", "http://proxy-3:1"
@@ -46,3 +48,15 @@ def test_proxies_are_not_counted_towards_a_quorum(monkeypatch):
     assert found.problem == "no-leader"
     assert "force" not in found.remedy
     assert "are needed" not in found.evidence
+
+
+@pytest.mark.parametrize(
+    ("error", "advice"),
+    [(CallError(USER_EMPTY.code, USER_EMPTY.message), "--user"), (CallError(Code.UNAVAILABLE, "down"), "the proxy's")],
+)
+def test_an_unhealthy_proxy_is_blamed_only_if_no_member_has_responded(monkeypatch, error, advice):
+    monkeypatch.setattr(queries, "_get_json", AsyncMock(return_value={"health": "false"}))
+    monkeypatch.setattr(ConcurrentSession, "client", Mock(side_effect=error))
+    session = ConcurrentSession(GlobalOptions({"endpoints": FIRST}))
+    [found] = compare(trio.run(queries.diagnose_members, session), {})
+    assert advice in found.remedy
