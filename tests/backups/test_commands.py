@@ -223,7 +223,7 @@ def test_a_backup_is_kept_even_if_its_metrics_file_cannot_be_written(member, tmp
     """A periodic run takes the next backup on schedule and does not report this one as failed."""
     (tmp_path / "backup.prom").mkdir()
     assert run_backup("take", tmp_path, "--endpoints", member.url) == 6  # the exit code for I/O errors
-    assert "the backup was taken, but its result could not be written: " in capsys.readouterr().err
+    assert f"taken, but its result could not be written: the metrics file in {tmp_path}" in capsys.readouterr().err
     pauses = []
 
     def sleep(seconds):

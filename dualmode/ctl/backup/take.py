@@ -162,11 +162,11 @@ def _report(taken: BackupResult, directory: Path | None) -> CommandError | None:
     problems, code = list(taken.problems), Exit.ERROR
     if taken.pruning_error:
         problems.append(f"an older backup could not be deleted: {taken.pruning_error}")
-    for report in (_write_metrics, _print_taken):
+    for report, target in ((_write_metrics, f"the metrics file in {directory}"), (_print_taken, "standard output")):
         try:
             report(taken, directory)
         except OSError as error:
-            problems.append(f"its result could not be written: {error}")
+            problems.append(f"its result could not be written: {target}: {error}")
             code = Exit.IO
     return CommandError(f"the backup was taken, but {'; '.join(problems)}", code) if problems else None
 
