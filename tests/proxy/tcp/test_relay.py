@@ -45,9 +45,13 @@ class Relayed:
 
 
 @asynccontextmanager
-async def relayed() -> AsyncIterator[Relayed]:
+async def relayed(buffer_bytes: int = 0) -> AsyncIterator[Relayed]:
+    """Yield a running relay. Without `buffer_bytes`, the kernel may grow each socket's buffers to many megabytes."""
     client, near = await socket_pair()
     remote, far = await socket_pair()
+    for stream in (client, near, remote, far) if buffer_bytes else ():
+        stream.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, buffer_bytes)
+        stream.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, buffer_bytes)
     sent, received, done = Counter(), Counter(), trio.Event()
 
     async def run(relay: Relay, scope: trio.CancelScope) -> None:
@@ -132,10 +136,7 @@ async def test_an_aborted_relay_resets_both_ends() -> None:
 @pytest.mark.slow
 async def test_a_slow_reader_applies_backpressure_to_its_sender() -> None:
     """Data in flight is limited to the kernel's buffers, and all of it arrives once it is read."""
-    async with relayed() as ends:
-        for stream in (ends.client, ends.remote):
-            stream.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 16 * 1024)
-            stream.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 16 * 1024)
+    async with relayed(buffer_bytes=128 * 1024) as ends:
         total, chunk = 20 * 1024 * 1024, bytes(64 * 1024)
         sent = 0
 
