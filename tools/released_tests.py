@@ -188,14 +188,20 @@ def missing_commits(commits: Sequence[str], root: Path = ROOT) -> list[str]:
     ]
 
 
+def git_archive(*arguments: str) -> bytes:
+    """Return the output of `git archive`. Raises CalledProcessError if the history lacks the commit."""
+    # Git reads paths from the working directory, and the tests of a build run from a copy below the checkout.
+    checkout = subprocess.check_output(["git", "rev-parse", "--show-toplevel"], cwd=ROOT, text=True).rstrip("\n")
+    return subprocess.check_output(["git", "archive", *arguments], cwd=checkout)
+
+
 def _extract(commit: str, directory: Path) -> None:
     """Fill `directory` with the release's tests and the current package. Its `build/` is kept as a cache."""
     directory.mkdir(parents=True, exist_ok=True)
     for name in (*_RELEASED_PATHS, *_CURRENT_PATHS):
         shutil.rmtree(directory / name, ignore_errors=True)
     paths = subprocess.check_output(["git", "ls-tree", "--name-only", commit, *_RELEASED_PATHS], cwd=ROOT, text=True)
-    archive = subprocess.check_output(["git", "archive", commit, *paths.split()], cwd=ROOT)
-    subprocess.run(["tar", "-x"], input=archive, cwd=directory, check=True)
+    subprocess.run(["tar", "-x"], input=git_archive(commit, *paths.split()), cwd=directory, check=True)
     for name in _CURRENT_PATHS:
         (shutil.copytree if (ROOT / name).is_dir() else shutil.copy)(ROOT / name, directory / name)
 

@@ -18,6 +18,7 @@ from typing import Final
 import click
 
 from tests.releases import RELEASES
+from tools.released_tests import git_archive
 
 ROOT: Final = Path(__file__).parents[3]
 BUILD: Final = ROOT / "build" / "comparison"
@@ -57,11 +58,11 @@ def oracle(name: str, directory: Path) -> Program:
     """Return etcd, or the release with the commit `name`, which is extracted from the git history into `directory`."""
     if name == "etcd":
         return Program(name)
-    command = ["git", "archive", f"--prefix={name}/", name, "dualmode", "docs"]
-    archive = subprocess.run(command, cwd=ROOT, capture_output=True)
-    if archive.returncode:
-        raise click.ClickException(f"cannot read {name} from the git history; try `git fetch --unshallow`")
-    subprocess.run(["tar", "-x"], input=archive.stdout, cwd=directory, check=True)
+    try:
+        archive = git_archive(f"--prefix={name}/", name, "dualmode", "docs")
+    except subprocess.CalledProcessError:
+        raise click.ClickException(f"cannot read {name} from the git history; try `git fetch --unshallow`") from None
+    subprocess.run(["tar", "-x"], input=archive, cwd=directory, check=True)
     return Program(name, directory / name)
 
 
