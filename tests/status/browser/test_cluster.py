@@ -9,7 +9,6 @@ import httpx
 import pytest
 
 import dualmode
-from tests.harness.processes import free_port
 from tests.harness.servers import start_etcd, start_proxy
 from tests.status.browser.screen import Screen, needs_browser
 
@@ -115,11 +114,17 @@ def test_a_note_is_folded_away_and_leaves_the_cluster_healthy(browser: Screen) -
         browser.wait_for_text("#harmless", "matches no origin", "dualmode help settings")
 
 
-@pytest.mark.parametrize(("flags", "state"), [((), "not checked"), (("--endpoint-policy=round-robin",), "unavailable")])
+@pytest.mark.parametrize(
+    ("flags", "state"), [((), "last failure"), (("--endpoint-policy=round-robin",), "unavailable")]
+)
 def test_an_endpoint_is_shown_as_unavailable_only_while_the_proxy_checks_it(
-    browser: Screen, member: dualmode.Member, tmp_path: Path, flags: tuple[str, ...], state: str
+    browser: Screen, tmp_path: Path, flags: tuple[str, ...], state: str
 ) -> None:
-    with start_proxy(tmp_path, f"http://127.0.0.1:{free_port()},{member.url}", flags=flags) as proxy:
+    with dualmode.Cluster() as cluster, start_proxy(tmp_path, ",".join(cluster.endpoints), flags=flags) as proxy:
+        # The proxy shuffles its endpoints, and by default notices only the failure of the one in use.
+        endpoints = httpx.get(f"{proxy.url}/proxy/endpoints").json()["endpoints"]
+        in_use = {entry["endpoint"] for entry in endpoints if entry["up"]}
+        next(member for member in cluster.members if member.url in in_use).kill()
         browser.open(proxy.url)
-        browser.wait_for_text("#endpoints", "in use", state, "refused")
+        browser.wait_for_text("#endpoints", "in use", state)
         assert bool(browser.driver.find_elements("css selector", "#endpoints .bad")) == bool(flags)
