@@ -114,12 +114,16 @@ def _cpu_rows(section: str) -> Iterator[list[str]]:
 
 def _steady_rows(section: str) -> Iterator[list[str]]:
     head, *rows = parse_table(section)
+    etcd_costs = {row[0]: float(row[1].replace(",", "")) for row in rows if row[0].endswith("CPU µs per update")}
+    cells = {row[0]: row for row in rows}
 
-    def total(column: int) -> float:
-        return sum(float(row[column].replace(",", "")) for row in rows if row[0].endswith("CPU µs per update"))
+    def ratio(build: str) -> float:
+        # Only the ratios compare figures of the same run. The programs' medians can come from different runs.
+        column = head.index(build) + 1
+        return sum(etcd_costs.values()) / sum(cost / float(cells[name][column]) for name, cost in etcd_costs.items())
 
     yield ["**CPU time under the steady load of Kubernetes**", "", ""]
-    costs = (cost_in_words(total(1) / total(head.index(one))) if one in head else "Not measured" for one in _BUILDS)
+    costs = (cost_in_words(ratio(build)) if build in head else "Not measured" for build in _BUILDS)
     yield ["Watched updates of pod objects, with compactions", *costs]
 
 

@@ -67,6 +67,14 @@ def test_the_steady_load_sums_the_members_and_names_its_runs() -> None:
     assert "the steady load from the median of 33 runs" in " ".join(readme.split())
 
 
+def test_the_steady_load_compares_figures_of_the_same_run() -> None:
+    # The medians of the programs, 2,000 and 1,000, come from different runs.
+    costs = [(1000, 1000), (2000, 900), (3000, 3000)]
+    runs = [{"Leader, CPU µs per update": {"etcd": etcd, "Compiled": compiled}} for etcd, compiled in costs]
+    readme = with_comparison(README, with_section(BENCHMARKS, "steady-load", steady_load.render(runs)))
+    assert "compactions | About the same | Not measured |" in readme
+
+
 def test_a_minor_version_can_have_two_digits() -> None:
     benchmarks = re.sub(r"dualmode [\d.]+;", "dualmode 0.10.0;", BENCHMARKS)
     assert "| dualmode 0.10.0, compared with etcd" in with_comparison(README, benchmarks)
