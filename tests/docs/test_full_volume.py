@@ -8,7 +8,7 @@ from tests.storage.engines.writing import ENGINES
 #: Kept and unwanted keys alternate, so that every file of the store has to be rewritten. The first refusals end by
 #: themselves, because the member deletes WAL files.
 FILL = """$PYTHON - {value_bytes} >kept <<'END'
-import base64, httpx, os, sys, time
+import base64, httpx, os, shutil, sys, time
 size, kept, refusals = int(sys.argv[1]), 0, 0
 count = min(64, 200_000 // size)
 text = lambda data: base64.b64encode(data).decode()
@@ -23,6 +23,7 @@ with httpx.Client(trust_env=False, timeout=60) as client:
             assert "database space exceeded" in response.text, response.text
             refusals += 1
             time.sleep(0.3)
+assert shutil.disk_usage("m1.etcd").free > 256 * 2**20 // 20, "the writes have used half of the reserve"
 print(kept)
 END"""
 

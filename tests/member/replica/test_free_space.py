@@ -3,6 +3,9 @@
 import os
 from pathlib import Path
 
+import pytest
+
+from dualmode.limits import FREE_SPACE_BYTES, MIB
 from dualmode.member.replica.free_space import FreeSpace, segment_bytes
 from dualmode.storage.disk_space import reserve_bytes
 
@@ -55,12 +58,28 @@ def test_space_is_short_if_either_of_two_disks_is_full() -> None:
 
 
 def test_a_small_disk_has_a_smaller_space_reserve_and_smaller_wal_segments(tmp_path: Path) -> None:
-    """The reserve is a tenth of the disk, here at most 160. A WAL file is a sixteenth, between 4 and 64 MB."""
+    """The reserve is a tenth of the disk, here at most 160. A WAL file is a 64th, between 4 and 64 MB."""
     assert [reserve_bytes(size, 160) for size in (0, 200, 1600, 9999)] == [0, 20, 160, 160]
-    sizes = (10_000_000, 200_000_000, 10**12)
+    sizes = (10_000_000, 800_000_000, 10**12)
     wal_dir = tmp_path / "not" / "made" / "yet"
     found = [segment_bytes(wal_dir, lambda _, size=size: disk(size, 0)) for size in sizes]  # type: ignore[misc]
     assert found == [4_000_000, 12_500_000, 64_000_000]
+
+
+@pytest.mark.parametrize("size", [256 * MIB, 512 * MIB, 1024 * MIB, 2048 * MIB, 10**12])
+def test_a_new_wal_segment_leaves_most_of_the_reserve(tmp_path: Path, size: int) -> None:
+    """The last accepted write may start a segment."""
+    assert segment_bytes(tmp_path, lambda _: disk(size, 0)) < 0.4 * reserve_bytes(size, FREE_SPACE_BYTES)
+
+
+@pytest.mark.parametrize(("free", "checks"), [(10**12, 1), (5_000_000, 80), (0, 400)])
+def test_writes_cause_checks_only_near_the_reserve(tmp_path: Path, free: int, checks: int) -> None:
+    """100 MB are logged. Asking a network file system for its free space takes a round trip."""
+    asked = []
+    space = FreeSpace([tmp_path], 0, lambda path: asked.append(path) or disk(10**12, free))
+    for step in range(1, 401):
+        space.note_logged(step * 250_000)
+    assert len(asked) == checks
 
 
 def test_a_file_system_without_a_size_is_not_full(tmp_path: Path) -> None:

@@ -1,6 +1,8 @@
 """The replica on real files: batching, restarts, a full disk and shutdown."""
 
-from contextlib import nullcontext
+import math
+import os
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -130,6 +132,20 @@ async def test_low_disk_space_rejects_writes_but_allows_deletions(tmp_path: Path
         disk_space.is_full = False
         member.replica.free_space.check()
         await submit(member, put(b"b"))
+
+
+async def test_fast_writes_are_refused_before_the_next_periodic_check(tmp_path: Path, monkeypatch) -> None:
+    """Each write takes twice its size from a disk with 10 MB free: in the log, and in the store."""
+    monkeypatch.setattr("dualmode.member.replica.replica.FREE_SPACE_CHECK_SECONDS", math.inf)
+    free_bytes, value = 10_000_000, bytes(100_000)
+    environment = Environment(statvfs=lambda _: os.statvfs_result((1, 1, 10**9, 0, free_bytes, 0, 0, 0, 0, 255)))
+    async with running_member(tmp_path, environment=environment) as member:
+        with suppress(RpcError):
+            while free_bytes > -5_000_000:
+                free_bytes -= 2 * len(value)
+                await submit(member, put(b"a", value))
+        assert not member.replica.free_space.has_space
+    assert -1_000_000 < free_bytes <= 0
 
 
 async def test_a_request_that_is_too_large_is_refused_before_the_log(tmp_path: Path) -> None:
