@@ -92,7 +92,8 @@ with dualmode.Cluster(1) as cluster, dualmode.Member() as member, member.client(
             assert events.next(10).text == "c"
     print("all there")
 """
-    assert run_program(program, tmp_path) == ["all there"]
+    # Python 3.12 and later warn any program that forks while it has threads.
+    assert run_program(program, tmp_path, "-W", "ignore:This process:DeprecationWarning") == ["all there"]
 
 
 def test_a_forked_child_cannot_stop_a_member(tmp_path: Path) -> None:
