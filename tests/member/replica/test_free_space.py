@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from dualmode.limits import FREE_SPACE_BYTES, MIB
-from dualmode.member.replica.free_space import FreeSpace, segment_bytes
+from dualmode.member.replica.free_space import FreeSpace, log_snapshot_bytes, segment_bytes
 from dualmode.storage.disk_space import reserve_bytes
 
 
@@ -70,6 +70,12 @@ def test_a_small_disk_has_a_smaller_space_reserve_and_smaller_wal_segments(tmp_p
 def test_a_new_wal_segment_leaves_most_of_the_reserve(tmp_path: Path, size: int) -> None:
     """The last accepted write may start a segment."""
     assert segment_bytes(tmp_path, lambda _: disk(size, 0)) < 0.4 * reserve_bytes(size, FREE_SPACE_BYTES)
+
+
+@pytest.mark.parametrize(("size", "expected"), [(10**7, 4_000_000), (256_000_000, 16_000_000), (2 * 10**9, 64_000_000)])
+def test_log_snapshots_are_further_apart_than_small_segments(tmp_path: Path, size: int, expected: int) -> None:
+    """A follower that was down can catch up from the log for that much longer."""
+    assert log_snapshot_bytes(tmp_path / "not made yet", lambda _: disk(size, 0)) == expected
 
 
 @pytest.mark.parametrize(("free", "checks"), [(10**12, 1), (5_000_000, 80), (0, 400)])
