@@ -1,1 +1,1 @@
-"""Mutation testing with mutmut: small changes to the source that no test notices."""
+"""Mutation testing: small changes to the source that no test notices."""
