@@ -39,6 +39,11 @@ WAITING_MARGIN_SECONDS = 8
 TRACE_TIMEOUT_SECONDS = 400
 
 
+def pytest_configure(config: pytest.Config) -> None:
+    """Declare the marker of pytest-xdist, which is not loaded."""
+    config.addinivalue_line("markers", "xdist_group")
+
+
 def pytest_runtestloop(session: pytest.Session) -> bool:
     """Serve requests until the campaign closes the socket."""
     if session.testsfailed:
