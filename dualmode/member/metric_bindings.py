@@ -33,9 +33,8 @@ def bindings(member: MemberServer) -> Bindings:
 
 def _server(member: MemberServer) -> Bindings:
     quota_bytes = member.settings.quota_bytes
-    replica, counters = member.replica, member.counters
-    applier = replica.applier
-    own_id = f"{applier.headers.member_id:x}"
+    replica, counters, state = member.replica, member.replica.counters, member.state
+    own_id = f"{state.headers.member_id:x}"
     return {
         "etcd_server_has_leader": lambda: int(replica.has_leader),
         "etcd_server_is_leader": lambda: int(replica.reported_leader == replica.node.id),
@@ -57,9 +56,9 @@ def _server(member: MemberServer) -> Bindings:
         "etcd_server_quota_backend_bytes": lambda: -1 if quota_bytes is None else quota_bytes,
         "etcd_server_version": lambda: _labelled((ETCD_VERSION,)),
         "etcd_server_id": lambda: _labelled((own_id,)),
-        "etcd_cluster_version": lambda: _cluster_version(applier.membership.cluster_version),
+        "etcd_cluster_version": lambda: _cluster_version(state.membership.cluster_version),
         "etcd_debugging_server_alarms": lambda: _labelled(
-            *((f"{alarm.memberID:x}", alarm_name(alarm.alarm)) for alarm in applier.alarms.raised())
+            *((f"{alarm.memberID:x}", alarm_name(alarm.alarm)) for alarm in state.alarms.raised())
         ),
         "etcd_disk_wal_fsync_duration_seconds": lambda: member.wal_sync_seconds,
         "etcd_disk_wal_write_bytes_total": lambda: member.log_writer.written_bytes,
@@ -80,7 +79,7 @@ def _labelled(*labels: Labels) -> Value:
 
 
 def _store(member: MemberServer) -> Bindings:
-    store, applier = member.opened.store, member.replica.applier
+    store, applier = member.opened.store, member.applier
     since_3_5: Bindings = {
         "etcd_mvcc_db_total_size_in_bytes": lambda: store.total_size,
         "etcd_mvcc_put_total": lambda: applier.counts.puts,
@@ -106,7 +105,7 @@ def _store(member: MemberServer) -> Bindings:
         "etcd_disk_defrag_inflight": lambda: int(member.maintenance.is_defragmenting),
         "etcd_debugging_mvcc_current_revision": lambda: store.revision,
         "etcd_debugging_mvcc_compact_revision": lambda: store.compacted,
-        "etcd_debugging_auth_revision": lambda: applier.accounts.revision,
+        "etcd_debugging_auth_revision": lambda: member.state.accounts.revision,
     }
 
 

@@ -106,6 +106,7 @@ class Admissions:
     def __init__(
         self,
         replica: Replica,
+        cluster_id: int,
         cluster: ClusterService,
         is_trusted: bool,
         token: str,
@@ -116,6 +117,7 @@ class Admissions:
         self._token = token
         self._is_configured = is_configured
         self._replica = replica
+        self._cluster_id = cluster_id
         self._cluster = cluster
         self._is_trusted = is_trusted
 
@@ -156,7 +158,7 @@ class Admissions:
 
     async def _admit(self, applicant: Applicant) -> Member:
         replica, cluster = self._replica, self._cluster
-        if applicant.cluster_id != replica.applier.headers.cluster_id:
+        if applicant.cluster_id != self._cluster_id:
             raise errors.CLUSTER_ID_MISMATCH
         await replica.pending.wait_until_readable()  # A new leader may not have applied the last change yet.
         if not replica.is_leader:

@@ -18,6 +18,7 @@ from dualmode.api import etcdserverpb, membershippb
 from dualmode.errors import RpcError
 from dualmode.member.replica.replica import Replica
 from dualmode.member.state.cluster.membership import Membership
+from dualmode.member.state.replicated import ReplicatedState
 from dualmode.member.state.requests import RequestMessage
 from dualmode.peer.identity_headers import is_before
 from dualmode.rpc.local_calls import AwaitableReply
@@ -35,6 +36,7 @@ class Announcer:
     def __init__(
         self,
         replica: Replica,
+        state: ReplicatedState,
         next_request_id: Callable[[], int],
         server_version: Callable[[int], str | None],
         highest_cluster_version: str = "",
@@ -44,15 +46,15 @@ class Announcer:
         `server_version` returns the release that a peer reported, or None if it has not yet.
         """
         self._replica = replica
+        self._state = state
         self._next_request_id = next_request_id
         self._server_version = server_version
         self._keeps_3_4 = highest_cluster_version == "3.4"
 
     async def publish(self, name: str, client_urls: Sequence[str]) -> None:
         """Publish this member's name and client URLs, retrying until the entry is applied locally."""
-        replica = self._replica
-        await replica.leadership.wait_for_leader()
-        headers = replica.applier.headers
+        await self._replica.leadership.wait_for_leader()
+        headers = self._state.headers
         while True:
             try:
                 await self._announce_member(name, client_urls)
@@ -70,7 +72,7 @@ class Announcer:
         )
 
     async def _announce_member(self, name: str, client_urls: Sequence[str]) -> None:
-        member_id = self._replica.applier.headers.member_id
+        member_id = self._state.headers.member_id
         attributes = membershippb.Attributes(name=name, client_urls=client_urls)
         request = membershippb.ClusterMemberAttrSetRequest(member_ID=member_id, member_attributes=attributes)
         fields: dict[str, Any] = {"name": name}
@@ -87,7 +89,7 @@ class Announcer:
 
     async def set_version_if_alone(self, version: str) -> None:
         """Set the cluster version if there is none and this is the only member, retrying until it is applied."""
-        membership = self._replica.applier.membership
+        membership = self._state.membership
         while membership.cluster_version is None and len(membership) == 1:
             try:
                 await self.announce_version(version)
@@ -104,7 +106,7 @@ class Announcer:
 
     async def has_old_members(self) -> bool:
         """Return whether any member may be older than 3.5. Without a cluster version, wait briefly to find out."""
-        membership = self._replica.applier.membership
+        membership = self._state.membership
         if membership.knows_releases:
             return membership.has_old_members
         return self._keeps_3_4 or await is_any_before_3_5(membership, self._replica.node.id, self._server_version)
@@ -120,7 +122,7 @@ class Announcer:
         await reply.result()
 
     async def _needs_v2_request(self) -> bool:
-        membership, own_id = self._replica.applier.membership, self._replica.node.id
+        membership, own_id = self._state.membership, self._replica.node.id
         # A member that has just joined learns the cluster version from the log, so wait for that.
         while membership.get(own_id) is None:  # noqa: ASYNC110  # there is no event for it
             await trio.sleep(_RETRY_SECONDS)

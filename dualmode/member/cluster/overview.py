@@ -18,6 +18,7 @@ from dualmode.errors import PeerError, RpcError
 from dualmode.member.cluster.peer_service import MemberPeerService
 from dualmode.member.maintenance.facts import alarm_name
 from dualmode.member.replica.replica import Replica
+from dualmode.member.state.replicated import ReplicatedState
 from dualmode.member.watch.hub import WatchHub
 from dualmode.member.watch.watcher import Watcher
 from dualmode.peer.client import PeerClient
@@ -43,8 +44,9 @@ _LINES: Final = 1_000
 class Overview:
     """The state of the cluster as seen from one member."""
 
-    def __init__(self, replica: Replica, client: PeerClient, own: MemberPeerService) -> None:
+    def __init__(self, replica: Replica, state: ReplicatedState, client: PeerClient, own: MemberPeerService) -> None:
         self._replica = replica
+        self._state = state
         self._client = client
         self._own = own
         self._lock = trio.Lock()
@@ -66,15 +68,15 @@ class Overview:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._try_to_read, problems)
             responses = await self._query_peers(self._client.state)
-        node, applier, leader = self._replica.node, self._replica.applier, self._replica.reported_leader
+        node, state, leader = self._replica.node, self._state, self._replica.reported_leader
         responses[node.id] = self._own.state()
-        alarms = [{"id": f"{alarm.memberID:x}", "alarm": alarm_name(alarm.alarm)} for alarm in applier.alarms.raised()]
+        alarms = [{"id": f"{alarm.memberID:x}", "alarm": alarm_name(alarm.alarm)} for alarm in state.alarms.raised()]
         return {
             "member_id": f"{node.id:x}",
             "leader": f"{leader:x}" if leader else "",
             "fault": "".join(problems),
             "alarms": alarms,
-            "members": rows(applier.membership.members(), responses, node.id, leader, self._match_indexes(), committed),
+            "members": rows(state.membership.members(), responses, node.id, leader, self._match_indexes(), committed),
         }
 
     async def _try_to_read(self, problems: list[str]) -> None:
@@ -96,7 +98,7 @@ class Overview:
         responses: dict[int, list[ClientWatches] | Failure | None] = await self._query_peers(self._client.watches)
         responses[self._replica.node.id] = self._own.watches()
         listed = []
-        for member in self._replica.applier.membership.members():
+        for member in self._state.membership.members():
             response = responses.get(member.id)
             text = [client.to_json() for client in response] if isinstance(response, list) else None
             listed.append({"id": f"{member.id:x}", "name": member.name, "watches": text})
@@ -110,7 +112,7 @@ class Overview:
     async def _query_peers(self, request: Request) -> dict[int, Any]:
         """Send `request` to all peers, and return each one's response or failure by member ID."""
         responses: dict[int, Any] = {}
-        others = [member for member in self._replica.applier.membership.members() if member.id != self._replica.node.id]
+        others = [member for member in self._state.membership.members() if member.id != self._replica.node.id]
         responses.update((member.id, Failure(f"no response within {_TIMEOUT_SECONDS:g} s")) for member in others)
         with trio.move_on_after(_TIMEOUT_SECONDS):
             async with trio.open_nursery() as nursery:

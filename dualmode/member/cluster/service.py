@@ -17,6 +17,7 @@ from dualmode.member.cluster.reconfiguration import HEALTHY_AFTER_SECONDS, Conne
 from dualmode.member.replica.replica import Replica
 from dualmode.member.state import identity
 from dualmode.member.state.cluster import conf_changes
+from dualmode.member.state.replicated import ReplicatedState
 from dualmode.peer.member import Member, decode_members
 from dualmode.raft import ConfChange
 from dualmode.rpc.calls import Kind, Method, Reply, UnaryCall
@@ -51,6 +52,7 @@ class ClusterService:
     def __init__(
         self,
         replica: Replica,
+        state: ReplicatedState,
         next_change_id: Callable[[], int],
         unix_seconds: Callable[[], float],
         connected_since: ConnectedSince,
@@ -60,6 +62,7 @@ class ClusterService:
         request_timeout_seconds: float,
     ) -> None:
         self._replica = replica
+        self._state = state
         self._next_change_id = next_change_id
         self._unix_seconds = unix_seconds
         self._is_strict = is_strict
@@ -91,7 +94,7 @@ class ClusterService:
     @property
     def members(self) -> list[Member]:
         """All members as of the applied index, sorted by ID."""
-        return self._replica.applier.membership.members()
+        return self._state.membership.members()
 
     @property
     def roster(self) -> Roster:
@@ -125,7 +128,7 @@ class ClusterService:
         self._respond(call, etcdserverpb.MemberListResponse(members=_messages(self.members)))
 
     def _respond(self, call: Reply, response: Message) -> None:
-        call.reply(self._replica.applier.headers.field(0) + bytes(response.SerializeToString()))
+        call.reply(self._state.headers.field(0) + bytes(response.SerializeToString()))
 
     # --- Changes ---------------------------------------------------------------------------------------------
 
@@ -142,7 +145,7 @@ class ClusterService:
         call.spawn(self._add, call, member)
 
     def _normalize_urls(self, urls: Sequence[str]) -> list[str]:
-        return peer_urls.normalize(urls, self._replica.applier.membership.has_old_members)
+        return peer_urls.normalize(urls, self._state.membership.has_old_members)
 
     def _check(self, check: Callable[[Roster], None]) -> None:
         """Run a strict reconfiguration check. Clients get only etcd's terse error, so log the details and a remedy."""
@@ -185,7 +188,7 @@ class ClusterService:
 
     async def remove_member(self, member_id: int, term: int = 0) -> list[Member]:
         """Remove a member, and return the members after that change. Raises `RpcError` if it is refused."""
-        if self._replica.applier.membership.is_only_voter(member_id):  # The entry would crash etcd learners.
+        if self._state.membership.is_only_voter(member_id):  # The entry would crash etcd learners.
             raise errors.NOT_ENOUGH_STARTED
         members = await self._change(conf_changes.remove_change(self._next_change_id(), member_id), term)
         _log.info("removed member", member_id=f"{member_id:x}")
@@ -208,7 +211,7 @@ class ClusterService:
         await self._change(conf_changes.update_change(self._next_change_id(), self._moved(member_id, urls)), term)
 
     def _moved(self, member_id: int, urls: Sequence[str]) -> Member:
-        known = self._replica.applier.membership.get(member_id)
+        known = self._state.membership.get(member_id)
         if known is None:
             raise errors.MEMBER_NOT_FOUND
         return Member(known.id, tuple(sorted(self._normalize_urls(urls))), is_learner=known.is_learner)
@@ -244,7 +247,7 @@ class ClusterService:
             raise errors.TIMEOUT from None
 
     async def _promote_at_leader(self, member_id: int, token: str | None) -> list[Member] | None:
-        leader, client = self._replica.applier.membership.get(self._replica.node.leader), self._leader_client
+        leader, client = self._state.membership.get(self._replica.node.leader), self._leader_client
         if leader is None:
             return None
         routes = [(url, client.promote) for url in leader.peer_urls]
@@ -278,7 +281,7 @@ class ClusterService:
         progress = node.status().progress
         if node.id not in progress:  # A leader that has been removed still leads for a moment.
             raise errors.NOT_LEADER
-        member = self._replica.applier.membership.get(member_id)
+        member = self._state.membership.get(member_id)
         if member is None or member_id not in progress:
             raise errors.MEMBER_NOT_FOUND
         if not member.is_learner:

@@ -19,6 +19,7 @@ from dualmode import limits
 from dualmode.errors import PeerError, RpcError
 from dualmode.member.cluster.announcing import Announcer
 from dualmode.member.replica.replica import Replica
+from dualmode.member.state.replicated import ReplicatedState
 from dualmode.peer.client import PeerClient
 from dualmode.peer.identity_headers import release_of
 from dualmode.peer.member import Member
@@ -82,6 +83,7 @@ class VersionMonitor:
     def __init__(
         self,
         replica: Replica,
+        state: ReplicatedState,
         client: PeerClient,
         announcer: Announcer,
         highest: str,
@@ -90,6 +92,7 @@ class VersionMonitor:
         """Create the monitor. During a downgrade it checks every `downgrade_check_seconds`."""
         self._downgrade_check_seconds = downgrade_check_seconds or limits.VERSION_CHECK_SECONDS
         self._replica = replica
+        self._state = state
         self._client = client
         self._announcer = announcer
         self._highest = highest
@@ -103,19 +106,19 @@ class VersionMonitor:
     async def run(self) -> None:
         """Check the versions while this member is the leader, until cancelled."""
         while True:
-            is_downgraded = self._replica.applier.downgrade.is_enabled
+            is_downgraded = self._state.downgrade.is_enabled
             with trio.move_on_after(self._downgrade_check_seconds if is_downgraded else limits.VERSION_CHECK_SECONDS):
                 await self._wake.wait()
             if self._replica.is_leader:
                 await self._check()
 
     async def _check(self) -> None:
-        applier = self._replica.applier
-        if not applier.downgrade.target_version and not can_rise(applier.membership.cluster_version, self._highest):
+        state = self._state
+        if not state.downgrade.target_version and not can_rise(state.membership.cluster_version, self._highest):
             return
         versions = await self._query_all()
-        decided, target = cluster_version_of(versions), applier.downgrade.target_version
-        proposed = next_version(applier.membership.cluster_version, decided, target)
+        decided, target = cluster_version_of(versions), state.downgrade.target_version
+        proposed = next_version(state.membership.cluster_version, decided, target)
         if not self._replica.is_leader:
             return
         try:
@@ -130,10 +133,10 @@ class VersionMonitor:
 
     async def _query_all(self) -> dict[int, str | None]:
         """Return each member's version by its ID, or None if it did not respond."""
-        own = reported_release(self._highest, self._replica.applier.membership.cluster_version)
+        own = reported_release(self._highest, self._state.membership.cluster_version)
         versions: dict[int, str | None] = {self._replica.node.id: own}
         async with trio.open_nursery() as nursery:
-            for member in self._replica.applier.membership.members():
+            for member in self._state.membership.members():
                 if member.id not in versions:
                     versions[member.id] = None
                     nursery.start_soon(self._query, member, versions)

@@ -158,7 +158,7 @@ class Observer:
             log_index=log.last_index(),
             members=tuple(
                 ListedMember(f"{one.id:x}", one.client_urls, not one.is_learner, one.name)
-                for one in member.membership.members()
+                for one in member.state.membership.members()
             ),
             cluster_size=max(told.size, 1 + len(seen.peers)),
             reached=told.reached or 1 + sum(not peer.error for peer in seen.peers),

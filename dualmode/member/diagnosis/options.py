@@ -38,7 +38,7 @@ def report_ineffective(settings: MemberSettings) -> None:
 
 async def compare_with_members(settings: MemberSettings, member: MemberServer, transport: PeerTransport) -> None:
     """Keep the conditions that depend on the member list or on authentication up to date, until cancelled."""
-    membership = member.membership
+    membership = member.state.membership
     while True:
         await trio.sleep(CHECK_SECONDS)
         _check_initial_cluster(settings, membership)

@@ -76,7 +76,7 @@ class RunningMember:
     @property
     def has_joined(self) -> bool:
         """Whether the store has this member's announcement, and thus the users as of its first start at least."""
-        own = self.member.membership.get(self.member.opened.member_id)
+        own = self.member.state.membership.get(self.member.opened.member_id)
         return own is not None and bool(own.client_urls)
 
     def sample(self) -> None:
@@ -89,7 +89,7 @@ class RunningMember:
         """Return `seen` with the replica's state. `rows` has the overview's row for each member that was queried."""
         now = trio.current_time()
         member, replica, store = self.member, self.member.replica, self.member.store
-        members = member.membership.members()
+        members = member.state.membership.members()
         names = {one.id: one.name for one in members}
         (syncs, slow_syncs), (earlier, earlier_slow) = self._count_syncs(), self._sync_samples[0]
         is_compacting = (
@@ -105,9 +105,7 @@ class RunningMember:
             lacks_leader=bool(members) and not replica.has_leader,
             peers=tuple(self._peer(one, rows.get(one.id, {}), now) for one in members if one.id != replica.node.id),
             unlisted_exit=self._unlisted_exit(now),
-            alarms=tuple(
-                (alarm_name(one.alarm), names.get(one.memberID, "")) for one in replica.applier.alarms.raised()
-            ),
+            alarms=tuple((alarm_name(one.alarm), names.get(one.memberID, "")) for one in member.state.alarms.raised()),
             size_bytes=store.total_size,
             quota_bytes=member.settings.quota_bytes or 0,
             uses_sqlite=store.backend.engine_name == choice.SQLITE,
@@ -125,7 +123,7 @@ class RunningMember:
             elections=round(self._recent_elections.increase(self.count_elections(), now)),
             stalled_syncs=round(self._stalled_syncs.increase(self._count_syncs(STALLED_SYNC_SECONDS)[1], now)),
             blocked_share=min(1.0, self._blocked.increase(LOOP_MONITOR.blocked_seconds, now) / _LOAD_SECONDS),
-            failing_writes_seconds=self._failing_writes.seconds(member.counters.proposals_failed, now),
+            failing_writes_seconds=self._failing_writes.seconds(member.replica.counters.proposals_failed, now),
             memory_refusals_seconds=self._refusing.seconds(self._memory_refusals(), now),
             token_groups=_token_groups(rows.values()),
             prefix_shares=self._prefix_shares(),
@@ -181,9 +179,9 @@ class RunningMember:
         has_joined = any(
             not set(one.peer_urls).isdisjoint(notice.peer_urls)
             or (one.name == notice.name and one.id in self.member.cluster.roster.connected)
-            for one in self.member.membership.members()
+            for one in self.member.state.membership.members()
         )
-        member_urls = [url for one in self.member.membership.members() for url in one.peer_urls]
+        member_urls = [url for one in self.member.state.membership.members() for url in one.peer_urls]
         is_foreign = not is_for_this_cluster(notice, self._settings, member_urls)
         if is_foreign or has_joined or now - received_at > _EXIT_SECONDS:
             transport.unlisted_exit = None
@@ -212,7 +210,7 @@ class RunningMember:
     def _ready_learners(self, is_serving: bool, now: float) -> tuple[tuple[str, str], ...]:
         """Return the learners that have been caught up for a while, which only the leader and they themselves know."""
         replica = self.member.replica
-        learners = {one.id: one.name for one in self.member.membership.members() if one.is_learner and one.name}
+        learners = {one.id: one.name for one in self.member.state.membership.members() if one.is_learner and one.name}
         caught_up = {replica.node.id} if is_serving and replica.has_leader else set()
         if learners and replica.is_leader:
             progress, connected = replica.node.status().progress, self.member.cluster.roster.connected

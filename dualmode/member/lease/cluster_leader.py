@@ -13,6 +13,7 @@ from dualmode.api import etcdserverpb
 from dualmode.errors import PeerError
 from dualmode.member.replica.replica import Replica
 from dualmode.member.state import requests
+from dualmode.member.state.cluster.membership import Membership
 from dualmode.peer.renewal_lane import RenewalLane
 from dualmode.runtime import log
 
@@ -33,12 +34,14 @@ class ClusterLeader:
     def __init__(
         self,
         replica: Replica,
+        membership: Membership,
         client: LeaseClient,
         confirmed_seconds: float,
         now: Callable[[], float] = trio.current_time,
     ) -> None:
         """`confirmed_seconds` is how long a confirmation by a quorum stays valid: one election timeout."""
         self._replica = replica
+        self._membership = membership
         self._client = client
         self._confirmed_seconds = confirmed_seconds
         self._now = now
@@ -128,7 +131,7 @@ class ClusterLeader:
     ) -> Any:
         """Try each peer URL of the leader once. Raises NO_LEADER if none responds."""
         leader = self._replica.node.leader
-        member = None if leader == self._replica.node.id else self._replica.applier.membership.get(leader)
+        member = None if leader == self._replica.node.id else self._membership.get(leader)
         urls = () if member is None else member.peer_urls
         for url in urls:
             # The URLs share the time, so that one that drops packets cannot use up the request timeout.

@@ -21,9 +21,10 @@ import heapq
 import math
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from typing import Final, Protocol
+from typing import Final
 
 from dualmode import errors
+from dualmode.member.state.leases import StoredLease
 from dualmode.runtime.metrics import Histogram, exponential_buckets
 
 #: An expired lease that still exists this long after its revocation was proposed is proposed again, as in etcd.
@@ -37,20 +38,6 @@ _NEVER: Final = math.inf
 def minimum_ttl_seconds(election_timeout_seconds: float) -> int:
     """Return the shortest allowed TTL: 1.5 election timeouts, rounded up as in etcd, to survive an election."""
     return math.ceil(1.5 * election_timeout_seconds)
-
-
-class StoredLease(Protocol):
-    """A lease as it is persisted (`storage.leases.LeaseRow`)."""
-
-    @property
-    def lease_id(self) -> int: ...
-
-    @property
-    def ttl_seconds(self) -> int: ...
-
-    @property
-    def remaining_seconds(self) -> int:
-        """The remaining TTL at the last checkpoint, or 0 if there is none."""
 
 
 class Lease:
@@ -359,6 +346,9 @@ class AppliedLeases:
         self._lessor = lessor
         self._now = now
         self.keeps_checkpoints = keeps_checkpoints
+
+    def load(self, stored: Iterable[StoredLease]) -> None:
+        self._lessor.load(stored)
 
     def has(self, lease_id: int) -> bool:
         return self._lessor.has(lease_id)

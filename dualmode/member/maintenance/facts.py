@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from dualmode.api import etcdserverpb
 from dualmode.member.replica.replica import Replica
+from dualmode.member.state.replicated import ReplicatedState
 from dualmode.status.health import Versions
 from dualmode.version import ETCD_VERSION, __version__
 
@@ -27,8 +28,9 @@ def alarm_text(alarm: etcdserverpb.AlarmMember) -> str:
 class MemberFacts:
     """The state of a member for /health, /readyz, /version and /debug/vars."""
 
-    def __init__(self, replica: Replica) -> None:
+    def __init__(self, replica: Replica, state: ReplicatedState) -> None:
         self._replica = replica
+        self._state = state
 
     @property
     def has_leader(self) -> bool:
@@ -40,11 +42,11 @@ class MemberFacts:
 
     @property
     def alarms(self) -> Sequence[str]:
-        return [_ALARM_NAMES.get(alarm.alarm, "UNKNOWN") for alarm in self._replica.applier.alarms.raised()]
+        return [_ALARM_NAMES.get(alarm.alarm, "UNKNOWN") for alarm in self._state.alarms.raised()]
 
     @property
     def versions(self) -> Versions:
-        membership = self._replica.applier.membership
+        membership = self._state.membership
         cluster, storage = membership.cluster_version, membership.storage_version
         return Versions(ETCD_VERSION, cluster, storage, __version__)
 

@@ -23,6 +23,7 @@ from dualmode.member.maintenance.hashes import Hasher
 from dualmode.member.replica.replica import Replica
 from dualmode.member.state import downgrade
 from dualmode.member.state.auth.caller import ANONYMOUS
+from dualmode.member.state.replicated import ReplicatedState
 from dualmode.peer.epoch import Epoch
 from dualmode.rpc.calls import Kind, Method, Turn, UnaryCall
 from dualmode.rpc.decode import decode
@@ -46,6 +47,7 @@ class MaintenanceService:
     def __init__(
         self,
         replica: Replica,
+        state: ReplicatedState,
         quota_bytes: int | None,
         heartbeat_seconds: float,
         store_guard: trio.Lock,
@@ -55,6 +57,7 @@ class MaintenanceService:
     ) -> None:
         """Create the service. `turn` is awaited between the steps of a hash."""
         self._replica = replica
+        self._state = state
         self._propose = propose
         self._epoch = epoch
         self._quota_bytes = quota_bytes
@@ -81,8 +84,7 @@ class MaintenanceService:
         ]
 
     def _respond(self, call: UnaryCall, response: Message) -> None:
-        replica = self._replica
-        call.reply(replica.applier.headers.field(replica.store.revision) + bytes(response.SerializeToString()))
+        call.reply(self._state.headers.field(self._replica.store.revision) + bytes(response.SerializeToString()))
 
     # --- Status and alarms -------------------------------------------------------------------------------------
 
@@ -90,24 +92,24 @@ class MaintenanceService:
         """Report this member's local state, without contacting its peers."""
         decode(etcdserverpb.StatusRequest, message)
         replica = self._replica
-        store, node, applier = replica.store, replica.node, replica.applier
+        store, node, state = replica.store, replica.node, self._state
         problems = [] if replica.has_leader else [errors.NO_LEADER.message]
-        problems += [alarm_text(alarm) for alarm in applier.alarms.raised()]
-        member = applier.membership.get(applier.headers.member_id)
+        problems += [alarm_text(alarm) for alarm in state.alarms.raised()]
+        member = state.membership.get(state.headers.member_id)
         response = etcdserverpb.StatusResponse(
             version=ETCD_VERSION,
             dbSize=store.total_size,
             dbSizeInUse=store.in_use_size,
             leader=replica.reported_leader,
             raftIndex=node.committed,
-            raftTerm=applier.headers.term,
+            raftTerm=state.headers.term,
             raftAppliedIndex=store.applied_index,
             errors=problems,
             isLearner=member is not None and member.is_learner,
-            storageVersion=applier.membership.storage_version or "",
+            storageVersion=state.membership.storage_version or "",
             dbSizeQuota=-1 if self._quota_bytes is None else self._quota_bytes,
             downgradeInfo=etcdserverpb.DowngradeInfo(
-                enabled=applier.downgrade.is_enabled, targetVersion=applier.downgrade.target_version
+                enabled=state.downgrade.is_enabled, targetVersion=state.downgrade.target_version
             ),
         )
         if message == EPOCH_REQUEST and (epoch := self._epoch()):
@@ -133,7 +135,7 @@ class MaintenanceService:
     async def _hash(self, call: UnaryCall) -> None:
         checksum, revision = await self.hasher.everything()
         response = etcdserverpb.HashResponse(hash=checksum)
-        call.reply(self._replica.applier.headers.field(revision) + bytes(response.SerializeToString()))
+        call.reply(self._state.headers.field(revision) + bytes(response.SerializeToString()))
 
     def hash_kv(self, call: UnaryCall, message: bytes) -> None:
         """Return the hash of the history up to a revision, which is equal on all members (etcd's `HashByRev`)."""
@@ -149,7 +151,7 @@ class MaintenanceService:
         response = etcdserverpb.HashKVResponse(
             hash=checksum, compact_revision=compact_revision, hash_revision=revision if revision > 0 else current
         )
-        call.reply(self._replica.applier.headers.field(current) + bytes(response.SerializeToString()))
+        call.reply(self._state.headers.field(current) + bytes(response.SerializeToString()))
 
     # --- Defragmentation ---------------------------------------------------------------------------------------
 
@@ -204,7 +206,7 @@ class MaintenanceService:
         target = decode(etcdserverpb.MoveLeaderRequest, message).targetID
         if not self._replica.is_leader:
             raise errors.NOT_LEADER
-        member = self._replica.applier.membership.get(target)
+        member = self._state.membership.get(target)
         if member is None or member.is_learner:
             raise errors.BAD_LEADER_TRANSFEREE
         if target == self._replica.node.leader:
@@ -234,8 +236,7 @@ class MaintenanceService:
 
     async def _downgrade(self, call: UnaryCall, action: int, target: tuple[int, int]) -> None:
         await self._replica.pending.wait_until_readable()
-        applier = self._replica.applier
-        state, version = applier.downgrade, applier.membership.cluster_version
+        state, version = self._state.downgrade, self._state.membership.cluster_version
         if action == _CANCEL:
             # etcd 3.6 reports success even if there is nothing to cancel, and only logs the error.
             if state.is_enabled:

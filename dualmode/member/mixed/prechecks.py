@@ -13,7 +13,6 @@ from dualmode.errors import Code, RpcError, copy_of, fixed_error
 from dualmode.member.replica.pending_requests import PendingRequests
 from dualmode.member.state import requests
 from dualmode.member.state.alarms import CORRUPT
-from dualmode.member.state.applier import Applier
 from dualmode.member.state.auth.authorization import Authorizer
 from dualmode.member.state.auth.caller import ANONYMOUS, Caller
 from dualmode.member.state.auth.permissions import Permissions
@@ -21,6 +20,7 @@ from dualmode.member.state.kv import nested_ranges
 from dualmode.member.state.kv.transaction import Transaction, parse_transaction
 from dualmode.member.state.missing_checks import PERMISSIONS_UNDER_ALARM, RANGES
 from dualmode.member.state.quota import cost_bytes
+from dualmode.member.state.replicated import ReplicatedState
 from dualmode.member.state.requests import Request
 from dualmode.rpc.calls import Reply, ReplyAround
 
@@ -33,14 +33,14 @@ _UNKNOWN_ALARM: Final = fixed_error(
 class PrecheckingProposer:
     """A wrapper around `PendingRequests.propose` that first makes the checks that etcd members omit."""
 
-    def __init__(self, pending: PendingRequests, applier: Applier) -> None:
+    def __init__(self, pending: PendingRequests, state: ReplicatedState) -> None:
         self._pending = pending
-        self._applier = applier
-        self._authorizer = Authorizer(applier.accounts, applier.store.leases)
+        self._state = state
+        self._authorizer = Authorizer(state.accounts, state.store.leases)
 
     def propose(self, message: bytes, request: Request, reply: Reply, caller: Caller = ANONYMOUS) -> None:
         """Propose a request like `PendingRequests.propose`, or raise the error with which it would be refused."""
-        if not (self._applier.missing_checks.for_proposals or self._applier.alarms.is_corrupt):
+        if not (self._state.missing_checks.for_proposals or self._state.alarms.is_corrupt):
             self._pending.propose(message, request, reply, caller)
             return
         try:
@@ -59,26 +59,26 @@ class PrecheckingProposer:
 
     def _check(self, request: Request, caller: Caller) -> None:
         """Run all permission and alarm checks on the current state, including those that are skipped at apply time."""
-        applier = self._applier
+        state = self._state
         is_known = not isinstance(request, etcdserverpb.AlarmRequest) or 0 <= request.alarm <= CORRUPT
-        if not is_known and applier.missing_checks.for_proposals & PERMISSIONS_UNDER_ALARM:
+        if not is_known and state.missing_checks.for_proposals & PERMISSIONS_UNDER_ALARM:
             raise _UNKNOWN_ALARM
-        if not applier.alarms.is_quiet:
-            refusal = applier.alarms.refusal(requests.kind_of(request), grows=cost_bytes(request) > 0)
+        if not state.alarms.is_quiet:
+            refusal = state.alarms.refusal(requests.kind_of(request), grows=cost_bytes(request) > 0)
             if refusal is not None:
                 raise copy_of(refusal)
-        if applier.accounts.is_enabled:
+        if state.accounts.is_enabled:
             self._authorizer.check(request, caller)
 
     def _propose(self, message: bytes, request: Request, reply: Reply, caller: Caller) -> None:
-        applier = self._applier
-        if isinstance(request, etcdserverpb.LeaseRevokeRequest) and Permissions(applier.accounts).is_root(caller):
+        state = self._state
+        if isinstance(request, etcdserverpb.LeaseRevokeRequest) and Permissions(state.accounts).is_root(caller):
             # Root may use an old JWT, which only some releases of etcd accept.
-            caller = Caller(caller.username, max(caller.auth_revision, applier.accounts.revision))
+            caller = Caller(caller.username, max(caller.auth_revision, state.accounts.revision))
         if (
             isinstance(request, Transaction)
-            and applier.missing_checks.for_proposals & RANGES
-            and nested_ranges.may_fail(request, applier.accounts.is_enabled)
+            and state.missing_checks.for_proposals & RANGES
+            and nested_ranges.may_fail(request, state.accounts.is_enabled)
         ):
             original = etcdserverpb.TxnRequest.FromString(message)
             nested = nested_ranges.nested(original)

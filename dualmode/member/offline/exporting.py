@@ -31,6 +31,8 @@ from dualmode.member.state.applier import Applier
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.member.state.doubts import Doubts
 from dualmode.member.state.headers import ResponseHeaders
+from dualmode.member.state.missing_checks import MissingChecks
+from dualmode.member.state.replicated import ReplicatedState
 from dualmode.raft import EntryType
 from dualmode.runtime import platform
 from dualmode.runtime.directories import sync_directory
@@ -119,15 +121,16 @@ def _apply_log(opened: OpenMember, progress: ProgressCallback) -> None:
     store, log = opened.store, opened.raft_storage
     lessor = Lessor(minimum_ttl_seconds(_ELECTION_TIMEOUT_SECONDS), None)
     lessor.load(store.leases.all())
-    applier = Applier(
+    state = ReplicatedState(
         store,
         AppliedLeases(lessor, time.monotonic),
         Alarms(store),
         Membership(store),
         ResponseHeaders(opened.cluster_id, opened.member_id),
         make_management(store, AuthSettings(), time.monotonic),
-        expected_checks=0,
+        MissingChecks(store),
     )
+    applier = Applier(state)
     first, end = store.applied_index + 1, log.last_index() + 1
     progress("applying the write-ahead log", None)
     for index in range(first, end, _BATCH_ENTRIES):

@@ -67,12 +67,13 @@ def running_report(empty: Report, member: MemberServer, data_dirs: KnownDataDirs
     is_installing_snapshot = next_index < node.core.log.first_index()
     unapplied = node.core.log.scan(next_index, node.last_index + 1)
     return replace(
-        _with_store(empty, member.opened, member.membership, data_dirs),
+        _with_store(empty, member.opened, member.state.membership, data_dirs),
         state=State.RUNNING,
         term=node.term,
         log_end=log_end_of(node),
         is_leader=member.replica.is_leader,
-        is_only_learner=not is_installing_snapshot and is_only_learner(node.id, member.membership.members(), unapplied),
+        is_only_learner=not is_installing_snapshot
+        and is_only_learner(node.id, member.state.membership.members(), unapplied),
         # Only committed entries count, because a later leader may make a follower drop the others.
         reached={one: min(of.match, node.committed) for one, of in node.status().progress.items() if one != node.id},
         has_leader=member.replica.has_leader,

@@ -205,7 +205,7 @@ class Supervisor:
             self._saved_at = trio.current_time()
 
     async def _note_sized_names(self) -> None:
-        members, size, sized = self._member.membership.members(), self._process.empty.size, set()
+        members, size, sized = self._member.state.membership.members(), self._process.empty.size, set()
         if len(members) <= size or len(self._intended_names) < size:
             self._intended_names = {member.name for member in members}
         with trio.move_on_after(self._member.peer_client.dialer.call_seconds):
@@ -242,7 +242,7 @@ class Supervisor:
             raise OtherHistoryError("the data differs from that of the majority, which raised the CORRUPT alarm")
 
     def _corrupt_ids(self) -> list[int]:
-        return [alarm.memberID for alarm in self._member.replica.applier.alarms.raised(CORRUPT)]
+        return [alarm.memberID for alarm in self._member.state.alarms.raised(CORRUPT)]
 
     def _learn(self, peering: Peering, own: Report, survey: Survey) -> None:
         transport = peering.transport

@@ -105,7 +105,7 @@ def compare(members: list[MemberProcess], oracle: Oracle, rng: random.Random) ->
 def replicated_state(process: MemberProcess) -> dict[str, Any]:
     """Return the state that must be equal on all members, besides that of the model."""
     member = process.member
-    membership = member.replica.applier.membership
+    membership = member.state.membership
     return {
         "hash": member.store.hash_by_revision(0),
         "members": membership.members(),

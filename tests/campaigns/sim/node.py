@@ -123,6 +123,7 @@ class MemberProcess:
         member = self.member
         self.peer_service = MemberPeerService(
             member.replica,
+            member.state,
             member.cluster,
             member.lease,
             member.maintenance.hasher,
@@ -147,7 +148,7 @@ class MemberProcess:
         def now() -> float:
             return trio.current_time() * rate
 
-        member.lease_expiry._now = member.lease._now = member.replica.applier._leases._now = now
+        member.lease_expiry._now = member.lease._now = member.applier._leases._now = now
 
     def _observe(self, observer: Observer) -> None:
         batches: Any = self.member.replica._batches

@@ -36,19 +36,19 @@ _PAST_READS: Final = 3
 
 def check_member(name: str, member: MemberServer, oracle: Oracle) -> None:
     """Raise Violation unless a member's store and its state in memory are the model's for its applied index."""
-    store, accounts, applier = member.store, member.management.accounts, member.replica.applier
+    store, accounts = member.store, member.state.accounts
     check_store(name, store, oracle)
     state, members = oracle.state_at(store.applied_index), oracle.members.since(store.applied_index)[0]
-    conf_state, tokens = member.replica.conf_state, member.management.tokens
+    conf_state, tokens = member.replica.conf_state, member.state.management.tokens
     invalid = [f"{prefix}.{index}" for prefix, index in oracle.logins.items() if prefix not in state.accounts.tokens]
     pairs = {
         "leases": ({one.lease_id for one in member.lessor.by_expiry()}, set(state.leases)),
-        "alarms": ({(one.memberID, one.alarm) for one in applier.alarms.raised()}, state.alarms),
+        "alarms": ({(one.memberID, one.alarm) for one in member.state.alarms.raised()}, state.alarms),
         "authentication": (accounts.is_enabled, state.accounts.is_enabled),
         "auth revision": (accounts.revision, state.accounts.revision),
         "permissions": (_permissions(accounts, state.accounts.users), _modelled_permissions(state.accounts)),
         "invalidated tokens": ([one for one in invalid if tokens.caller_of(one, accounts.revision)], []),
-        "members in memory": (listed(applier.membership.members()), members.listed),
+        "members in memory": (listed(member.state.membership.members()), members.listed),
         "voters": (set(conf_state.voters), members.voters),
         "learners": (set(conf_state.learners), members.listed.keys() - members.voters),
     }

@@ -177,7 +177,7 @@ def one_member_applies_differently(process: MemberProcess) -> None:
     """Make one member apply requests differently, as an incompatible release would."""
     if process.node.name != "m1":
         return
-    applier: Any = process.member.replica.applier
+    applier: Any = process.member.applier
     put, puts = applier.effects[requests.PUT], 0
 
     def put_every_third_twice(request: Any) -> bytes:
@@ -195,7 +195,7 @@ def leases_expire_early(process: MemberProcess) -> None:
     """Run the lease clock at twice the correct rate."""
     member: Any = process.member
     now = member.lease_expiry._now
-    for owner in (member.lease_expiry, member.lease, member.replica.applier._leases):
+    for owner in (member.lease_expiry, member.lease, member.applier._leases):
         assert owner._now is now
         owner._now = lambda: now() * 2
 

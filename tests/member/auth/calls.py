@@ -11,7 +11,7 @@ from tests.member.auth.harness import AuthHarness
 
 def make_access(auth: AuthHarness, *, trusts_certificates: bool = True) -> Access:
     """Return access checks for the harness's users and tokens."""
-    tokens = auth.harness.applier._management.tokens
+    tokens = auth.harness.state.management.tokens
     return Access(auth.accounts, tokens, auth.harness.store.leases, trusts_certificates=trusts_certificates)
 
 

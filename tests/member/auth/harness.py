@@ -46,7 +46,7 @@ class AuthHarness:
 
     def __init__(self, harness: ApplierHarness) -> None:
         self.harness = harness
-        self.accounts = harness.applier.accounts
+        self.accounts = harness.state.accounts
 
     def change(self, kind: int, caller: Caller | None = None, **fields: Any) -> Any:
         """Apply one entry, by default as root, and return its response or error."""

@@ -32,7 +32,7 @@ def auth(harness: ApplierHarness) -> AuthHarness:
 
 def issue_token(auth: AuthHarness, name: str) -> str:
     """Return a valid simple token for the user `name`."""
-    return auth.harness.applier._management.tokens.assign(name, 1, name, 1)
+    return auth.harness.state.management.tokens.assign(name, 1, name, 1)
 
 
 def error_of(function: Any, *arguments: Any) -> RpcError | None:

@@ -206,7 +206,7 @@ def logged_since(member: MemberServer, index: int) -> list[bytes]:
 @pytest.mark.parametrize("cluster_version", [None, "3.0.0", "3.6.0"])
 async def test_the_log_contains_no_plaintext_passwords(root: Client, cluster_version: str | None) -> None:
     """This also holds before a new cluster's version is decided, and while a member's version is unknown."""
-    membership = root.member.replica.applier.membership
+    membership = root.member.state.membership
     for other in (1, 2):
         membership._members[other] = Member(other, (f"http://127.0.0.1:{other}",))
     membership.cluster_version = cluster_version
@@ -219,20 +219,20 @@ async def test_the_log_contains_no_plaintext_passwords(root: Client, cluster_ver
     logged = logged_since(root.member, before)
     assert len(logged) == 5
     assert b"plaintext" not in b"".join(logged)
-    assert bcrypt.checkpw(b"plaintext", root.member.replica.applier.accounts.user("ben").password)
+    assert bcrypt.checkpw(b"plaintext", root.member.state.accounts.user("ben").password)
 
 
 async def test_the_plaintext_password_is_proposed_for_members_before_3_5(root: Client) -> None:
     """etcd 3.4 ignores `hashedPassword`, so the log entry carries the password in both forms."""
-    replica, before = root.member.replica, root.member.store.applied_index
-    replica.applier.membership.cluster_version = "3.4.0"
+    before = root.member.store.applied_index
+    root.member.state.membership.cluster_version = "3.4.0"
     await root("Auth.UserAdd", name="bob", password="plaintext")
     await root("Auth.UserChangePassword", name="bob", password="other")
     proposed = [requests.decode(data).request for data in logged_since(root.member, before)]
     assert [request.password for request in proposed] == ["plaintext", "other"]
     assert all(request.hashedPassword for request in proposed)
     # A member that sees both fields uses the hash, which is the same on all members.
-    hashed = replica.applier.accounts.user("bob").password
+    hashed = root.member.state.accounts.user("bob").password
     assert base64.b64decode(proposed[1].hashedPassword) == hashed
     assert bcrypt.checkpw(b"other", hashed)
 
@@ -647,7 +647,7 @@ async def test_a_grant_that_etcd_could_apply_to_another_permission_is_refused_on
             perm = authpb.Permission(permType=READWRITE, key=key, range_end=range_end)
             await client("Auth.RoleGrantPermission", name="app", perm=perm)
         narrower = authpb.Permission(permType=READ, key=b"a")
-        member.replica.applier.missing_checks.checks = missing_in("3.5.30")
+        member.state.missing_checks.checks = missing_in("3.5.30")
         with pytest.raises(RpcError, match="role revoke-permission"):
             await client("Auth.RoleGrantPermission", name="app", perm=narrower)
         await member.etcd_members.check()  # It finds that no etcd is left.

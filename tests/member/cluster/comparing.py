@@ -39,7 +39,9 @@ class FakePeerClient:
     def _service(self, url: str) -> MemberPeerService:
         member = self._member(url)
         hashes = member.maintenance.hasher
-        return MemberPeerService(member.replica, member.cluster, member.lease, hashes, highest_cluster_version="3.7")
+        return MemberPeerService(
+            member.replica, member.state, member.cluster, member.lease, hashes, highest_cluster_version="3.7"
+        )
 
     async def hash_kv(self, url: str, revision: int, cluster_id: int, caller: object, extra_seconds: float) -> KvHash:
         return self.tampered.get(self._member(url), lambda same: same)(await self._service(url).hash_kv(revision))
@@ -62,7 +64,7 @@ class FakePeerClient:
         member = self.load_balanced_to or self._member(url)
         return (
             f"\netcd_debugging_mvcc_current_revision {member.store.revision}\n"
-            f"{self.auth_metric} {member.management.accounts.revision}\n"
+            f"{self.auth_metric} {member.state.management.accounts.revision}\n"
             f'etcd_server_id{{server_id="{member.replica.node.id:x}"}} 1\n'
             f"etcd_server_proposals_applied_total {member.store.applied_index:e}\n"
         )
@@ -79,8 +81,8 @@ class Cluster:
     def checks_of(self, member: MemberServer, interval_seconds: float = 0) -> CorruptionChecks:
         return CorruptionChecks(
             member.replica,
+            member.state,
             cast(PeerClient, self.peers),
-            member.opened.cluster_id,
             member.maintenance.hash_by_revision,
             lambda member_id: {},
             interval_seconds=interval_seconds,
@@ -89,4 +91,4 @@ class Cluster:
 
     @property
     def alarmed(self) -> list[MemberServer | None]:
-        return [self.group.by_id(alarm.memberID) for alarm in self.leader.replica.applier.alarms.raised()]
+        return [self.group.by_id(alarm.memberID) for alarm in self.leader.state.alarms.raised()]

@@ -159,7 +159,7 @@ class Group:
         await until(lambda: len({member.store.applied_index for member in self.members.values()}) == 1)
         stores = [member.store for member in self.members.values()]
         assert len({store.hash_by_revision(0) for store in stores}) == 1
-        assert len({tuple(member.replica.applier.membership.members()) for member in self.members.values()}) == 1
+        assert len({tuple(member.state.membership.members()) for member in self.members.values()}) == 1
 
 
 async def outcome(reply: AwaitableReply) -> bytes | RpcError:

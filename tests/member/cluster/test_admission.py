@@ -73,7 +73,7 @@ async def test_untrusted_and_malformed_admission_requests_are_refused_before_the
     is_trusted: bool, body: bytes, status: int
 ) -> None:
     unusable: Any = None
-    assert (await Admissions(unusable, unusable, is_trusted, "", unusable).handle(unusable, body))[0] == status
+    assert (await Admissions(unusable, 8, unusable, is_trusted, "", unusable).handle(unusable, body))[0] == status
 
 
 @pytest.mark.parametrize(
@@ -98,7 +98,6 @@ async def test_only_a_member_that_was_configured_for_the_cluster_is_considered(
     async def is_configured(url: Any) -> bool:
         return url.host == "configured"
 
-    replica: Any = SimpleNamespace(applier=SimpleNamespace(headers=SimpleNamespace(cluster_id=8)))
     cluster: Any = SimpleNamespace(members=THREE_VOTERS, deciding=trio.Lock())
     request = {
         "name": "a",
@@ -108,7 +107,7 @@ async def test_only_a_member_that_was_configured_for_the_cluster_is_considered(
         "token": token,
         "hosts": hosts,
     }
-    admissions = Admissions(replica, cluster, True, own_token, is_configured, own_hosts)
+    admissions = Admissions(None, 8, cluster, True, own_token, is_configured, own_hosts)
     assert (await admissions.handle(None, json.dumps(request).encode()))[0] == (403 if is_refused else 409)
 
 
@@ -129,8 +128,10 @@ async def test_a_replacement_is_completed_although_the_leadership_moves(tmp_path
             return await remove(*arguments)
 
         leader.cluster.remove_member = transfer_and_remove
-        request = {"name": name, "peerURLs": URLS[name], "clusterID": leader.headers.cluster_id, "size": 0}
-        admissions = Admissions(leader.replica, leader.cluster, True, "token", is_configured=None)
+        request = {"name": name, "peerURLs": URLS[name], "clusterID": leader.state.headers.cluster_id, "size": 0}
+        admissions = Admissions(
+            leader.replica, leader.opened.cluster_id, leader.cluster, True, "token", is_configured=None
+        )
         status, body, _ = await admissions.handle(None, json.dumps(request).encode())
         assert status == 200, body
         assert [member.is_learner for member in leader.cluster.members if member.peer_urls == URLS[name]] == [True]

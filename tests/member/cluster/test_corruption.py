@@ -301,7 +301,7 @@ async def test_a_different_auth_revision_is_detected(cluster: Cluster, is_etcd: 
         await leader.announcer.announce_version("3.5.0")
         await follower.announcer.publish("etcd", [f"http://{cluster.group.name_of(follower)}:2379"])
     await cluster.group.assert_converged()
-    follower.management.accounts.revision -= 1
+    follower.state.management.accounts.revision -= 1
     with capture_logs() as lines:
         await cluster.checks.check()
     assert [line["member_id"] for line in lines if "different auth revision" in line["event"]] == [

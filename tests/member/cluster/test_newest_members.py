@@ -31,11 +31,11 @@ class FakePeerClient:
 async def cluster_version(leader: MemberServer, highest: str, *others: str | None) -> str | None:
     """Return the cluster version after the leader has checked members of these releases."""
     own_id = leader.replica.node.id
-    urls = [url for member in leader.membership.members() if member.id != own_id for url in member.peer_urls]
+    urls = [url for member in leader.state.membership.members() if member.id != own_id for url in member.peer_urls]
     client: Any = FakePeerClient(dict(zip(urls, others, strict=True)))
     with trio.fail_after(20):
-        await VersionMonitor(leader.replica, client, leader.announcer, highest)._check()
-    return leader.membership.cluster_version
+        await VersionMonitor(leader.replica, leader.state, client, leader.announcer, highest)._check()
+    return leader.state.membership.cluster_version
 
 
 @pytest.mark.slow
@@ -49,7 +49,7 @@ async def test_the_cluster_version_rises_with_all_members_and_falls_only_by_down
         assert await cluster_version(leader, "3.7", "3.7.1", "3.7.1") == "3.7.0"
         assert await cluster_version(leader, "3.6", "3.7.1", "3.6.14") == "3.7.0", "no downgrade was requested"
 
-        downgrade: Downgrade = leader.replica.applier.downgrade
+        downgrade: Downgrade = leader.state.downgrade
         leader.replica.applying.in_batch(lambda store: downgrade.set(True, "3.6.0"))
         assert await cluster_version(leader, "3.6", "3.7.1", "3.7.1") == "3.6.0"
         assert await cluster_version(leader, "3.6", "3.7.1", "3.6.14") == "3.6.0"

@@ -133,14 +133,14 @@ async def test_the_leader_change_counter_counts_new_leaders_but_not_the_loss_of_
         leadership = follower.replica.leadership
         new_leaders: list[int] = []
         leadership.on_leader.append(new_leaders.append)
-        before = follower.counters.leader_changes
+        before = follower.replica.counters.leader_changes
         group.should_deliver = lambda message: message.type is not MessageType.PRE_VOTE  # prevent an election
         group.isolate(former)
         await until(lambda: not leadership.leader)
-        assert follower.counters.leader_changes == before
+        assert follower.replica.counters.leader_changes == before
         group.should_deliver = lambda message: True
         await until(lambda: leadership.leader)
-        assert follower.counters.leader_changes == before + len(new_leaders)
+        assert follower.replica.counters.leader_changes == before + len(new_leaders)
 
 
 async def test_leader_transfers_under_write_load_lose_no_acknowledged_write(tmp_path: Path) -> None:
@@ -178,7 +178,7 @@ async def test_leader_transfers_under_write_load_lose_no_acknowledged_write(tmp_
 async def test_invalid_membership_changes_have_no_effect_and_block_nothing(tmp_path: Path) -> None:
     async with running_group(tmp_path) as group:
         leader, follower = await group.leader(), await group.follower()
-        before = leader.replica.applier.membership.members()
+        before = leader.state.membership.members()
         known = before[0]
         invalid_changes = [
             (add_change(1, known), errors.MEMBER_EXISTS),
@@ -196,7 +196,7 @@ async def test_invalid_membership_changes_have_no_effect_and_block_nothing(tmp_p
                 with pytest.raises(RpcError) as caught:
                     await change_membership(member, replace(change, id=next(change_ids)))
                 assert caught.value == error
-        assert leader.replica.applier.membership.members() == before
+        assert leader.state.membership.members() == before
         learner = Member(77, ("http://learner:1",), is_learner=True)
         await change_membership(follower, add_change(20, learner))
         assert leader.replica.conf_state.learners == (77,)
@@ -229,7 +229,7 @@ async def test_concurrent_membership_changes_are_serialized(tmp_path: Path) -> N
 async def test_the_last_voter_survives_a_committed_removal_and_a_restart(tmp_path: Path) -> None:
     async with running_member(tmp_path) as member:
         with pytest.raises(RpcError) as caught:
-            await change_membership(member, remove_change(1, member.headers.member_id))
+            await change_membership(member, remove_change(1, member.state.headers.member_id))
         assert caught.value == errors.NOT_ENOUGH_STARTED
     async with running_member(tmp_path) as member:
         await submit(member, put(b"a"))
@@ -239,9 +239,7 @@ async def test_a_refused_membership_change_is_not_applied_after_a_restart(tmp_pa
     async with running_group(tmp_path) as group:
         leader = await group.leader()
         with pytest.raises(RpcError):
-            await change_membership(
-                leader, add_change(2, Member(77, leader.replica.applier.membership.members()[0].peer_urls))
-            )
+            await change_membership(leader, add_change(2, Member(77, leader.state.membership.members()[0].peer_urls)))
         await change_membership(leader, add_change(3, Member(78, ("http://learner:1",), is_learner=True)))
         await group.assert_converged()
         for name in list(group.members):
@@ -294,7 +292,7 @@ async def test_a_password_change_inside_a_snapshot_invalidates_simple_tokens(tmp
         leader, follower = await group.leader(), await group.follower()
         await submit(leader, pb.AuthUserAddRequest(name="app", hashedPassword="b2xk"))
         await group.assert_converged()
-        tokens, accounts = follower.management.tokens, follower.management.accounts
+        tokens, accounts = follower.state.management.tokens, follower.state.management.accounts
         token = tokens.assign("app", accounts.revision, "a" * 16, follower.store.applied_index)
         group.isolate(follower)
         if is_changed:

@@ -30,7 +30,7 @@ async def expect_error(member: MemberServer, name: str, **fields: Any) -> RpcErr
 
 async def test_member_not_found_takes_precedence_over_invalid_urls(tmp_path: Path) -> None:
     async with running_member(tmp_path) as member:
-        own_id = member.headers.member_id
+        own_id = member.state.headers.member_id
         assert await expect_error(member, "MemberUpdate", ID=1, peerURLs=["nonsense"]) == errors.MEMBER_NOT_FOUND
         assert await expect_error(member, "MemberUpdate", ID=own_id, peerURLs=["nonsense"]) == errors.BAD_MEMBER_URLS
         assert await expect_error(member, "MemberAdd", peerURLs=["nonsense"]) == errors.BAD_MEMBER_URLS
@@ -44,7 +44,9 @@ async def test_removing_the_last_voter_is_not_proposed_even_without_strict_check
         monkeypatch.setattr(member.cluster, "_is_strict", False)
         log = member.replica.node.core.log
         first_index = log.last_index() + 1
-        assert await expect_error(member, "MemberRemove", ID=member.headers.member_id) == errors.NOT_ENOUGH_STARTED
+        assert (
+            await expect_error(member, "MemberRemove", ID=member.state.headers.member_id) == errors.NOT_ENOUGH_STARTED
+        )
         assert all(entry.type == EntryType.NORMAL for entry in log.scan(first_index, log.last_index() + 1))
 
 
@@ -53,7 +55,7 @@ async def test_a_response_lists_the_members_as_its_own_change_left_them(tmp_path
     """A member that lags applies the update and the later removal in one batch, before it responds."""
     async with running_group(tmp_path) as group, trio.open_nursery() as nursery:
         leader, follower = await group.leader(), await group.follower()
-        membership, learner = leader.replica.applier.membership, Member(77, ("http://old:2380",), is_learner=True)
+        membership, learner = leader.state.membership, Member(77, ("http://old:2380",), is_learner=True)
         await leader.cluster.add_member(learner)
         await group.assert_converged()
         follower_id = follower.replica.node.id
@@ -72,7 +74,7 @@ async def test_a_response_lists_the_members_as_its_own_change_left_them(tmp_path
 
 async def test_rejected_promotions_are_counted_by_reason(tmp_path: Path) -> None:
     async with running_member(tmp_path) as member:
-        own_id = member.headers.member_id
+        own_id = member.state.headers.member_id
         for member_id in (own_id, own_id, 1):
             await expect_error(member, "MemberPromote", ID=member_id)
         assert member.cluster.promotions == 0
@@ -87,9 +89,9 @@ async def test_disconnected_members_that_block_a_change_are_logged(
 ) -> None:
     """Clients only receive "unhealthy cluster", so the details must be in the log."""
     async with running_member(tmp_path) as member:
-        own_id = member.headers.member_id
+        own_id = member.state.headers.member_id
         voters = [Member(own_id, ("http://127.0.0.1:1",), "m1"), Member(7, ("http://127.0.0.1:2",), "m2")]
-        monkeypatch.setattr(member.replica.applier.membership, "members", lambda: voters)
+        monkeypatch.setattr(member.state.membership, "members", lambda: voters)
         with capture_logs() as lines:
             assert await expect_error(member, "MemberRemove", ID=own_id) == errors.UNHEALTHY
     assert lines[0]["not_connected"] == ["m2 (http://127.0.0.1:2)"]

@@ -166,5 +166,5 @@ async def test_the_first_key_of_a_long_queue_is_exact_and_needs_no_scan(tmp_path
             await call.result()
             request.revision = rng.choice([0, reference.store.revision - 5])
             member.kv.range(call := InlineCall(), request.SerializeToString())
-            header_field = member.headers.field(reference.store.revision)
+            header_field = member.state.headers.field(reference.store.revision)
             assert await call.result() == ranges.execute(reference.store, request, header_field)

@@ -13,7 +13,7 @@ LEASE = 7
 
 
 async def grant_lease(member: MemberServer) -> None:
-    member.replica.applier.membership.cluster_version = "3.5.0"  # from 3.6 on checkpoints are kept in any case
+    member.state.membership.cluster_version = "3.5.0"  # from 3.6 on checkpoints are kept in any case
     await submit(member, pb.LeaseGrantRequest(ID=LEASE, TTL=500))
 
 

@@ -43,7 +43,9 @@ async def test_a_call_to_a_frozen_leader_is_abandoned_when_another_is_elected(
         client: Any = SimpleNamespace(keep_alive=freeze)
         for member in (leader, follower):  # the leader does not call itself
             with trio.fail_after(60), pytest.raises(RpcError) as caught:
-                await ClusterLeader(member.replica, client, 0.5).keep_alive(RenewalLane(member._polling, print))
+                await ClusterLeader(member.replica, member.state.membership, client, 0.5).keep_alive(
+                    RenewalLane(member._polling, print)
+                )
             assert caught.value == errors.NO_LEADER
         assert urls == [f"http://{group.name_of(leader)}:2380"]
 
@@ -60,7 +62,7 @@ async def test_a_quorum_confirmation_of_leadership_is_reused_only_without_etcd_m
     monkeypatch.setattr(InMemoryPeers, "runs_dualmode", lambda port, member_id: not has_etcd_peers)
     async with running_group(tmp_path) as group:
         member = await group.leader()
-        leader = ClusterLeader(member.replica, member.peer_client, 1000.0)
+        leader = ClusterLeader(member.replica, member.state.membership, member.peer_client, 1000.0)
         await leader.confirm()
         assert (leader.is_confirmed, leader.may_follow_etcd) == (not has_etcd_peers, has_etcd_peers)
 

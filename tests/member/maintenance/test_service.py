@@ -62,7 +62,7 @@ async def test_status_lists_alarms(member: MemberServer) -> None:
         "alarm:CORRUPT ",
         "memberID:7 alarm:9 ",
     }
-    assert sorted(MemberFacts(member.replica).alarms) == ["CORRUPT", "NOSPACE", "UNKNOWN"]
+    assert sorted(MemberFacts(member.replica, member.state).alarms) == ["CORRUPT", "NOSPACE", "UNKNOWN"]
 
 
 @pytest.mark.slow
@@ -104,7 +104,7 @@ async def test_a_batch_that_exceeds_the_quota_is_applied_but_returns_no_space(tm
             assert caught.value == errors.NO_SPACE
         assert member.opened.store.count(b"\0", b"\0") == 4
         with trio.fail_after(20):
-            while not member.replica.applier.alarms.is_raised(NOSPACE):
+            while not member.state.alarms.is_raised(NOSPACE):
                 await trio.testing.wait_all_tasks_blocked()
 
 
@@ -170,7 +170,7 @@ async def test_move_leader_in_a_single_member_cluster_accepts_only_its_own_id(me
 
 
 async def test_a_downgrade_is_validated_enabled_and_canceled(member: MemberServer) -> None:
-    member.replica.applying.in_batch(lambda store: member.replica.applier.membership.set_cluster_version("3.6.0"))
+    member.replica.applying.in_batch(lambda store: member.state.membership.set_cluster_version("3.6.0"))
     assert (
         await expect_error(member, "Downgrade", action=VALIDATE, version="x") == errors.WRONG_DOWNGRADE_VERSION_FORMAT
     )

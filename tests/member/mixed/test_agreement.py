@@ -65,6 +65,7 @@ class MixedCluster(Cluster):
         return Agreement(
             replace(member.settings, **options),
             member.replica,
+            member.applier,
             self.peers,
             self.checks_of(member),
             SimpleNamespace(has_etcd_peers=has_etcd_peers),
@@ -73,12 +74,12 @@ class MixedCluster(Cluster):
         )
 
     def doubt(self, flags, member=None):
-        replica = (member or self.follower).replica
-        replica.applying.in_batch(lambda _: replica.applier.doubts.add(flags))
+        member = member or self.follower
+        member.replica.applying.in_batch(lambda _: member.state.doubts.add(flags))
 
     async def submit(self, request, member=None):
         member = member or self.leader
-        accounts, reply = member.management.accounts, AwaitableReply()
+        accounts, reply = member.state.management.accounts, AwaitableReply()
         caller = Caller("root", accounts.revision) if accounts.is_enabled else ANONYMOUS
         member.replica.pending.propose(request.SerializeToString(), request, reply, caller)
         await reply.result()
@@ -114,7 +115,7 @@ class MixedCluster(Cluster):
 
 
 async def misapply_put(cluster, members, change):
-    tables = [member.replica.applier.effects for member in members]
+    tables = [member.applier.effects for member in members]
     originals = [table[requests.PUT] for table in tables]
     for table, original in zip(tables, originals, strict=True):
         table[requests.PUT] = change(original)
@@ -133,7 +134,7 @@ async def change_value(cluster, *members):
 
 async def drop_grant(cluster, *members):
     for member in set(cluster.group.members.values()) - set(members):
-        member.replica.applier.missing_checks.checks = PERMITTED_KEYS
+        member.state.missing_checks.checks = PERMITTED_KEYS
     await cluster.submit(grant(READ, b"a", b"a"))
 
 
@@ -189,7 +190,7 @@ async def test_a_joining_member_serves_once_a_majority_of_the_voters_confirms_it
     cluster.peers.unreachable = {cluster.third}
     assert await cluster.refusal() is None
     assert not cluster.logged("confirmed")
-    assert not cluster.follower.replica.applier.doubts.has()
+    assert not cluster.follower.state.doubts.has()
 
 
 async def test_without_etcds_auth_revision_a_member_joins_only_as_advised_and_claims_no_confirmation(cluster):
@@ -227,7 +228,7 @@ async def test_without_authentication_only_a_member_that_has_computed_other_user
 
 async def test_a_member_that_has_rejected_a_learner_which_the_others_accept_does_not_serve(cluster):
     cluster.doubt(REPLAYING)
-    cluster.follower.membership.max_learners = 0
+    cluster.follower.state.membership.max_learners = 0
     await cluster.add_learner()
     assert "its member list differs for 7" in (await cluster.refusal(has_etcd_peers=False))["error"]
 
@@ -300,7 +301,7 @@ async def test_revisions_reveal_a_member_without_a_hash(cluster, nursery, large_
 
 
 async def test_etcds_default_of_no_periodic_check_does_not_stop_the_comparisons(cluster, nursery):
-    cluster.follower.replica.applier.doubts.ambiguous_roles.append("app")
+    cluster.follower.state.doubts.ambiguous_roles.append("app")
     await drop_write(cluster, cluster.follower)
     nursery.start_soon(cluster.agreement(corrupt_check_seconds=0).run)
     await until(lambda: cluster.alarmed)
@@ -402,7 +403,7 @@ async def test_a_removed_member_is_no_longer_reported(cluster, nursery, large_st
     agreement, cluster.peers.unreachable = cluster.agreement(), {cluster.third}
     await agreement.confirm()
     cluster.follower.replica.applying.in_batch(
-        lambda _: cluster.follower.membership.remove(cluster.third.replica.node.id)
+        lambda _: cluster.follower.state.membership.remove(cluster.third.replica.node.id)
     )
     nursery.start_soon(agreement.run)
     await cluster.rounds(7)
@@ -449,7 +450,7 @@ async def test_ambiguous_grants_during_the_comparisons_stop_nothing(cluster):
 
 @pytest.mark.parametrize("kept_version", ["", "3.5"])
 async def test_without_etcd_only_a_converted_cluster_warns_of_an_ambiguous_grant(cluster, kept_version):
-    cluster.follower.replica.applier.doubts.ambiguous_roles.append("app")
+    cluster.follower.state.doubts.ambiguous_roles.append("app")
     with trio.move_on_after(0):
         await cluster.agreement(has_etcd_peers=False, kept_version=kept_version).run()
     assert bool(cluster.logged("on some members only")) == bool(kept_version)

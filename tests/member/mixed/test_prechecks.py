@@ -122,8 +122,8 @@ async def test_ranges_in_a_write_transaction_fail_on_all_members_or_none(member:
         return pb.TxnRequest(success=[put, pb.RequestOp(request_range=pb.RangeRequest(key=b"x", revision=revision))])
 
     logged: list[Any] = []
-    apply = member.replica.applier.effects[requests.TXN]
-    member.replica.applier.effects[requests.TXN] = lambda transaction: logged.append(transaction) or apply(transaction)
+    apply = member.applier.effects[requests.TXN]
+    member.applier.effects[requests.TXN] = lambda transaction: logged.append(transaction) or apply(transaction)
     assert (await txn(member, with_range(0))).responses[1].response_range.count == 1
     read = await txn(member, with_range(2))
     assert [response.WhichOneof("response") for response in read.responses] == ["response_put", "response_range"]
@@ -137,7 +137,7 @@ async def test_ranges_in_a_write_transaction_fail_on_all_members_or_none(member:
 @pytest.mark.plain
 async def test_a_lagging_member_catches_up_before_it_rejects_a_write_because_of_an_alarm(member: MemberServer) -> None:
     """The member may not have applied the entry that disarms the alarm yet."""
-    alarms, pending = member.replica.applier.alarms, member.replica.pending
+    alarms, pending = member.state.alarms, member.replica.pending
     await submit(member, pb.AlarmRequest(action=1, memberID=7, alarm=NOSPACE))
     pending.can_read_now = False
     waiting: list[Any] = []

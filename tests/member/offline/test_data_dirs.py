@@ -59,7 +59,7 @@ async def test_a_copied_data_dir_is_a_separate_cluster_with_all_the_data(tmp_pat
         async with running_member(copy, **options) as member:
             assert member.store.revision == revision
             assert member.replica.conf_state.voters == (identity[0],)
-            assert [other.id for other in member.replica.applier.membership.members()] == [identity[0]]
+            assert [other.id for other in member.state.membership.members()] == [identity[0]]
             assert member.opened.member_id == identity[0]
             assert member.opened.cluster_id != identity[1]
             await put_many(member, 0, 1)

@@ -59,10 +59,10 @@ async def test_an_imported_member_starts_with_its_identity_and_data(
             b"k%d" % index for index in range(4, 12)
         )
         assert store.revision == 9
-        members = member.replica.applier.membership.members()
+        members = member.state.membership.members()
         assert [(member.id, member.name) for member in members] == [(MEMBER.id, "old")]
         assert members[0].client_urls == ("http://c:1",)
-        assert member.replica.applier.membership.cluster_version == "3.5.0"
+        assert member.state.membership.cluster_version == "3.5.0"
 
 
 @pytest.mark.slow
@@ -74,7 +74,7 @@ async def test_a_data_dir_of_etcd_3_7_is_imported_with_its_cluster_and_storage_v
     etcd.write_database(10, version=b"3.7.0")
     import_data_dir(etcd.path, target)
     async with running_member(target) as member:
-        membership = member.replica.applier.membership
+        membership = member.state.membership
         assert (membership.cluster_version, membership.storage_version) == ("3.7.0", "3.7.0")
         assert member.opened.store.get(b"k10") is not None
 

@@ -65,7 +65,7 @@ async def test_a_member_starts_from_a_restored_snapshot(snapshot: Path, tmp_path
         assert [kv[-3:] for kv in store.select(b"k", revision=2)] == [b"v0\x07"]  # the encoded value "v" and lease 7
         assert store.leases.keys_of(7) == [b"k"]
         assert member.lessor.has(7)
-        assert [other.name for other in member.replica.applier.membership.members()] == ["default"]
+        assert [other.name for other in member.state.membership.members()] == ["default"]
         assert store.bucket_rows(b"members_removed") == []
         assert store.bucket_get(b"cluster", b"clusterVersion") == b"3.5.0"
         await submit(member, pb.PutRequest(key=b"k", value=b"x"))

@@ -73,7 +73,7 @@ async def test_a_restart_reads_the_log_from_its_last_snapshot_only(tmp_path: Pat
         assert member.opened.raft_storage.first_index() == member.opened.log_snapshot.index + 1
         assert member.opened.store.get(b"last") is not None
         assert member.opened.store.revision == 37
-        assert [one.id for one in member.replica.applier.membership.members()] == [member.opened.member_id]
+        assert [one.id for one in member.state.membership.members()] == [member.opened.member_id]
 
 
 @pytest.mark.slow

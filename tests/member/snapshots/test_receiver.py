@@ -253,7 +253,7 @@ async def test_a_snapshot_is_installed_during_defragmentation(tmp_path: Path) ->
 async def test_a_learner_that_etcd_stored_as_a_voter_remains_a_learner(tmp_path: Path, is_from_3_6: bool) -> None:
     """Raft's configuration is authoritative, but a restart reads the members from the store."""
     async with running_member(tmp_path) as member:
-        file, own_id = tmp_path / "db", member.headers.member_id
+        file, own_id = tmp_path / "db", member.state.headers.member_id
         message = await make_snapshot(member, file)
         assert message.snapshot is not None
         data = b"" if is_from_3_6 else message.snapshot.data

@@ -13,6 +13,8 @@ from dualmode.member.state.auth.caller import ANONYMOUS, Caller
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.member.state.headers import ResponseHeaders
 from dualmode.member.state.kv.transaction import parse_transaction
+from dualmode.member.state.missing_checks import MissingChecks
+from dualmode.member.state.replicated import ReplicatedState
 from dualmode.storage.mvcc.store import Store
 
 
@@ -24,15 +26,16 @@ class ApplierHarness:
         self.lessor = Lessor(2)
         self.leases = AppliedLeases(self.lessor, lambda: 0.0)
         self.index = 0
-        self.applier = Applier(
+        self.state = ReplicatedState(
             store,
             self.leases,
             Alarms(store),
             Membership(store),
             ResponseHeaders(1, 2),
-            management=make_management(store, AuthSettings(), lambda: 0.0),
-            expected_checks=0,
+            make_management(store, AuthSettings(), lambda: 0.0),
+            MissingChecks(store),
         )
+        self.applier = Applier(self.state)
 
     def apply(self, kind: int, request: Any, response: Any, caller: Caller = ANONYMOUS) -> Any:
         """Apply a request in its own batch and return the decoded response or the `RpcError`."""

@@ -113,7 +113,7 @@ def test_two_alarm_types_follow_old_semantics_with_a_pre_3_6_member(
             ):
                 result = harness.apply(kind, request, response)
                 found.append(result if isinstance(result, RpcError) else None)
-            harness.applier.alarms.load()
+            harness.state.alarms.load()
         assert found[:2] == found[2:]
         return found[:2]
 

@@ -93,11 +93,11 @@ def apply(auth, history):
 @pytest.mark.parametrize("omitted", [0, ALL_CHECKS])
 @pytest.mark.parametrize(("history", "is_dependent"), HISTORIES.values(), ids=HISTORIES)
 def test_an_entry_that_depends_on_an_assumed_release_casts_a_lasting_doubt(auth, history, is_dependent, omitted):
-    applier = auth.harness.applier
-    applier.missing_checks.checks = omitted
-    in_batch(applier.store, lambda: applier.doubts.add(REPLAYING))
+    state = auth.harness.state
+    state.missing_checks.checks = omitted
+    in_batch(state.store, lambda: state.doubts.add(REPLAYING))
     apply(auth, history[:-1])
-    assert not applier.doubts.has_dependent_entry
+    assert not state.doubts.has_dependent_entry
     apply(auth, history[-1:])
     reloaded = Doubts(auth.harness.store)
     assert reloaded.is_unconfirmed == reloaded.has_dependent_entry == is_dependent
@@ -105,7 +105,7 @@ def test_an_entry_that_depends_on_an_assumed_release_casts_a_lasting_doubt(auth,
 
 def test_such_an_entry_casts_no_doubt_in_a_serving_member(auth):
     apply(auth, [REVOKE, NESTED_WRITE, grant(READ, b"a", b"a")])
-    doubts = auth.harness.applier.doubts
+    doubts = auth.harness.state.doubts
     assert (doubts.has(), doubts.has_dependent_entry) == (False, True)
 
 
@@ -132,13 +132,13 @@ def test_an_update_of_a_learner_depends_on_the_release(harness, is_learner):
 
 
 def test_an_empty_range_casts_no_doubt_once_every_release_refuses_it(auth):
-    applier = auth.harness.applier
+    state = auth.harness.state
     auth.harness.apply(
         requests.CLUSTER_VERSION_SET, membershippb.ClusterVersionSetRequest(ver="3.6.0"), pb.LeaseCheckpointResponse
     )
-    in_batch(applier.store, lambda: applier.doubts.add(REPLAYING))
+    in_batch(state.store, lambda: state.doubts.add(REPLAYING))
     apply(auth, [grant(READ, b"a", b"a")])
-    assert not applier.doubts.is_unconfirmed
+    assert not state.doubts.is_unconfirmed
 
 
 @pytest.mark.parametrize(
@@ -168,7 +168,7 @@ def test_a_grant_that_0_9_0_has_recorded_is_reported_because_no_comparison_cover
 
 
 def test_a_member_that_gets_a_snapshot_from_etcd_is_compared_but_needs_no_majority(harness):
-    store, doubts = harness.store, harness.applier.doubts
+    store, doubts = harness.store, harness.state.doubts
     in_batch(store, lambda: doubts.add(DATA | USERS | REPLAYING | FROM_ETCD))
     in_batch(store, lambda: store.bucket_delete(b"dualmode", b"doubts"))
     doubts.load()

@@ -51,7 +51,7 @@ def test_non_utf8_names_are_preserved(harness: ApplierHarness) -> None:
         decoded = requests.decode(requests.encode(kind, data, 77))
         assert names.serialised(decoded.request) == data
         harness.apply(kind, decoded.request, pb.AuthUserAddResponse)
-    accounts = harness.applier.accounts
+    accounts = harness.state.accounts
     ((row, stored),) = harness.store.bucket_rows(b"authUsers")
     assert (row, stored.count(LATIN1_NAME)) == (LATIN1_NAME, 2)
     (user,) = accounts.users()

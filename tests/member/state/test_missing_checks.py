@@ -141,7 +141,7 @@ def test_beside_an_old_etcd_root_revokes_keys_only_at_the_current_auth_revision(
     root = Caller("root", auth.accounts.revision - age)
     outcome = auth.harness.apply(requests.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=7), pb.LeaseRevokeResponse, root)
     assert (outcome != errors.AUTH_OLD_REVISION) == is_revoked != auth.harness.leases.has(7)
-    assert auth.harness.applier.doubts.has_dependent_entry == (age > 0 and has_keys)
+    assert auth.harness.state.doubts.has_dependent_entry == (age > 0 and has_keys)
 
 
 def test_permission_checks_under_an_alarm_can_be_disabled(auth: AuthHarness) -> None:

@@ -112,5 +112,5 @@ async def test_responses_rows_and_events_do_not_depend_on_the_budget(tmp_path: P
                 revision = plain.store.revision
                 assert await events_until(found, revision) == await events_until(expected, revision)
         assert list(pausing.store.backend.scan(b"", b"\xff")) == list(plain.store.backend.scan(b"", b"\xff"))
-        counts = [member.replica.applier.counts for member in (plain, pausing)]
+        counts = [member.applier.counts for member in (plain, pausing)]
         assert len({(one.puts, one.deletes, one.ranges, one.txns, one.put_bytes) for one in counts}) == 1

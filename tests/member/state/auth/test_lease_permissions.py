@@ -37,7 +37,7 @@ def test_a_lease_is_checked_with_one_read_per_permission(
         *(pb.AuthRoleGrantPermissionRequest(name="r", perm=one) for one in permissions),
     ):
         harness.apply(requests.kind_of(request), request, pb.AuthRoleAddResponse)
-    accounts = harness.applier.accounts
+    accounts = harness.state.accounts
     keys = [b"c", *(b"%b%d" % (prefix, number) for prefix in (b"a", b"y") for number in range(100))]
     attached = CountedKeys(keys if forbidden is None else [*keys, forbidden])
     authorizer, caller = Authorizer(accounts, attached), Caller("u", accounts.revision)

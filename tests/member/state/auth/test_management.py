@@ -246,7 +246,7 @@ def test_account_changes_invalidate_tokens(auth: AuthHarness, kind: int, fields:
     """
     auth.must_change(USER_ADD, name="bob", hashedPassword=password_hash("old"))
     auth.enable()
-    tokens = auth.harness.applier._management.tokens
+    tokens = auth.harness.state.management.tokens
     token = log_in(auth, "bob").token
     root_token = log_in(auth, "root", "y" * 16).token
     auth.must_change(ROLE_ADD, name="r")

@@ -70,7 +70,7 @@ def test_the_response_matches_the_general_path(harness: ApplierHarness) -> None:
     for key, size in ((b"a", 1), (b"b", 5000), (b"c", 0), (b"a", 130)):
         harness.apply(requests.PUT, pb.PutRequest(key=key, value=b"v" * size), pb.PutResponse)
     keys = [b"b", b"missing", b"a", b"a", b"c", b"missing"]
-    store, headers = harness.store, harness.applier.headers
+    store, headers = harness.store, harness.state.headers
     for _ in range(2):  # first from the store, then from the cache
         response = fast_path.gets_response(store.get_all(keys), store.revision, headers.field(store.revision))
         assert response == harness.applier.read_only_txn(parse_transaction(pb.TxnRequest(success=map(get, keys))))

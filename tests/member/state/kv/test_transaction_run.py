@@ -145,7 +145,7 @@ def test_error_precedence_depends_on_the_etcd_version(
     harness_with_keys: ApplierHarness, cluster_version: str | None, expected: errors.RpcError
 ) -> None:
     """Up to etcd 3.5, a put's error wins regardless of its position. Later versions return the first error."""
-    harness_with_keys.applier.membership.cluster_version = cluster_version
+    harness_with_keys.state.membership.cluster_version = cluster_version
     operations = [get(b"z", revision=99), nested(success=[put(b"z", lease=5)])]
     assert apply_txn(harness_with_keys, *operations) == expected
     assert apply_txn(harness_with_keys, *reversed(operations)) == errors.LEASE_NOT_FOUND

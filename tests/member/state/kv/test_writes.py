@@ -83,12 +83,12 @@ def test_alarms_are_deduplicated_and_persisted(harness: ApplierHarness) -> None:
     activate = pb.AlarmRequest(action=1, memberID=5, alarm=1)  # ACTIVATE, NOSPACE
     for _ in range(2):
         assert len(harness.apply(requests.ALARM, activate, pb.AlarmResponse).alarms) == 1
-    reread = type(harness.applier.alarms)(harness.store)  # reload from the store
+    reread = type(harness.state.alarms)(harness.store)  # reload from the store
     assert [(alarm.memberID, alarm.alarm) for alarm in reread.raised()] == [(5, 1)]
     clear = pb.AlarmRequest(action=2, memberID=5, alarm=1)  # DEACTIVATE, NOSPACE
     assert len(harness.apply(requests.ALARM, clear, pb.AlarmResponse).alarms) == 1
     assert len(harness.apply(requests.ALARM, clear, pb.AlarmResponse).alarms) == 0
-    assert not harness.applier.alarms.is_raised(1)
+    assert not harness.state.alarms.is_raised(1)
 
 
 def test_an_entry_of_an_unknown_kind_changes_nothing(harness: ApplierHarness) -> None:
