@@ -25,7 +25,7 @@ from dualmode.member.state import downgrade
 from dualmode.member.state.auth.caller import ANONYMOUS
 from dualmode.member.state.replicated import ReplicatedState
 from dualmode.peer.epoch import Epoch
-from dualmode.rpc.calls import Kind, Method, Turn, UnaryCall
+from dualmode.rpc.calls import Kind, Method, UnaryCall
 from dualmode.rpc.decode import decode
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.runtime import log
@@ -52,17 +52,16 @@ class MaintenanceService:
         heartbeat_seconds: float,
         store_guard: trio.Lock,
         propose: ProposeFor,
-        turn: Turn,
+        hasher: Hasher,
         epoch: Callable[[], Epoch | None],
     ) -> None:
-        """Create the service. `turn` is awaited between the steps of a hash."""
         self._replica = replica
         self._state = state
         self._propose = propose
         self._epoch = epoch
         self._quota_bytes = quota_bytes
         self._heartbeat_seconds = heartbeat_seconds
-        self.hasher = Hasher(replica.store, turn=turn)
+        self.hasher = hasher
         #: Serializes work on the store in threads, and keeps the store from being closed meanwhile.
         self._store_guard = store_guard
         self.is_defragmenting = False

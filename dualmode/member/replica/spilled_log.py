@@ -22,10 +22,12 @@ import trio
 
 from dualmode import limits
 from dualmode.member.replica.environment import RunBlocking
+from dualmode.member.replica.free_space import FreeSpace
 from dualmode.peer.codec import decode_message, encode_message
 from dualmode.raft import Entry, MemoryStorage, Message, MessageType
 from dualmode.runtime import log, platform
 from dualmode.runtime.waking import WakeUp
+from dualmode.storage.mvcc.store import Store
 
 #: The size of the blocks in which entries are written and read. Each becomes one append.
 BLOCK_BYTES: Final = 512 * 1024
@@ -58,11 +60,11 @@ class SpilledLog:
         storage: MemoryStorage,
         directory: Path,
         run_blocking: RunBlocking,
+        free_space: FreeSpace,
+        store: Store,
         *,
         needed_index: Callable[[float], int | None],
         abandon: Callable[[], None],
-        has_space: Callable[[], bool],
-        store_bytes: Callable[[], int],
     ) -> None:
         """Create the log.
 
@@ -74,8 +76,8 @@ class SpilledLog:
         self._run_blocking = run_blocking
         self._needed_index = needed_index
         self._abandon = abandon
-        self._has_space = has_space
-        self._store_bytes = store_bytes
+        self._free_space = free_space
+        self._store = store
         #: Consecutive blocks up to `_last_index`, of which the first `_written` are in the file.
         self._blocks: list[_Block] = []
         self._last_index = self._written = 0
@@ -162,9 +164,9 @@ class SpilledLog:
         needed = self._needed_index(math.inf)
         if needed is None or needed >= self._last_index:
             self._clear()
-        elif self._written and not self._has_space():
+        elif self._written and not self._free_space.has_surplus():
             self._give_up("the disk is nearly full")
-        elif self._written and self._file_bytes > max(MIN_FILE_BYTES, self._store_bytes()):
+        elif self._written and self._file_bytes > max(MIN_FILE_BYTES, self._store.total_size):
             self._give_up("they are larger than the store")
 
     async def _step(self) -> bool:
@@ -175,7 +177,7 @@ class SpilledLog:
                 await self._run_blocking(file.close)  # Freeing gigabytes would block the event loop.
             return True
         blocks = self._blocks
-        if self._written == len(blocks) or not self._has_space():
+        if self._written == len(blocks) or not self._free_space.has_surplus():
             return False
         block = blocks[self._written]
         try:

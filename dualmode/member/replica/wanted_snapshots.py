@@ -15,6 +15,7 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from dualmode.raft import Message
+from dualmode.runtime.waking import WakeUp
 
 #: How long the log is retained after a delivered snapshot if the member acknowledges nothing new (etcd's
 #: releaseDelayAfterSnapshot).
@@ -30,16 +31,12 @@ class _Hold(NamedTuple):
 
 
 class WantedSnapshots:
-    """Requested and recently sent snapshots, by member. `wake` notifies the snapshot sender of a new request."""
+    """Requested and recently sent snapshots, by member."""
 
-    def __init__(
-        self,
-        now: Callable[[], float],
-        wake: Callable[[], None] = lambda: None,
-        hold_seconds: float = SNAPSHOT_LOG_HOLD_SECONDS,
-    ) -> None:
+    def __init__(self, now: Callable[[], float], hold_seconds: float = SNAPSHOT_LOG_HOLD_SECONDS) -> None:
         self._now = now
-        self._wake = wake
+        #: Notifies the snapshot sender of a new request.
+        self.wake = WakeUp()
         self._hold_seconds = hold_seconds
         #: The requests, at most one per member.
         self.messages: dict[int, Message] = {}
@@ -50,7 +47,7 @@ class WantedSnapshots:
         assert message.snapshot is not None, "Raft requests a snapshot with its metadata"
         self._holds[message.to] = _Hold(message.snapshot.metadata.index)
         self.messages[message.to] = message
-        self._wake()
+        self.wake.set()
 
     def begin(self, member_id: int, index: int) -> None:
         """Record that the member's snapshot shows the store at `index`."""

@@ -22,11 +22,12 @@ OPTIONS = {"snapshot_count": 100, "wal_segments_kept": 5, "snapshot_catch_up_ent
 class Replica:
     """A running compactor. This is also its store and its log writer, and fails if a crash could lose an entry."""
 
-    def __init__(self, nursery, conf_state=THREE_VOTERS, **options):
+    def __init__(self, nursery, conf_state=THREE_VOTERS, has_space=True, **options):
         self.storage, self.store_guard, self._conf_state = MemoryStorage(), trio.Lock(), conf_state
         self.backend = SimpleNamespace(flush=self._flush)
         self.applied_index = self.written_bytes = 0
         self.is_full = False
+        self.free_space = SimpleNamespace(has_space=has_space)
         #: The indexes of the log snapshots in the WAL, and each release as (index, segments to keep).
         self.marks, self.releases = [], []
         #: The applied index that a crash would leave, and the index from which the next start would read the WAL.
@@ -37,6 +38,7 @@ class Replica:
             self,
             self.storage,
             LogSnapshot(),
+            self.free_space,
             mark=lambda: LogSnapshot(self.applied_index, 1, conf_state),
             in_batch=lambda write: write(self),
             until_writable=trio.lowlevel.checkpoint,
@@ -179,7 +181,7 @@ async def test_each_full_disk_delays_the_snapshot_while_memory_stays_bounded(aut
 async def test_old_segments_are_kept_as_configured_while_there_is_space(
     autojump_clock, nursery, max_wals, has_space, kept
 ):
-    replica = Replica(nursery, wal_segments_kept=max_wals, has_space=lambda: has_space)
+    replica = Replica(nursery, wal_segments_kept=max_wals, has_space=has_space)
     await replica.apply_and_wait(100)
     assert {min(count, 1000) for _, count in replica.releases} == {kept}
 
@@ -214,11 +216,11 @@ async def test_a_snapshot_can_be_requested_after_any_entry(autojump_clock, nurse
 @pytest.mark.parametrize("new_entries", [0, 1, 100])
 async def test_a_full_disk_loses_its_unneeded_segments_without_a_flush(autojump_clock, nursery, new_entries):
     """With 100 entries, the disk fills while a flush is running."""
-    replica = Replica(nursery, has_space=lambda: not replica.is_full)
+    replica = Replica(nursery)
     await replica.apply_and_wait(100)
     replica.apply(new_entries)
     await wait_all_tasks_blocked()
-    replica.is_full = True
+    replica.is_full, replica.free_space.has_space = True, False
     replica.compactor.shorten()
     await trio.sleep(2)
     assert (replica.marks, replica.releases[-1]) == ([100], (0, 1))

@@ -3,6 +3,7 @@
 import errno
 import os
 import tempfile
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -19,16 +20,17 @@ class Leader:
     """A log of `ENTRIES`, and a member that needs those after `needed`."""
 
     def __init__(self, directory):
-        self.storage, self.needed, self.has_space, self.store_bytes = MemoryStorage(), 10, True, 0
+        self.storage, self.needed, self.has_space = MemoryStorage(), 10, True
+        self.store = SimpleNamespace(total_size=0)
         self.storage.append(ENTRIES)
         self.spilled = SpilledLog(
             self.storage,
             directory,
             self._run_slowly,
+            SimpleNamespace(has_surplus=lambda: self.has_space),
+            self.store,
             needed_index=lambda _: self.needed,
             abandon=lambda: setattr(self, "needed", None),
-            has_space=lambda: self.has_space,
-            store_bytes=lambda: self.store_bytes,
         )
 
     async def _run_slowly(self, function, *arguments):
@@ -106,7 +108,7 @@ async def test_the_file_is_deleted_if_the_disk_fills_up(autojump_clock, leader):
 
 async def test_the_file_does_not_outgrow_the_store(autojump_clock, leader, monkeypatch):
     monkeypatch.setattr(spilled_log, "MIN_FILE_BYTES", 0)
-    leader.store_bytes = 15_000
+    leader.store.total_size = 15_000
     leader.compact(50)
     await trio.sleep(5)
     leader.assert_has(range(10, 50))

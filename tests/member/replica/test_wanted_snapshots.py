@@ -71,9 +71,9 @@ def test_the_log_is_not_retained_for_a_recipient_that_has_left_after_its_snapsho
 
 
 def test_a_new_snapshot_request_for_a_member_replaces_the_pending_one() -> None:
-    woken: list[None] = []
-    wanted = WantedSnapshots(Clock(), lambda: woken.append(None))
+    wanted = WantedSnapshots(Clock())
     for term in (1, 2):
         wanted.want(Message(MessageType.SNAPSHOT, to=2, sender=1, term=term, snapshot=Snapshot()))
+        assert wanted.wake.is_set
+        wanted.wake.clear()
     assert [message.term for message in wanted.messages.values()] == [2]
-    assert len(woken) == 2

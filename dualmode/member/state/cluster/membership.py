@@ -28,13 +28,13 @@ class Membership:
         self,
         rows: BucketRows,
         max_learners: int = limits.MAX_LEARNERS,
-        on_change: Callable[[int], None] = lambda member_id: None,
+        on_change: Callable[[int, Member | None], None] = lambda member_id, member: None,
         forgets_learners: Callable[[], bool] = lambda: False,
     ) -> None:
         """Load the membership from `rows`.
 
-        `on_change` is called with a member's ID after any change to it. `forgets_learners` returns whether the cluster
-        has etcd members that lose a learner's flag when its peer URLs are updated.
+        `on_change` receives each changed member's ID and record, or None for a removed one. `forgets_learners` returns
+        whether the cluster has etcd members that lose a learner's flag when its peer URLs are updated.
         """
         self._rows = rows
         self.max_learners = max_learners
@@ -127,7 +127,7 @@ class Membership:
         self._members[member.id] = member
         text = json.dumps(member.to_json(), separators=(",", ":"))
         self._rows.bucket_put(_MEMBERS, _row(member.id), text.encode())
-        self.on_change(member.id)
+        self.on_change(member.id, member)
 
     def remove(self, member_id: int) -> None:
         """Remove a member and record its ID as removed."""
@@ -135,7 +135,7 @@ class Membership:
             self._rows.bucket_delete(_MEMBERS, _row(member_id))
             self._rows.bucket_put(_REMOVED, _row(member_id), b"removed")
             self._removed.add(member_id)
-            self.on_change(member_id)
+            self.on_change(member_id, None)
 
     def note_removed(self, member_id: int) -> None:
         """Record an ID that a snapshot lists as removed."""

@@ -89,8 +89,8 @@ def test_a_member_is_added_promoted_updated_and_removed(cluster: MembershipHarne
 
     The first argument of each change is its request ID.
     """
-    changed_ids: list[int] = []
-    cluster.membership.on_change = changed_ids.append
+    changes: list[tuple[int, Member | None]] = []
+    cluster.membership.on_change = lambda *change: changes.append(change)
     assert cluster.apply(add_change(7, LEARNER)) == (None, ((1, 2), (3,)))
     assert cluster.apply(promote_change(8, 3)) == (None, ((1, 2, 3), ()))
     moved = Member(3, ("http://elsewhere:2380",))
@@ -98,7 +98,7 @@ def test_a_member_is_added_promoted_updated_and_removed(cluster: MembershipHarne
     assert cluster.membership.get(3) == moved
     assert cluster.apply(remove_change(10, 3)) == (None, ((1, 2), ()))
     assert cluster.membership.is_removed(3)
-    assert changed_ids == [3, 3, 3, 3]
+    assert changes == [(3, LEARNER), (3, Member(3, LEARNER.peer_urls)), (3, moved), (3, None)]
     reloaded = Membership(cluster.store)
     assert (reloaded.members(), reloaded.removed) == ([ONE, TWO], [3])
 
