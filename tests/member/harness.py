@@ -44,12 +44,12 @@ class FakeFreeSpace:
 @contextmanager
 def read_round(member: MemberServer) -> Iterator[None]:
     """Run the block as a round of socket reads, at whose end the replica processes what the block has proposed."""
-    member.flusher.begin_round()
+    member.resources.flusher.begin_round()
     try:
-        with member.flusher:
+        with member.resources.flusher:
             yield
     finally:
-        member.flusher.end_round()
+        member.resources.flusher.end_round()
 
 
 @asynccontextmanager

@@ -51,7 +51,7 @@ async def serving(member: MemberServer) -> AsyncIterator[int]:
         builder.path(path, json_route)
     [listener] = bind_all(listen_sockets(["http://127.0.0.1:0"]))
     options = ServerOptions(on_reset=member.replica.pending.note_reset)
-    server = Server([listener], builder.build(), options, member.flusher)
+    server = Server([listener], builder.build(), options, member.resources.flusher)
     async with trio.open_nursery() as nursery:
         await nursery.start(server.run)
         yield listener.listen_socket.target.port

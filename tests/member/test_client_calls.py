@@ -17,7 +17,7 @@ async def test_client_api_version_labels_are_limited_and_the_excess_is_counted_a
     async with running_member(tmp_path) as member:
         calls = ClientCalls(member.replica)
         for version in (b"3" * 100, b"3.5", *(b"%d" % number for number in range(100)), b"3.5"):
-            calls.before(CallMetadata(((b"client-api-version", version),)), member.kv.methods()[0])
+            calls.before(CallMetadata(((b"client-api-version", version),)), member.services.kv.methods()[0])
     counts = calls.counts()
     assert (len(counts), sum(counts.values())) == (MOST_VERSIONS, 103)
     assert (counts["unary", "3.5"], counts["unary", OTHER_VERSION]) == (2, 71)

@@ -25,7 +25,7 @@ async def test_max_wals_limits_the_number_of_wal_files(tmp_path: Path, max_wals:
         # The small values move the log snapshot into the last file, so that no other file is needed for recovery.
         for size_bytes in [SEGMENT_BYTES] * 10 + [1] * 4:
             await submit(member, pb.PutRequest(key=b"k", value=bytes(size_bytes)))
-            await member.log_compactor.wait_until_taken()
+            await member.compactors.log.wait_until_taken()
     numbers = [number for number, _, _ in list_segments(tmp_path / "member" / "wal")]
     assert numbers[-1] >= 9
     assert len(numbers) == (max_wals or numbers[-1] + 1)

@@ -19,7 +19,7 @@ async def test_a_disabled_quota_is_not_reported_as_a_full_store(
 
 async def test_hashes_are_timed(tmp_path: Path) -> None:
     async with running_member(tmp_path) as member:
-        hasher, values = member.maintenance.hasher, bindings(member)
+        hasher, values = member.calls.hasher, bindings(member)
         await hasher.everything()
         await hasher.by_revision(0)
         await hasher.by_revision(0)

@@ -76,7 +76,9 @@ class Overview:
             "leader": f"{leader:x}" if leader else "",
             "fault": "".join(problems),
             "alarms": alarms,
-            "members": rows(state.membership.members(), responses, node.id, leader, self._match_indexes(), committed),
+            "members": rows(
+                state.membership.members(), responses, node.id, leader, self._replica.match_indexes, committed
+            ),
         }
 
     async def _try_to_read(self, problems: list[str]) -> None:
@@ -88,10 +90,6 @@ class Overview:
                 problems.append(error.message)
         if timeout.cancelled_caught:
             problems.append("a linearizable read was not confirmed by a quorum")
-
-    def _match_indexes(self) -> dict[int, int]:
-        """Return each member's match index if this member is the leader, and an empty dict otherwise."""
-        return {member_id: progress.match for member_id, progress in self._replica.node.status().progress.items()}
 
     async def watches(self) -> dict[str, Any]:
         """Return each member's client watches; None for a member that does not report them."""

@@ -11,6 +11,7 @@ from google.protobuf.message import Message
 
 from dualmode import errors, limits
 from dualmode.api import etcdserverpb
+from dualmode.config.settings import CoreSettings
 from dualmode.errors import PeerError, RpcError
 from dualmode.member.cluster import peer_urls
 from dualmode.member.cluster.reconfiguration import HEALTHY_AFTER_SECONDS, ConnectedSince, Roster, is_caught_up
@@ -51,22 +52,20 @@ class ClusterService:
 
     def __init__(
         self,
+        settings: CoreSettings,
         replica: Replica,
         state: ReplicatedState,
         next_change_id: Callable[[], int],
         unix_seconds: Callable[[], float],
         connected_since: ConnectedSince,
         leader_client: LeaderClient,
-        *,
-        is_strict: bool,
-        request_timeout_seconds: float,
     ) -> None:
         self._replica = replica
         self._state = state
         self._next_change_id = next_change_id
         self._unix_seconds = unix_seconds
-        self._is_strict = is_strict
-        self._request_timeout_seconds = request_timeout_seconds
+        self._is_strict = settings.strict_reconfig_check
+        self._request_timeout_seconds = settings.request_timeout_seconds
         self.connected_since = connected_since
         self._leader_client = leader_client
         #: Held from an automatic decision until its change is applied, so that no other one rests on the old members.

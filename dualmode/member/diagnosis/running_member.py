@@ -93,7 +93,7 @@ class RunningMember:
         names = {one.id: one.name for one in members}
         (syncs, slow_syncs), (earlier, earlier_slow) = self._count_syncs(), self._sync_samples[0]
         is_compacting = (
-            member.auto_compactor is not None
+            member.compactors.auto is not None
             or store.compacted > self._compacted
             or now - self._compacted_at < _COMPACTION_SECONDS
         )
@@ -132,7 +132,7 @@ class RunningMember:
 
     def _lacks_inodes(self) -> bool:
         directories = self._settings.member_dir, self._settings.wal_dir
-        return any(lacks_inodes(self.member.environment.statvfs(directory)) for directory in directories)
+        return any(lacks_inodes(self.member.resources.environment.statvfs(directory)) for directory in directories)
 
     def _peer(self, member: Member, row: Mapping[str, Any], now: float) -> ObservedPeer:
         peer = ObservedPeer(
@@ -178,7 +178,7 @@ class RunningMember:
         notice, received_at = transport.unlisted_exit
         has_joined = any(
             not set(one.peer_urls).isdisjoint(notice.peer_urls)
-            or (one.name == notice.name and one.id in self.member.cluster.roster.connected)
+            or (one.name == notice.name and one.id in self.member.services.cluster.roster.connected)
             for one in self.member.state.membership.members()
         )
         member_urls = [url for one in self.member.state.membership.members() for url in one.peer_urls]
@@ -196,7 +196,7 @@ class RunningMember:
 
     @property
     def is_disk_full(self) -> bool:
-        return not self.member.replica.free_space.has_space or self.member.log_writer.is_disk_full
+        return not self.member.replica.free_space.has_space or self.member.log.writer.is_disk_full
 
     def count_elections(self) -> int:
         """Return the elections since the first leader. A learner counts none, since it is not told of handovers."""
@@ -213,7 +213,7 @@ class RunningMember:
         learners = {one.id: one.name for one in self.member.state.membership.members() if one.is_learner and one.name}
         caught_up = {replica.node.id} if is_serving and replica.has_leader else set()
         if learners and replica.is_leader:
-            progress, connected = replica.node.status().progress, self.member.cluster.roster.connected
+            progress, connected = replica.node.status().progress, self.member.services.cluster.roster.connected
             last = self.member.opened.raft_storage.last_index()
             caught_up = {one for one in progress if one in connected and is_caught_up(progress[one].match, last)}
         durations = self._caught_up_learners.seconds(caught_up & learners.keys(), now)
@@ -222,7 +222,7 @@ class RunningMember:
 
     def _prefix_shares(self) -> tuple[tuple[str, float], ...]:
         shares = []
-        for usage in self.member.prefix_quotas.usages if self.member.prefix_quotas else ():
+        for usage in self.member.quotas.prefixes.usages if self.member.quotas.prefixes else ():
             used = ((usage.keys, usage.limit.max_keys), (usage.size_bytes, usage.limit.max_bytes))
             share = max((count / limit for count, limit in used if limit), default=0.0)
             shares.append((usage.limit.prefix.decode("utf-8", "backslashreplace"), share))
@@ -230,7 +230,7 @@ class RunningMember:
 
     def _count_syncs(self, slow_seconds: float = SLOW_SYNC_SECONDS) -> tuple[int, int]:
         """Return the number of WAL syncs so far, and of the slow ones."""
-        syncs = self.member.wal_sync_seconds
+        syncs = self.member.log.sync_seconds
         return syncs.count, sum(syncs.counts[bisect_right(syncs.bounds, slow_seconds) :])
 
 

@@ -24,8 +24,8 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
 from dualmode import errors
-from dualmode.member.state.leases import StoredLease
 from dualmode.runtime.metrics import Histogram, exponential_buckets
+from dualmode.storage.leases import LeaseRow
 
 #: An expired lease that still exists this long after its revocation was proposed is proposed again, as in etcd.
 LEASE_REVOKE_RETRY_SECONDS: Final = 3.0
@@ -124,7 +124,7 @@ class Lessor:
         """Return the lease with this ID, or None."""
         return self._leases.get(lease_id)
 
-    def load(self, stored: Iterable[StoredLease]) -> None:
+    def load(self, stored: Iterable[LeaseRow]) -> None:
         """Replace all leases with the stored ones and stop being primary. TTLs are raised to this member's minimum."""
         self.demote()
         minimum = self._minimum_ttl_seconds
@@ -347,7 +347,7 @@ class AppliedLeases:
         self._now = now
         self.keeps_checkpoints = keeps_checkpoints
 
-    def load(self, stored: Iterable[StoredLease]) -> None:
+    def load(self, stored: Iterable[LeaseRow]) -> None:
         self._lessor.load(stored)
 
     def has(self, lease_id: int) -> bool:

@@ -113,6 +113,7 @@ class Compactor:
         self._waiting: list[PhysicalReply] = []
         self._before_deletion = before_deletion
         self._backend, self._target = store.backend, store.compacted
+        self._scheduled_revision = store.compacted
         #: The number of records removed, and the Unix time at which the last compaction ended (0 if none has).
         self.removed = 0
         self.ended_at = 0.0
@@ -126,7 +127,13 @@ class Compactor:
 
     def schedule(self) -> None:
         """Wake the task to check for history to delete."""
+        self._scheduled_revision = self._store.compacted
         self._wake.set()
+
+    def note_applied(self) -> None:
+        """Wake the task if the last apply batch has compacted the store."""
+        if self._store.compacted != self._scheduled_revision:
+            self.schedule()
 
     def wait_for(self, waiting: PhysicalReply) -> None:
         """Send `waiting` after the next deletion that starts.

@@ -16,6 +16,7 @@ from dualmode import errors
 from dualmode.api import etcdserverpb, membershippb
 from dualmode.api.snapshot_epochs import EPOCH_REQUEST, SnapshotEpochs
 from dualmode.config.durations import format_duration
+from dualmode.config.settings import CoreSettings
 from dualmode.errors import Code, NoSpaceError, RpcError, fixed_error
 from dualmode.member.lease.interface import ProposeFor
 from dualmode.member.maintenance.facts import alarm_text
@@ -31,7 +32,6 @@ from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.runtime import log
 from dualmode.runtime.metrics import Histogram, exponential_buckets
 from dualmode.storage.mvcc import rows
-from dualmode.storage.mvcc.hashing import StoreHash
 from dualmode.version import ETCD_VERSION
 
 _log = log.get("maintenance")
@@ -46,10 +46,9 @@ class MaintenanceService:
 
     def __init__(
         self,
+        settings: CoreSettings,
         replica: Replica,
         state: ReplicatedState,
-        quota_bytes: int | None,
-        heartbeat_seconds: float,
         store_guard: trio.Lock,
         propose: ProposeFor,
         hasher: Hasher,
@@ -59,9 +58,9 @@ class MaintenanceService:
         self._state = state
         self._propose = propose
         self._epoch = epoch
-        self._quota_bytes = quota_bytes
-        self._heartbeat_seconds = heartbeat_seconds
-        self.hasher = hasher
+        self._quota_bytes = settings.quota_bytes
+        self._heartbeat_seconds = settings.heartbeat_seconds
+        self._hasher = hasher
         #: Serializes work on the store in threads, and keeps the store from being closed meanwhile.
         self._store_guard = store_guard
         self.is_defragmenting = False
@@ -132,7 +131,7 @@ class MaintenanceService:
         call.spawn(self._hash, call)
 
     async def _hash(self, call: UnaryCall) -> None:
-        checksum, revision = await self.hasher.everything()
+        checksum, revision = await self._hasher.everything()
         response = etcdserverpb.HashResponse(hash=checksum)
         call.reply(self._state.headers.field(revision) + bytes(response.SerializeToString()))
 
@@ -141,12 +140,8 @@ class MaintenanceService:
         request = decode(etcdserverpb.HashKVRequest, message)
         call.spawn(self._hash_kv, call, request.revision)
 
-    async def hash_by_revision(self, revision: int) -> StoreHash:
-        """Return HashKV for a peer or a corruption check. Raises COMPACTED or FUTURE_REVISION."""
-        return await self.hasher.by_revision(revision)
-
     async def _hash_kv(self, call: UnaryCall, revision: int) -> None:
-        checksum, compact_revision, current = await self.hasher.by_revision(revision)
+        checksum, compact_revision, current = await self._hasher.by_revision(revision)
         response = etcdserverpb.HashKVResponse(
             hash=checksum, compact_revision=compact_revision, hash_revision=revision if revision > 0 else current
         )

@@ -12,6 +12,7 @@ from typing import Final, Protocol
 from dualmode import errors
 from dualmode.api import etcdserverpb
 from dualmode.runtime.varints import varint
+from dualmode.storage.leases import LeaseRow
 
 #: The tags of a LeaseGrantResponse.
 _ID: Final = b"\x10"
@@ -23,27 +24,13 @@ MAX_LEASE_TTL_SECONDS: Final = 9_000_000_000
 HeaderField = Callable[[], bytes]
 
 
-class StoredLease(Protocol):
-    """A lease as it is persisted (`storage.leases.LeaseRow`)."""
-
-    @property
-    def lease_id(self) -> int: ...
-
-    @property
-    def ttl_seconds(self) -> int: ...
-
-    @property
-    def remaining_seconds(self) -> int:
-        """The remaining TTL at the last checkpoint, or 0 if there is none."""
-
-
 class LeaseRegistry(Protocol):
     """The in-memory set of leases (`member.lease.lessor.AppliedLeases`)."""
 
     #: Whether checkpoints are persisted while the cluster version is below 3.6.
     keeps_checkpoints: bool
 
-    def load(self, stored: Iterable[StoredLease]) -> None:
+    def load(self, stored: Iterable[LeaseRow]) -> None:
         """Replace all leases with the stored ones."""
 
     def has(self, lease_id: int) -> bool:

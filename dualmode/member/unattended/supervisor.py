@@ -78,7 +78,7 @@ class Supervisor:
         self._process = process
         self._progress = ProgressRecord(settings.member_dir, running_report(process.empty, member, data.data_dirs))
         self._progress.successors = frozenset()
-        self._surveyor = Surveyor(process.hosts, member.peer_client)
+        self._surveyor = Surveyor(process.hosts, member.resources.peer_client)
         self._has_waived = process.is_described and process.own.has_waived
         self._clock = AbsenceClock()
         self._leader_seen_at = self._clock.now()
@@ -177,7 +177,7 @@ class Supervisor:
             self._explain(own, survey)
             has_changed = False
             if own.is_leader:
-                async with self._member.cluster.deciding:
+                async with self._member.services.cluster.deciding:
                     own = self.report()
                     has_changed = own.is_leader and await self._keep_up(peering, own, survey)
             responding = {report.member_id for report in (own, *survey.reports) if report.state is State.RUNNING}
@@ -208,7 +208,7 @@ class Supervisor:
         members, size, sized = self._member.state.membership.members(), self._process.empty.size, set()
         if len(members) <= size or len(self._intended_names) < size:
             self._intended_names = {member.name for member in members}
-        with trio.move_on_after(self._member.peer_client.dialer.call_seconds):
+        with trio.move_on_after(self._member.resources.peer_client.dialer.call_seconds):
             for member in members if len(members) > size else ():
                 for url in member.peer_urls if member.name in self._intended_names else ():
                     if member.name == self._settings.name or await self._process.hosts.is_configured(parse_url(url)):
@@ -217,7 +217,7 @@ class Supervisor:
 
     def _note_absences(self, survey: Survey) -> None:
         """Track which members and whether the leader are missing, and whether the operator has given up on them."""
-        roster, now = self._member.cluster.roster, self._clock.now()
+        roster, now = self._member.services.cluster.roster, self._clock.now()
         absent = [member for member in roster.members if member.id not in roster.connected]
         self._absent_since = {one.id: self._absent_since.get(one.id, now) for one in absent}
         data_dir = self._settings.data_dir
@@ -277,7 +277,7 @@ class Supervisor:
 
     async def _keep_up(self, peering: Peering, own: Report, survey: Survey) -> bool:
         """Make the next change as the leader, and return whether there was one."""
-        cluster, term, now = self._member.cluster, self._member.replica.node.term, self._clock.now()
+        cluster, term, now = self._member.services.cluster, self._member.replica.node.term, self._clock.now()
         change = next_change(own, survey, {one: now - since for one, since in self._absent_since.items()})
         try:
             for member_id in own.removed.intersection(self._corrupt_ids()):

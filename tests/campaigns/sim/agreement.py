@@ -63,7 +63,7 @@ async def outlast_faults(world: World) -> None:
 def _members(world: World, leader: MemberProcess) -> list[MemberProcess]:
     """Return the members that the leader lists, or none while any of them is down."""
     by_id = {process.node.member_id: process for process in world.processes}
-    member_ids = [one.id for one in leader.member.cluster.members]
+    member_ids = [one.id for one in leader.member.services.cluster.members]
     return [by_id[one] for one in member_ids] if all(one in by_id for one in member_ids) else []
 
 
@@ -79,7 +79,7 @@ def _have_converged(members: list[MemberProcess], leader: MemberProcess) -> bool
 
 def _describe(process: MemberProcess) -> str:
     node = process.member.replica.node
-    names = [one.peer_urls[0] for one in process.member.cluster.members]
+    names = [one.peer_urls[0] for one in process.member.services.cluster.members]
     return (
         f"{process.node.name} term {node.term} {node.state.printed} applied {process.member.store.applied_index} of "
         f"{node.committed} members {names}"

@@ -38,7 +38,7 @@ class AutopilotCheck:
             await trio.sleep(_POLL_SECONDS)
 
     def _observe(self, process: MemberProcess) -> None:
-        cluster: Any = process.member.cluster
+        cluster: Any = process.member.services.cluster
         remove, promote = cluster.remove_member, cluster.promote_as_leader
 
         def checked_removal(member_id: int, term: int = 0) -> Any:

@@ -202,7 +202,7 @@ async def _check_is_current(process: MemberProcess, reported: list[Any]) -> None
             named.append((await call_member(process, "Leader", v3electionpb.LeaderRequest(name=_NAME))).kv)
         except (RpcError, ConnectionError):
             named.clear()
-        if process.member.step_scheduler._places._of_user.total():
+        if process.member.calls.scheduler._places._of_user.total():
             named.clear()  # The observer's own read may be a large one, which later and smaller ones overtake.
         if named and named[-4:] == [named[-1]] * 4 and named[-1] not in reported:
             raise Violation(f"an observer at {process.node.name} has not received the leader {brief(named[-1])}")

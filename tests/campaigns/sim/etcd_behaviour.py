@@ -64,7 +64,7 @@ def behave_as_etcd(process: MemberProcess) -> None:
     member.replica.peer_messages.report_down = lambda member_id: None
     forward_without_a_term(process)
     _handle_proposals_as_etcd(member)
-    member.lease._leader = member.lease_expiry._leader = EtcdLeader(process, member.lease._leader)
+    member.services.lease._leader = member.lease_expiry._leader = EtcdLeader(process, member.services.lease._leader)
     shorten_leases_on_renewal(process)
 
 

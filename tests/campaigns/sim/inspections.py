@@ -77,7 +77,7 @@ class Inspector:
 
     def _inspect(self, process: MemberProcess, moment: str) -> None:
         member, name, oracle = process.member, process.node.name, self._world.oracle
-        if not process.is_alive or process.may_fail or member.snapshot_receiver.is_installing:
+        if not process.is_alive or process.may_fail or member.snapshots.receiver.is_installing:
             return
         if member.replica.applying.paused is None:
             self._world.trace.note("inspection", f"{name} at {moment}")
@@ -109,7 +109,7 @@ class Inspector:
 
     def _rehearse_snapshot(self, process: MemberProcess) -> None:
         member: Any = process.member
-        name, snapshot = f"a snapshot of {process.node.name}", member.snapshot_sender._describe()
+        name, snapshot = f"a snapshot of {process.node.name}", member.snapshots.sender._describe()
         self._world.trace.note("snapshot rehearsal", process.node.name)
         path = process.node.snapshots / _SCRATCH
         with closing(member.store.backend.view(rows.RECORDS)) as view, path.open("w+b") as file:

@@ -40,7 +40,7 @@ class Operator:
             if self._rng.random() < 0.5:
                 self.start_added()
             process = await self._world.any_voter(self._rng)
-            operation, request = self._draw(process.member.cluster.members)
+            operation, request = self._draw(process.member.services.cluster.members)
             if not (self._world.plan.has_autopilot and operation in ("promote", "remove")):
                 await self._request(process, operation, request)
 
@@ -112,7 +112,7 @@ class Operator:
         """Start a machine for every member that another member lists and that has none yet."""
         known = {node.peer_url for node in self._world.nodes.values()}
         for process in self._world.processes:
-            members = tuple(process.member.cluster.members)
+            members = tuple(process.member.services.cluster.members)
             for one in members:
                 if one.peer_urls[0] not in known and not process.receiver.is_removed(one.id):
                     known.add(one.peer_urls[0])

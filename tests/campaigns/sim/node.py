@@ -122,17 +122,17 @@ class MemberProcess:
         self.receiver = Peering(self.member, self.transport, remotes, admits=lambda message: True)
         member = self.member
         self.peer_service = MemberPeerService(
+            member.settings,
             member.replica,
             member.state,
-            member.cluster,
-            member.lease,
-            member.maintenance.hasher,
-            highest_cluster_version=member.settings.highest_cluster_version,
+            member.services.cluster,
+            member.services.lease,
+            member.calls.hasher,
         )
         self._set_clock_rate()
         if node.member_id in node.network.etcd_ids:
             behave_as_etcd(self)
-        member.cluster.connected_since = self._connected_since
+        member.services.cluster.connected_since = self._connected_since
         self._observe(node.observer)
         node.synced_log = SyncedLog(self)
 
@@ -148,7 +148,7 @@ class MemberProcess:
         def now() -> float:
             return trio.current_time() * rate
 
-        member.lease_expiry._now = member.lease._now = member.applier._leases._now = now
+        member.lease_expiry._now = member.services.lease._now = member.applier._leases._now = now
 
     def _observe(self, observer: Observer) -> None:
         batches: Any = self.member.replica._batches
@@ -241,7 +241,7 @@ class MemberProcess:
 
     def read(self, handle: Callable[[], None]) -> None:
         """Run `handle` as a socket read. Most are processed at once; the others wait for the task and form batches."""
-        flusher, is_round = self.member.flusher, self._rng.random() < 0.7
+        flusher, is_round = self.member.resources.flusher, self._rng.random() < 0.7
         if is_round:
             flusher.begin_round()
         try:

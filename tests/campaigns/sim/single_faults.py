@@ -60,7 +60,7 @@ async def fill_log_during_prefetch(world: World, voters: list[MemberProcess]) ->
     if member.store.applied_index < index:
         raise Violation(f"{leader.node.name} does not apply the committed entry {index} while its log is full")
     files.refuses_syncs = False
-    await _wait_for(world, "a log stays full although it has space", lambda: not member.log_writer.is_disk_full)
+    await _wait_for(world, "a log stays full although it has space", lambda: not member.log.writer.is_disk_full)
 
 
 async def _lose_follower(world: World, leader: MemberProcess, followers: list[MemberProcess]) -> None:

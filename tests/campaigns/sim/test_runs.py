@@ -195,7 +195,7 @@ def leases_expire_early(process: MemberProcess) -> None:
     """Run the lease clock at twice the correct rate."""
     member: Any = process.member
     now = member.lease_expiry._now
-    for owner in (member.lease_expiry, member.lease, member.applier._leases):
+    for owner in (member.lease_expiry, member.services.lease, member.applier._leases):
         assert owner._now is now
         owner._now = lambda: now() * 2
 

@@ -34,7 +34,7 @@ def log_ending_at(index: int) -> MemoryStorage:
 def stopped_during_installation(directory: Path, is_committed: bool) -> SyncedLog:
     """Record a snapshot from the leader, commit it if `is_committed`, and close the log, which syncs it."""
     process = Mock()
-    receiver = process.member.snapshot_receiver
+    receiver = process.member.snapshots.receiver
     with closing(WriteAheadLog.create(directory, b"metadata", 10_000)) as wal:
         process.opened.wal, process.opened.raft_storage, receiver.is_installing = wal, MemoryStorage(), False
         synced_log = SyncedLog(process)

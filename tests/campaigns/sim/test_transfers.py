@@ -36,18 +36,18 @@ async def transfer_with_fault(world, side, fault, step):
     await until(lambda: is_settled(world))
     leader = world.leader
     follower = next(one for one in world.processes if one is not leader)
-    leader.member.wanted_snapshots.abandon()  # It would keep the log for the receiver of the previous snapshot.
+    leader.member.log.wanted_snapshots.abandon()  # It would keep the log for the receiver of the previous snapshot.
     for node in world.nodes.values():
         world.network.cut(node.member_id, follower.node.member_id)
     while leader.opened.raft_storage.first_index() <= follower.member.replica.node.last_index + 2:
         await checked_call(world.oracle, leader, "Put", pb.PutRequest(key=b"k", value=b"%d" % step))
-    await until(lambda: not leader.member.wanted_snapshots._holds)  # One that began meanwhile would be a database.
+    await until(lambda: not leader.member.log.wanted_snapshots._holds)  # One that began meanwhile would be a database.
     victim, former_store = leader if side == "sender" else follower, follower.member.store.backend
     files, steps, has_struck = victim.node.disk.files, count(), False
 
     def strike():
         nonlocal has_struck
-        if (side == "sender" and not leader.member.wanted_snapshots._holds) or next(steps) != step:
+        if (side == "sender" and not leader.member.log.wanted_snapshots._holds) or next(steps) != step:
             return
         has_struck = True
         if fault == "full disk":

@@ -43,10 +43,10 @@ class Result:
 
 
 def _shrink_caches(member: MemberServer) -> None:
-    memory = member.kv._caches
+    memory = member.services.kv._caches
     memory.past.budget_bytes = UNDO_LOG_BYTES
     memory.counts.bounds = replace(memory.counts.bounds, deltas=CACHE_ENTRIES)
-    member.lease._responses._max_entries = CACHE_ENTRIES
+    member.services.lease._responses._max_entries = CACHE_ENTRIES
 
 
 def run(directory: Path, hours: float, seed: int, show: Callable[[Sample], None] = lambda sample: None) -> Result:
@@ -85,8 +85,8 @@ def run_with_idle_periods(directory: Path, rounds: int, minutes: int, seed: int)
                 # Release all that can be released: leases, key history and the log before the last snapshot.
                 await trio.sleep(IDLE_SECONDS)
                 await load.call("Compact", revision=member.store.revision, physical=True)
-                member.log_compactor.shorten()
-                await member.log_compactor.wait_until_taken()
+                member.compactors.log.shorten()
+                await member.compactors.log.wait_until_taken()
                 result.operations += load.operations
                 result.event_bytes += load.event_bytes
                 result.samples.append(Sample.take(number, member))

@@ -181,7 +181,7 @@ async def test_login_fails_while_authentication_is_disabled(root: Client) -> Non
 
 async def test_a_login_is_rechecked_if_the_password_changes_during_verification(root: Client) -> None:
     """bcrypt is slow, so root can change the password during a login, which must then use the new one."""
-    service = root.member.auth
+    service = root.member.services.auth
     matches = service._passwords.matches
     checked = []
 
@@ -245,7 +245,7 @@ async def test_the_plaintext_password_is_proposed_for_an_old_member_that_the_clu
     async def has_old_members() -> bool:
         return True
 
-    root.member.auth.has_old_members = has_old_members
+    root.member.services.auth.has_old_members = has_old_members
     before = root.member.store.applied_index
     await root("Auth.UserAdd", name="bob", password="plaintext")
     (proposed,) = (requests.decode(data).request for data in logged_since(root.member, before))
@@ -271,7 +271,7 @@ async def test_unauthorized_password_requests_do_not_run_bcrypt(root: Client) ->
     async def fail_if_called(password: str) -> bytes:
         raise AssertionError
 
-    root.member.auth._passwords.hash = fail_if_called  # type: ignore[method-assign]
+    root.member.services.auth._passwords.hash = fail_if_called  # type: ignore[method-assign]
     for name in ("Auth.UserAdd", "Auth.UserChangePassword"):
         assert await root.with_token(None).error(name, name="bob", password="x") == errors.USER_EMPTY
         assert await alice.error(name, name="bob", password="x") == DENIED
@@ -536,7 +536,7 @@ def test_a_method_without_an_access_rule_requires_root() -> None:
 
 async def test_kv_methods_other_than_compact_skip_the_access_wrapper(root: Client) -> None:
     """Their handlers check permissions themselves, so `guarded` must not add a check to the hot path."""
-    kv = root.member.kv
+    kv = root.member.services.kv
     for method in kv.methods():
         is_wrapped = guarded(method, root.member.access).handler != method.handler
         assert is_wrapped is (method.name == "Compact")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from typing import cast
 
 from dualmode.errors import PeerError
@@ -38,9 +39,9 @@ class FakePeerClient:
 
     def _service(self, url: str) -> MemberPeerService:
         member = self._member(url)
-        hashes = member.maintenance.hasher
+        settings, services = replace(member.settings, highest_cluster_version="3.7"), member.services
         return MemberPeerService(
-            member.replica, member.state, member.cluster, member.lease, hashes, highest_cluster_version="3.7"
+            settings, member.replica, member.state, services.cluster, services.lease, member.calls.hasher
         )
 
     async def hash_kv(self, url: str, revision: int, cluster_id: int, caller: object, extra_seconds: float) -> KvHash:
@@ -83,7 +84,7 @@ class Cluster:
             member.replica,
             member.state,
             cast(PeerClient, self.peers),
-            member.maintenance.hash_by_revision,
+            member.calls.hasher.by_revision,
             lambda member_id: {},
             interval_seconds=interval_seconds,
             compaction_interval_seconds=0,

@@ -142,7 +142,7 @@ class Group:
                 async for chunk in source.chunks():
                     file.write(chunk)
             if target is not None and not self.isolated & {message.to, message.sender}:
-                await target.snapshot_receiver.receive(message, path)
+                await target.snapshots.receiver.receive(message, path)
                 self.snapshots_sent += 1
                 ok = True
         except DualmodeError:

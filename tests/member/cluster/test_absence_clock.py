@@ -29,14 +29,14 @@ async def test_a_paused_leader_removes_a_member_only_after_observing_its_absence
         for seconds in steps_seconds:
             mock_clock.jump(seconds)
             await trio.testing.wait_all_tasks_blocked()
-        return len(leader.cluster.members)
+        return len(leader.services.cluster.members)
 
     async with running_member(tmp_path, environment=QUICK_DISK) as leader, trio.open_nursery() as nursery:
-        await leader.cluster.add_member(
+        await leader.services.cluster.add_member(
             Member(77, ("http://127.0.0.1:1",), name="absent", client_urls=("http://127.0.0.1:2",), is_learner=True)
         )
         settings = AutopilotSettings(remove_after_seconds=10)
-        nursery.start_soon(AutopilotTask(settings, leader.replica, leader.cluster).run)
+        nursery.start_soon(AutopilotTask(settings, leader.replica, leader.services.cluster).run)
         assert await members_after(1, 1, 1, 60, 1) == 2
         assert await members_after(*[1] * 10) == 1
         nursery.cancel_scope.cancel()

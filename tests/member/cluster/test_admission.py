@@ -118,20 +118,22 @@ async def test_a_replacement_is_completed_although_the_leadership_moves(tmp_path
         leader, successor = await group.leader(), await group.follower()
         [lost] = (member for member in group.members.values() if member not in (leader, successor))
         name, lost_id = group.name_of(lost), lost.replica.node.id
-        await until(lambda: all(member.name for member in leader.cluster.members))
+        await until(lambda: all(member.name for member in leader.services.cluster.members))
         await group.stop(name)
-        leader.cluster.connected_since = lambda member_id: None if member_id == lost_id else -1e9
-        remove = leader.cluster.remove_member
+        leader.services.cluster.connected_since = lambda member_id: None if member_id == lost_id else -1e9
+        remove = leader.services.cluster.remove_member
 
         async def transfer_and_remove(*arguments):
             leader.replica.transfer_leadership(successor.replica.node.id)
             return await remove(*arguments)
 
-        leader.cluster.remove_member = transfer_and_remove
+        leader.services.cluster.remove_member = transfer_and_remove
         request = {"name": name, "peerURLs": URLS[name], "clusterID": leader.state.headers.cluster_id, "size": 0}
         admissions = Admissions(
-            leader.replica, leader.opened.cluster_id, leader.cluster, True, "token", is_configured=None
+            leader.replica, leader.opened.cluster_id, leader.services.cluster, True, "token", is_configured=None
         )
         status, body, _ = await admissions.handle(None, json.dumps(request).encode())
         assert status == 200, body
-        assert [member.is_learner for member in leader.cluster.members if member.peer_urls == URLS[name]] == [True]
+        assert [member.is_learner for member in leader.services.cluster.members if member.peer_urls == URLS[name]] == [
+            True
+        ]

@@ -140,10 +140,10 @@ async def test_a_removal_is_not_passed_on_to_the_next_leader(tmp_path, is_append
     """The learner may be unreachable only for the old leader, or may have returned and been promoted since."""
     async with running_group(tmp_path) as group:
         leader, follower = await group.leader(), await group.follower()
-        await leader.cluster.add_member(members("L")[0])
+        await leader.services.cluster.add_member(members("L")[0])
         await group.assert_converged()
-        leader.cluster.connected_since = lambda member_id: None if member_id == 1 else -1e9
-        task = AutopilotTask(AutopilotSettings(remove_after_seconds=1e-9), leader.replica, leader.cluster)
+        leader.services.cluster.connected_since = lambda member_id: None if member_id == 1 else -1e9
+        task = AutopilotTask(AutopilotSettings(remove_after_seconds=1e-9), leader.replica, leader.services.cluster)
         await task.evaluate()  # It notices that the learner is unreachable.
         async with trio.open_nursery() as nursery:
             if is_appended:
@@ -155,5 +155,5 @@ async def test_a_removal_is_not_passed_on_to_the_next_leader(tmp_path, is_append
                 leader.replica.transfer_leadership(follower.replica.node.id)
                 await task.evaluate()
         await group.assert_converged()
-        assert leader.cluster.autopilot_decisions == {("removal", "refused"): 1}
-        assert 1 in {member.id for member in follower.cluster.members}
+        assert leader.services.cluster.autopilot_decisions == {("removal", "refused"): 1}
+        assert 1 in {member.id for member in follower.services.cluster.members}

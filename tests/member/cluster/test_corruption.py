@@ -161,15 +161,15 @@ async def test_the_peers_hash_while_the_leader_does(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, check: str
 ) -> None:
     """Otherwise the next compaction could come between them each time, and leave nothing to compare."""
-    is_peer_asked, maintenance = trio.Event(), cluster.leader.maintenance
-    hash_by_revision = maintenance.hash_by_revision
+    is_peer_asked, hasher = trio.Event(), cluster.leader.calls.hasher
+    hash_by_revision = hasher.by_revision
 
     async def slow_hash(revision: int) -> object:
         with trio.fail_after(30):
             await is_peer_asked.wait()
         return await hash_by_revision(revision)
 
-    monkeypatch.setattr(maintenance, "hash_by_revision", slow_hash)
+    monkeypatch.setattr(hasher, "by_revision", slow_hash)
     checks = cluster.checks_of(cluster.leader)
     await Compactions(cluster, monkeypatch).compact()
     cluster.peers.tampered[cluster.follower] = lambda found: is_peer_asked.set() or corrupt_hash(found)
@@ -217,8 +217,8 @@ async def test_a_large_store_is_hashed_at_the_start_only_if_digests_do_not_settl
     monkeypatch.setattr(corruption, "ALWAYS_HASHED_BYTES", 0)
     follower, peers, hashed = cluster.follower, cluster.peers, []
     first, second = others = set(cluster.group.members.values()) - {follower}
-    hash_by_revision = follower.maintenance.hash_by_revision
-    monkeypatch.setattr(follower.maintenance, "hash_by_revision", lambda at: hashed.append(at) or hash_by_revision(at))
+    hash_by_revision = follower.calls.hasher.by_revision
+    monkeypatch.setattr(follower.calls.hasher, "by_revision", lambda at: hashed.append(at) or hash_by_revision(at))
 
     async def is_hashed(etcd_members=(), unreachable=()) -> bool:
         hashed.clear()

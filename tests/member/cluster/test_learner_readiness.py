@@ -24,7 +24,7 @@ LEARNER = 77
 
 async def promote_by_request(leader: MemberServer) -> None:
     try:
-        await leader.cluster.promote_as_leader(LEARNER)
+        await leader.services.cluster.promote_as_leader(LEARNER)
     except errors.RpcError as error:
         if error != errors.LEARNER_NOT_READY:
             raise
@@ -32,11 +32,11 @@ async def promote_by_request(leader: MemberServer) -> None:
 
 async def promote_by_autopilot(leader: MemberServer) -> None:
     settings = AutopilotSettings(promote_after_seconds=1e-9)
-    leader.cluster.connected_since = lambda member_id: 0.0
-    autopilot = AutopilotTask(settings, leader.replica, leader.cluster)
+    leader.services.cluster.connected_since = lambda member_id: 0.0
+    autopilot = AutopilotTask(settings, leader.replica, leader.services.cluster)
     for _ in range(2):  # The first evaluation starts the waiting time.
         await autopilot.evaluate()
-    assert leader.cluster.autopilot_decisions.get(("promotion", "refused")) is None
+    assert leader.services.cluster.autopilot_decisions.get(("promotion", "refused")) is None
 
 
 @pytest.mark.slow
@@ -62,8 +62,8 @@ async def test_a_learner_is_promoted_only_once_it_has_90_percent_of_the_leaders_
 async def test_a_leader_that_has_removed_itself_refuses_a_promotion(tmp_path: Path) -> None:
     async with running_group(tmp_path) as group:
         leader = await group.leader()
-        await leader.cluster.add_member(Member(LEARNER, ("http://learner:2380",), is_learner=True))
-        await leader.cluster.remove_member(leader.opened.member_id)
+        await leader.services.cluster.add_member(Member(LEARNER, ("http://learner:2380",), is_learner=True))
+        await leader.services.cluster.remove_member(leader.opened.member_id)
         with pytest.raises(errors.RpcError) as raised:
-            await leader.cluster.promote_as_leader(LEARNER)
+            await leader.services.cluster.promote_as_leader(LEARNER)
         assert raised.value == errors.NOT_LEADER

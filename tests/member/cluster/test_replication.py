@@ -255,7 +255,7 @@ async def write_and_compact_log(group: Group, leader: MemberServer, count: int) 
     """Write `count` keys and compact the log, so that a disconnected member needs a snapshot."""
     for number in range(count):
         await submit(leader, put(b"away/%d" % number))
-        await leader.log_compactor.wait_until_taken()
+        await leader.compactors.log.wait_until_taken()
 
 
 async def test_a_follower_installs_a_snapshot_while_serving_a_watch(tmp_path: Path) -> None:
@@ -361,9 +361,9 @@ async def test_a_probe_that_precedes_the_acknowledgement_causes_no_second_snapsh
             return True
 
         group.should_deliver = should_deliver
-        async with leader.snapshot_files._lock:  # As while another snapshot is being written.
+        async with leader.snapshots.files._lock:  # As while another snapshot is being written.
             await group.start(name)
-            await until(lambda: leader.wanted_snapshots.messages)
+            await until(lambda: leader.log.wanted_snapshots.messages)
             await write_and_compact_log(group, leader, 10)
         await until(lambda: lost)
         await submit(leader, put(b"after"))

@@ -41,7 +41,7 @@ async def test_removing_the_last_voter_is_not_proposed_even_without_strict_check
 ) -> None:
     """The entry would crash an etcd learner."""
     async with running_member(tmp_path) as member:
-        monkeypatch.setattr(member.cluster, "_is_strict", False)
+        monkeypatch.setattr(member.services.cluster, "_is_strict", False)
         log = member.replica.node.core.log
         first_index = log.last_index() + 1
         assert (
@@ -56,7 +56,7 @@ async def test_a_response_lists_the_members_as_its_own_change_left_them(tmp_path
     async with running_group(tmp_path) as group, trio.open_nursery() as nursery:
         leader, follower = await group.leader(), await group.follower()
         membership, learner = leader.state.membership, Member(77, ("http://old:2380",), is_learner=True)
-        await leader.cluster.add_member(learner)
+        await leader.services.cluster.add_member(learner)
         await group.assert_converged()
         follower_id = follower.replica.node.id
         group.should_deliver = lambda message: message.to != follower_id or message.type is not MessageType.APPEND
@@ -64,11 +64,13 @@ async def test_a_response_lists_the_members_as_its_own_change_left_them(tmp_path
 
         async def remove_once_updated() -> None:
             await until(lambda: membership.get(77) != learner)
-            await leader.cluster.remove_member(77)
+            await leader.services.cluster.remove_member(77)
             group.should_deliver = lambda message: True
 
         nursery.start_soon(remove_once_updated)
-        response = pb.MemberUpdateResponse.FromString(await call_unary(follower.cluster.member_update, request))
+        response = pb.MemberUpdateResponse.FromString(
+            await call_unary(follower.services.cluster.member_update, request)
+        )
         assert [list(one.peerURLs) for one in response.members if one.ID == 77] == [["http://new:2380"]]
 
 
@@ -77,8 +79,8 @@ async def test_rejected_promotions_are_counted_by_reason(tmp_path: Path) -> None
         own_id = member.state.headers.member_id
         for member_id in (own_id, own_id, 1):
             await expect_error(member, "MemberPromote", ID=member_id)
-        assert member.cluster.promotions == 0
-        assert member.cluster.promotions_refused == {
+        assert member.services.cluster.promotions == 0
+        assert member.services.cluster.promotions_refused == {
             (errors.MEMBER_NOT_LEARNER.message,): 2,
             (errors.MEMBER_NOT_FOUND.message,): 1,
         }

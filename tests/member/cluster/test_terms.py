@@ -18,8 +18,8 @@ async def test_a_membership_change_that_was_decided_in_an_earlier_term_is_refuse
         await submit(member, pb.PutRequest(key=b"a"))
         node, urls = member.replica.node, ["http://127.0.0.1:1"]
         with pytest.raises(RpcError, match=errors.LEADER_CHANGED.message):
-            await member.cluster.update_member(node.id, urls, node.term - 1)
-        await member.cluster.update_member(node.id, urls, node.term)
+            await member.services.cluster.update_member(node.id, urls, node.term - 1)
+        await member.services.cluster.update_member(node.id, urls, node.term)
 
 
 @pytest.mark.slow
@@ -29,5 +29,7 @@ async def test_responses_do_not_name_the_term_of_an_election_that_no_member_has_
         group.isolate(member)
         term = member.replica.node.term
         await until(lambda: member.replica.node.term > term + 1)
-        response = await call_unary(member.kv.range, pb.RangeRequest(key=b"a", serializable=True).SerializeToString())
+        response = await call_unary(
+            member.services.kv.range, pb.RangeRequest(key=b"a", serializable=True).SerializeToString()
+        )
         assert pb.RangeResponse.FromString(response).header.raft_term <= term

@@ -31,7 +31,7 @@ class StreamedCall(LocalCall):
 async def read_chunks(member: MemberServer, request: Any, after_each: Any = None) -> list[Any]:
     """Return the RangeResponses of all chunks."""
     call = StreamedCall(after_each)
-    member.kv.range_stream(call, request.SerializeToString())
+    member.services.kv.range_stream(call, request.SerializeToString())
     last = await call.result()
     return [pb.RangeStreamResponse.FromString(message).range_response for message in (*call.messages, last)]
 

@@ -139,5 +139,5 @@ async def test_nested_transactions_cannot_multiply_operations_without_limit(tmp_
         request = pb.TxnRequest(success=[{"request_txn": request}], failure=[{"request_txn": request}])
     async with running_member(tmp_path) as member:
         with pytest.raises(errors.RpcError) as caught:
-            await call_unary(member.kv.txn, request.SerializeToString())
+            await call_unary(member.services.kv.txn, request.SerializeToString())
         assert caught.value == errors.TOO_MANY_OPERATIONS

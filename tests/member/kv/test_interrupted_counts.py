@@ -36,7 +36,7 @@ def fill(store):
 
 
 async def read_unary(member, request):
-    return pb.RangeResponse.FromString(await call_unary(member.kv.range, request.SerializeToString()))
+    return pb.RangeResponse.FromString(await call_unary(member.services.kv.range, request.SerializeToString()))
 
 
 async def read_streamed(member, request):
@@ -53,8 +53,8 @@ async def test_a_count_does_not_wait_until_large_revisions_stop(tmp_path: Path, 
         for lease in range(1, LEASES + 1):
             await submit(member, pb.LeaseGrantRequest(ID=lease, TTL=1000))
         member.replica.applying.in_batch(fill)
-        member.kv.counts.bounds = CountBounds(step_seconds=-1)
-        member.kv.counts._blocks = KeyBlocks(member.store, 1)
+        member.services.kv.counts.bounds = CountBounds(step_seconds=-1)
+        member.services.kv.counts._blocks = KeyBlocks(member.store, 1)
         before = member.store.revision
         for lease in range(1, LEASES + 1):
             revocation = pb.LeaseRevokeRequest(ID=lease)
@@ -80,7 +80,7 @@ async def test_a_count_includes_many_keys_that_are_created_in_the_part_that_it_h
     async with running_member(tmp_path) as member:
         member.replica.applying.in_batch(partial(create_keys, b"k/old/"))
         request = pb.RangeRequest(key=b"k", range_end=b"l", count_only=True, serializable=True)
-        member.kv.range(call := LocalCall(), request.SerializeToString())
+        member.services.kv.range(call := LocalCall(), request.SerializeToString())
         assert not call.is_over
         member.replica.applying.in_batch(partial(create_keys, b"k/new/"))
         with trio.fail_after(20):

@@ -164,7 +164,7 @@ async def test_a_large_json_response_is_sent_incrementally(tmp_path: Path, path:
 async def test_a_large_page_in_key_order_leaves_the_count_for_the_next(tmp_path: Path, target: Any) -> None:
     async with running_member(tmp_path) as member, trio.open_nursery() as nursery:
         await fill(member)
-        revision, counts = member.store.revision, member.kv.counts
+        revision, counts = member.store.revision, member.services.kv.counts
         await submit(member, pb.DeleteRangeRequest(key=b"a59"))
         counts.on_change(None)  # as after a restart
         link, path = FakeLink(nursery), b"/etcdserverpb.KV/Range"

@@ -113,6 +113,6 @@ async def test_a_member_releases_its_store_after_paginated_reads(tmp_path: Path)
     for number in range(2):
         async with running_member(tmp_path) as member:
             await submit(member, pb.PutRequest(key=b"%d" % number))
-            views = member.kv._caches.views
+            views = member.services.kv._caches.views
             views.begin(PAGE_KEYS)
             assert len(views.read(b"0", None, 5, member.store.revision) or []) == number + 1

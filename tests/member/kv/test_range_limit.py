@@ -37,13 +37,13 @@ async def test_the_key_limit_applies_on_every_read_path(tmp_path: Path) -> None:
     """The limit of 3 counts the keys that a Range or a Txn returns. Revision 4 has 3 keys, and revision 5 has 4."""
     async with running_member(tmp_path, max_range_keys=3) as member:
         for number in range(5):
-            await call_unary(member.kv.put, pb.PutRequest(key=b"a%d" % number, value=b"v").SerializeToString())
+            await call_unary(member.services.kv.put, pb.PutRequest(key=b"a%d" % number, value=b"v").SerializeToString())
 
         async def count_returned_keys(**fields: Any) -> int:
             request = pb.RangeRequest(key=b"a", range_end=b"b", **fields)
-            response = await call_unary(member.kv.range, request.SerializeToString())
+            response = await call_unary(member.services.kv.range, request.SerializeToString())
             txn = pb.TxnRequest(success=[pb.RequestOp(request_range=request)])
-            in_txn = pb.TxnResponse.FromString(await call_unary(member.kv.txn, txn.SerializeToString()))
+            in_txn = pb.TxnResponse.FromString(await call_unary(member.services.kv.txn, txn.SerializeToString()))
             found = pb.RangeResponse.FromString(response).kvs
             assert list(in_txn.responses[0].response_range.kvs) == list(found)
             return len(found)
@@ -56,7 +56,7 @@ async def test_the_key_limit_applies_on_every_read_path(tmp_path: Path) -> None:
                 await count_returned_keys(**fields)
         txn = pb.TxnRequest(success=[pb.RequestOp(request_range=pb.RangeRequest(key=b"a", range_end=b"b"))])
         with pytest.raises(LimitReached):
-            await call_unary(member.kv.txn, txn.SerializeToString())
+            await call_unary(member.services.kv.txn, txn.SerializeToString())
 
 
 @pytest.mark.parametrize(
@@ -78,12 +78,17 @@ async def test_the_byte_limit_applies_on_every_read_path(tmp_path: Path, fields:
     """With any range options, two 100-byte values fit the limit of 250 bytes and three do not."""
     async with running_member(tmp_path, max_range_bytes=250) as member:
         for number in range(4):
-            await call_unary(member.kv.put, pb.PutRequest(key=b"a%d" % number, value=bytes(100)).SerializeToString())
+            await call_unary(
+                member.services.kv.put, pb.PutRequest(key=b"a%d" % number, value=bytes(100)).SerializeToString()
+            )
 
         def range_and_txn(range_end: bytes) -> list[tuple[Any, bytes]]:
             request = pb.RangeRequest(key=b"a0", range_end=range_end, **fields)
             txn = pb.TxnRequest(success=[pb.RequestOp(request_range=request)])
-            return [(member.kv.range, request.SerializeToString()), (member.kv.txn, txn.SerializeToString())]
+            return [
+                (member.services.kv.range, request.SerializeToString()),
+                (member.services.kv.txn, txn.SerializeToString()),
+            ]
 
         for method, message in range_and_txn(b"a2"):
             assert await call_unary(method, message)
@@ -105,15 +110,15 @@ async def test_the_byte_limit_applies_to_the_sum_of_a_transactions_ranges(
 ) -> None:
     """A writing transaction is still applied when its response exceeds the limit, and the error reports that."""
     async with running_member(tmp_path, max_range_bytes=250) as member:
-        await call_unary(member.kv.put, pb.PutRequest(key=b"a", value=bytes(100)).SerializeToString())
+        await call_unary(member.services.kv.put, pb.PutRequest(key=b"a", value=bytes(100)).SerializeToString())
         request = pb.RangeRequest(key=b"a", **fields)
         response = pb.TxnResponse.FromString(
-            await call_unary(member.kv.txn, encoded_txn(request, request, write=write))
+            await call_unary(member.services.kv.txn, encoded_txn(request, request, write=write))
         )
         assert [len(received.response_range.kvs) for received in response.responses[-2:]] == [1, 1]
         revision = member.store.revision
         with pytest.raises(LimitReached) as caught:
-            await call_unary(member.kv.txn, encoded_txn(request, request, request, write=write))
+            await call_unary(member.services.kv.txn, encoded_txn(request, request, request, write=write))
         assert member.store.revision == revision + write
         assert (f"was applied (revision {revision + 1})" in caught.value.message) == write
 
@@ -124,9 +129,13 @@ async def test_a_page_of_one_key_is_returned_even_if_it_exceeds_the_byte_limit(
 ) -> None:
     async with running_member(tmp_path, max_range_bytes=250) as member:
         for key in (b"a1", b"a2"):
-            await call_unary(member.kv.put, pb.PutRequest(key=key, value=bytes(value_bytes)).SerializeToString())
+            await call_unary(
+                member.services.kv.put, pb.PutRequest(key=key, value=bytes(value_bytes)).SerializeToString()
+            )
         for fields in ({}, {"revision": 2}, {"sort_target": "MOD", "sort_order": "ASCEND"}, {"min_mod_revision": 1}):
             request = pb.RangeRequest(key=b"a", range_end=b"b", limit=1, **fields)
-            page = pb.RangeResponse.FromString(await call_unary(member.kv.range, request.SerializeToString()))
-            [in_txn] = pb.TxnResponse.FromString(await call_unary(member.kv.txn, encoded_txn(request))).responses
+            page = pb.RangeResponse.FromString(await call_unary(member.services.kv.range, request.SerializeToString()))
+            [in_txn] = pb.TxnResponse.FromString(
+                await call_unary(member.services.kv.txn, encoded_txn(request))
+            ).responses
             assert [kv.key for kv in page.kvs] == [kv.key for kv in in_txn.response_range.kvs] == [b"a1"]

@@ -55,7 +55,7 @@ async def test_chunks_add_up_to_the_range_response(member: MemberServer, fields:
     """Merged, the chunks equal the response of Range. Only the last chunk has the header, `more` and `count`."""
     request = pb.RangeRequest(**({"key": b"001", "range_end": b"\0"} | fields))
     chunks = await read_chunks(member, request)
-    expected = pb.RangeResponse.FromString(await call_unary(member.kv.range, request.SerializeToString()))
+    expected = pb.RangeResponse.FromString(await call_unary(member.services.kv.range, request.SerializeToString()))
     assert merged(chunks) == expected
     for chunk in chunks[:-1]:
         assert not chunk.HasField("header")
@@ -68,7 +68,9 @@ async def test_chunks_add_up_to_the_range_response(member: MemberServer, fields:
 @pytest.mark.slow
 async def test_a_short_range_waits_for_no_task_and_no_memory(member: MemberServer) -> None:
     call = StreamedCall()
-    member.kv.range_stream(call, pb.RangeRequest(key=b"000", range_end=b"005", serializable=True).SerializeToString())
+    member.services.kv.range_stream(
+        call, pb.RangeRequest(key=b"000", range_end=b"005", serializable=True).SerializeToString()
+    )
     assert call.is_over
     assert pb.RangeStreamResponse.FromString(await call.result()).range_response.count == 5
 
@@ -97,7 +99,7 @@ async def test_a_count_and_its_header_share_one_revision(member: MemberServer, m
 
     Each put creates one key and the store starts at revision 1, so the count is the revision minus 1.
     """
-    counts = member.kv.counts
+    counts = member.services.kv.counts
     counts.bounds = CountBounds(step_seconds=0)
     counts._blocks = KeyBlocks(member.opened.store, 2)  # count 2 keys per step
     request = pb.RangeRequest(key=b"\0", range_end=b"\0", count_only=True)

@@ -61,7 +61,7 @@ async def test_a_burst_of_reads_is_queued_and_another_client_overtakes_it(
         calls = [*(SlowCall("greedy", served) for _ in range(100)), RecordingCall("modest", served)]
         with read_round(member):
             for call in calls:
-                getattr(member.kv, method)(call, message)
+                getattr(member.services.kv, method)(call, message)
         assert len(served) <= 11
         with trio.fail_after(20):
             for call in calls:
@@ -79,8 +79,8 @@ async def test_large_reads_wait_for_memory_and_small_ones_do_not(tmp_path: Path,
         held = peer.account.responses.take(100_000)
         abandoned, large, small = (LocalCall(peer=peer) for _ in range(3))
         for call in (abandoned, large):
-            getattr(member.kv, method)(call, message)
-        member.kv.range(small, pb.RangeRequest(key=b"other").SerializeToString())
+            getattr(member.services.kv, method)(call, message)
+        member.services.kv.range(small, pb.RangeRequest(key=b"other").SerializeToString())
         with trio.fail_after(20):
             await small.result()
             assert budget.responses.waiting_claims == 2

@@ -24,7 +24,7 @@ FIELDS = {"key": b"a", "range_end": b"b"}
 
 async def read(member: MemberServer, **fields: Any) -> Any:
     message = pb.RangeRequest(**(FIELDS | fields)).SerializeToString()
-    return pb.RangeResponse.FromString(await call_unary(member.kv.range, message))
+    return pb.RangeResponse.FromString(await call_unary(member.services.kv.range, message))
 
 
 async def put(member: MemberServer, key: bytes) -> None:
@@ -46,7 +46,7 @@ async def test_cached_records_get_a_current_header(tmp_path: Path) -> None:
         assert (later.kvs, later.count) == (responses[2].kvs, 1)
         await put(member, b"a2")
         assert (await read(member)).count == 2
-        assert member.kv.ranges == 5  # cached reads are counted too
+        assert member.services.kv.ranges == 5  # cached reads are counted too
 
 
 async def test_a_linearizable_read_waits_even_if_its_records_are_cached(tmp_path: Path) -> None:
@@ -64,7 +64,7 @@ async def test_a_linearizable_read_waits_even_if_its_records_are_cached(tmp_path
         member.replica.pending.can_read_now = False  # disable the shortcut that serves linearizable reads immediately
         for responses, is_serializable in ((linearizable, False), (serializable, True)):
             request = pb.RangeRequest(serializable=is_serializable, **FIELDS)
-            member.kv.range(RecordingCall(responses), request.SerializeToString())  # type: ignore[arg-type]
+            member.services.kv.range(RecordingCall(responses), request.SerializeToString())  # type: ignore[arg-type]
         assert (len(linearizable), len(serializable)) == (0, 1)
         # The response includes writes made while the read waits.
         disk.faults.clear()
@@ -86,8 +86,8 @@ async def test_counting_many_keys_does_not_block_other_requests(
 ) -> None:
     """The count is slowed to one key per event-loop iteration. A single-key read that starts later finishes first."""
     async with running_member(tmp_path) as member, trio.open_nursery() as nursery:
-        member.kv.counts.bounds = CountBounds(step_seconds=0.0)
-        member.kv.counts._blocks = KeyBlocks(member.replica.store, 1)
+        member.services.kv.counts.bounds = CountBounds(step_seconds=0.0)
+        member.services.kv.counts._blocks = KeyBlocks(member.replica.store, 1)
         for number in range(100):
             await put(member, b"a%02d" % number)
         responses = []
@@ -110,7 +110,7 @@ async def test_keys_count_and_header_share_one_revision_during_a_long_count(
 ) -> None:
     """Each put creates one key and the store starts at revision 1, so the count is the revision minus 1."""
     async with running_member(tmp_path) as member:
-        counts = member.kv.counts
+        counts = member.services.kv.counts
         counts.bounds = CountBounds(step_seconds=0.0)
         counts._blocks = KeyBlocks(member.replica.store, 1)  # count one key per step
         for number in range(20):
@@ -163,7 +163,7 @@ async def test_an_empty_range_end_is_omitted_from_the_log(method: str, sent: str
     `sent` and `logged` are serialized requests, in which 1200 and 820400 are an explicitly empty `range_end`.
     """
     async with running_member(tmp_path) as member:
-        await call_unary(getattr(member.kv, method), bytes.fromhex(sent))
+        await call_unary(getattr(member.services.kv, method), bytes.fromhex(sent))
         storage = member.opened.raft_storage
         (entry,) = storage.entries(storage.last_index(), storage.last_index() + 1)
         content = bytes.fromhex(logged)

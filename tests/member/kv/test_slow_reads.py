@@ -18,10 +18,10 @@ async def slow_read_log_lines(member: MemberServer) -> list[Any]:
     """Return the lines logged while serving a range, a read-only transaction and a single-key read."""
     everything = pb.RangeRequest(key=b"\0", range_end=b"\0", serializable=True)
     with structlog.testing.capture_logs() as logged:
-        await call_unary(member.kv.range, everything.SerializeToString())
+        await call_unary(member.services.kv.range, everything.SerializeToString())
         txn = pb.TxnRequest(success=[pb.RequestOp(request_range=everything)])
-        await call_unary(member.kv.txn, txn.SerializeToString())
-        await call_unary(member.kv.range, pb.RangeRequest(key=b"a").SerializeToString())
+        await call_unary(member.services.kv.txn, txn.SerializeToString())
+        await call_unary(member.services.kv.range, pb.RangeRequest(key=b"a").SerializeToString())
     return [line for line in logged if line["event"] == "apply request took too long" and "prefix" in line]
 
 

@@ -76,10 +76,10 @@ async def test_ranges_see_exactly_the_writes_before_them(
                     continue
                 if not checks.is_read_only(parse_transaction(request)):
                     batch.append((LocalCall(), reference.apply(requests.TXN, request, pb.TxnResponse)))
-                    member.kv.txn(batch[-1][0], request.SerializeToString())
+                    member.services.kv.txn(batch[-1][0], request.SerializeToString())
             compaction = pb.CompactionRequest(revision=max(1, reference.store.revision - 6))
             reference.apply(requests.COMPACTION, compaction, pb.CompactionResponse)
-            member.kv.compact(LocalCall(), compaction.SerializeToString())
+            member.services.kv.compact(LocalCall(), compaction.SerializeToString())
             for call, expected in batch:
                 if isinstance(expected, RpcError):
                     with pytest.raises(RpcError, match=expected.message):
@@ -99,13 +99,13 @@ async def test_only_the_responding_member_reads_the_ranges_of_a_writing_transact
     async with running_group(tmp_path, election_seconds=2.0) as group:
         for responder in (await group.leader(), await group.follower()):
             with pytest.raises(RpcError) as caught:
-                await call_unary(responder.kv.txn, pb.TxnRequest(success=[put, future]).SerializeToString())
+                await call_unary(responder.services.kv.txn, pb.TxnRequest(success=[put, future]).SerializeToString())
             assert caught.value == errors.FUTURE_REVISION
             await group.assert_converged()
             call = DiscardingCall()  # its result is the size of the response
             tracemalloc.start()
             try:
-                responder.kv.txn(call, pb.TxnRequest(success=[put] + [read] * 100).SerializeToString())
+                responder.services.kv.txn(call, pb.TxnRequest(success=[put] + [read] * 100).SerializeToString())
                 assert int(await call.result()) > 100_000_000
                 await group.assert_converged()
                 assert tracemalloc.get_traced_memory()[1] < 50_000_000
@@ -142,7 +142,7 @@ async def test_the_first_key_of_a_long_queue_is_exact_and_needs_no_scan(tmp_path
 
     def send(operations, call):
         request = pb.TxnRequest(success=operations)
-        member.kv.txn(call, request.SerializeToString())
+        member.services.kv.txn(call, request.SerializeToString())
         return call, reference.apply(requests.TXN, request, pb.TxnResponse)
 
     rng = Random(1)
@@ -165,6 +165,6 @@ async def test_the_first_key_of_a_long_queue_is_exact_and_needs_no_scan(tmp_path
             call, _ = send([{"request_put": {"key": b"k"}}, {"request_range": request}], InlineCall())
             await call.result()
             request.revision = rng.choice([0, reference.store.revision - 5])
-            member.kv.range(call := InlineCall(), request.SerializeToString())
+            member.services.kv.range(call := InlineCall(), request.SerializeToString())
             header_field = member.state.headers.field(reference.store.revision)
             assert await call.result() == ranges.execute(reference.store, request, header_field)

@@ -35,13 +35,13 @@ async def test_a_branch_that_deletes_a_key_and_then_keeps_its_value_or_lease_fai
             pb.TxnRequest(compare=FALSE_COMPARE, success=safe, failure=unsafe),
         ):
             with pytest.raises(errors.RpcError) as caught:
-                await call_unary(member.kv.txn, request.SerializeToString())
+                await call_unary(member.services.kv.txn, request.SerializeToString())
             assert caught.value == errors.KEY_NOT_FOUND
         assert member.store.revision == 2
         for request in (
             pb.TxnRequest(compare=TRUE_COMPARE, success=safe, failure=unsafe),
             pb.TxnRequest(compare=FALSE_COMPARE, success=unsafe, failure=safe),
         ):
-            response = pb.TxnResponse.FromString(await call_unary(member.kv.txn, request.SerializeToString()))
+            response = pb.TxnResponse.FromString(await call_unary(member.services.kv.txn, request.SerializeToString()))
             assert [received.WhichOneof("response") for received in response.responses] == ["response_put"]
         assert (member.store.revision, member.store.get(b"k")) == (4, before)

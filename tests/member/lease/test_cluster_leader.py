@@ -44,7 +44,7 @@ async def test_a_call_to_a_frozen_leader_is_abandoned_when_another_is_elected(
         for member in (leader, follower):  # the leader does not call itself
             with trio.fail_after(60), pytest.raises(RpcError) as caught:
                 await ClusterLeader(member.replica, member.state.membership, client, 0.5).keep_alive(
-                    RenewalLane(member._polling, print)
+                    RenewalLane(member.resources.polling, print)
                 )
             assert caught.value == errors.NO_LEADER
         assert urls == [f"http://{group.name_of(leader)}:2380"]
@@ -62,7 +62,7 @@ async def test_a_quorum_confirmation_of_leadership_is_reused_only_without_etcd_m
     monkeypatch.setattr(InMemoryPeers, "runs_dualmode", lambda port, member_id: not has_etcd_peers)
     async with running_group(tmp_path) as group:
         member = await group.leader()
-        leader = ClusterLeader(member.replica, member.state.membership, member.peer_client, 1000.0)
+        leader = ClusterLeader(member.replica, member.state.membership, member.resources.peer_client, 1000.0)
         await leader.confirm()
         assert (leader.is_confirmed, leader.may_follow_etcd) == (not has_etcd_peers, has_etcd_peers)
 
@@ -98,7 +98,7 @@ async def renew_as(member: MemberServer, user: str) -> int | RpcError:
     stream: Any = FakeStream(7)
     stream.metadata, stream.peer = CallMetadata(()), SimpleNamespace(common_name=user)
     try:
-        await member.lease.keep_alive(stream)
+        await member.services.lease.keep_alive(stream)
     except RpcError as error:
         return error
     return int(stream.responses[0].TTL)

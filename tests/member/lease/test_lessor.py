@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 import pytest
 
 from dualmode import errors
@@ -14,13 +12,7 @@ from dualmode.member.lease.lessor import (
     Lessor,
     minimum_ttl_seconds,
 )
-
-
-@dataclass(frozen=True)
-class Row:
-    lease_id: int
-    ttl_seconds: int
-    remaining_seconds: int = 0
+from dualmode.storage.leases import LeaseRow
 
 
 def primary_lessor(checkpoint_interval_seconds: float | None = None) -> Lessor:
@@ -133,7 +125,7 @@ def test_a_lease_that_expired_in_an_earlier_term_is_renewable() -> None:
 def test_after_an_election_leases_are_added_to_the_expiry_heap_incrementally() -> None:
     """Each `enqueue(10, now)` adds 10 of the 25 leases, and returns whether all have been added."""
     lessor = Lessor(2)
-    lessor.load(Row(number, 10) for number in range(1, 26))  # ID, TTL
+    lessor.load(LeaseRow(number, 10) for number in range(1, 26))  # ID, TTL
     lessor.promote(0.0, 0.0)  # elected at time 0
     assert [lessor.enqueue(10, 0.0) for _ in range(4)] == [False, False, True, True]
     lessor.revoke(3)
@@ -157,7 +149,7 @@ def test_leases_are_restored_after_a_restart() -> None:
     A lease resumes from its checkpoint, or else from its full TTL.
     """
     lessor = Lessor(5)  # the minimum TTL, to which lease 3 is raised
-    lessor.load([Row(1, 10), Row(2, 100, 30), Row(3, 1)])
+    lessor.load([LeaseRow(1, 10), LeaseRow(2, 100, 30), LeaseRow(3, 1)])
     lessor.promote(0.0, 1.0)  # elected at time 0, which adds an election timeout of 1 s
     assert [(lease.lease_id, lessor.expiry(lease)) for lease in lessor.by_expiry()] == [(3, 6.0), (1, 11.0), (2, 31.0)]
     lessor.checkpoint(2, 0)  # a remaining TTL of 0 clears the checkpoint
@@ -280,7 +272,7 @@ def test_checkpoints_continue_after_a_lost_proposal_until_the_lease_expires() ->
 
 def test_checkpoints_resume_for_a_lease_that_a_new_leader_found_nearly_expired() -> None:
     lessor = Lessor(2, 300.0)
-    lessor.load([Row(1, 1000, 100)])
+    lessor.load([LeaseRow(1, 1000, 100)])
     lessor.promote(0.0, 1.0)
     lessor.enqueue(10, 0.0)
     lessor.checkpoint(1, 0)

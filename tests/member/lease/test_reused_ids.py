@@ -59,15 +59,15 @@ async def test_a_keep_alive_waits_for_a_new_grant_that_a_follower_may_have_ackno
             await submit(member, pb.LeaseGrantRequest(ID=lease_id, TTL=600))
         disk.is_holding = True
         for request in (pb.LeaseRevokeRequest(ID=REUSED), pb.LeaseGrantRequest(ID=REUSED, TTL=60)):
-            assert member.lease.renew_immediately([REUSED]) == [600]
+            assert member.services.lease.renew_immediately([REUSED]) == [600]
             member.replica.pending.propose(request.SerializeToString(), request, AwaitableReply())
             await trio.testing.wait_all_tasks_blocked()
 
         if is_forwarded:
-            assert member.lease.renew_immediately([OTHER, REUSED]) is None
-            assert await member.lease.renew_as_leader([OTHER, REUSED]) == [600, RETRY]
+            assert member.services.lease.renew_immediately([OTHER, REUSED]) is None
+            assert await member.services.lease.renew_as_leader([OTHER, REUSED]) == [600, RETRY]
         stream = FakeStream(OTHER, REUSED)
-        nursery.start_soon(member.lease.keep_alive, stream)
+        nursery.start_soon(member.services.lease.keep_alive, stream)
         await trio.testing.wait_all_tasks_blocked()
         disk.is_holding = False
         await disk.finish_sync()

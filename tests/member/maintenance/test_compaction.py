@@ -25,7 +25,7 @@ async def test_a_physical_compaction_requested_while_the_compactor_pauses_respon
 ) -> None:
     """The compactor is still in the pause after one compaction when the physical one arrives."""
     async with running_member(tmp_path, compaction_pause_seconds=0.05) as member:
-        store, compactor = member.store, member.compactor
+        store, compactor = member.store, member.compactors.history
         for _ in range(3):
             for number in range(20):
                 await submit(member, pb.PutRequest(key=b"k", value=b"%d" % number))
@@ -58,8 +58,8 @@ async def test_compaction_hashes_match_etcd(tmp_path: Path, monkeypatch: pytest.
                 await submit(member, pb.DeleteRangeRequest(key=key))
             else:
                 request = pb.CompactionRequest(revision=int(key), physical=True)
-                await call_unary(member.kv.compact, request.SerializeToString())
-        hashes = [await member.maintenance.hash_by_revision(revision) for revision in (6, 9, 10)]
+                await call_unary(member.services.kv.compact, request.SerializeToString())
+        hashes = [await member.calls.hasher.by_revision(revision) for revision in (6, 9, 10)]
     assert hashes == [(755366161, -1, 10), (3823519991, 6, 10), (1373776107, 9, 10)]
 
 

@@ -147,14 +147,14 @@ async def test_hash_and_its_header_share_one_revision(member: MemberServer) -> N
             await call(member, "Put", key=b"later")
             return 5, revision
 
-    member.maintenance.hasher = SlowHasher()  # type: ignore[assignment]
+    member.services.maintenance._hasher = SlowHasher()  # type: ignore[assignment]
     response = await call(member, "Hash")
     assert (response.hash, response.header.revision) == (5, 1)
 
 
 async def test_defragmentation_reports_its_start_and_end_and_preserves_data(member: MemberServer) -> None:
     notifications: list[bool] = []
-    member.maintenance.on_defragmentation = notifications.append
+    member.services.maintenance.on_defragmentation = notifications.append
     await call(member, "Put", key=b"a", value=b"1")
     response = await call(member, "Defragment")
     assert not response.HasField("header")

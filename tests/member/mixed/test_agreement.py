@@ -70,7 +70,7 @@ class MixedCluster(Cluster):
             self.checks_of(member),
             SimpleNamespace(has_etcd_peers=has_etcd_peers),
             lambda: self._count("hand_overs"),
-            member.log_compactor.take_now,
+            member.compactors.log.take_now,
         )
 
     def doubt(self, flags, member=None):

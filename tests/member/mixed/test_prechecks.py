@@ -49,7 +49,7 @@ async def member(tmp_path: Path) -> AsyncIterator[MemberServer]:
 
 async def txn(member: MemberServer, request: Any, token: str = "") -> Any:
     metadata = CallMetadata(((b"token", token.encode()),) if token else ())
-    return pb.TxnResponse.FromString(await call_unary(member.kv.txn, request.SerializeToString(), metadata))
+    return pb.TxnResponse.FromString(await call_unary(member.services.kv.txn, request.SerializeToString(), metadata))
 
 
 async def rejection_of(member: MemberServer, request: Any, token: str = "") -> RpcError:
@@ -73,12 +73,12 @@ async def test_no_write_is_proposed_while_the_members_data_differs(tmp_path):
         await submit(member, pb.AlarmRequest(action=1, memberID=7, alarm=CORRUPT))
         index = member.store.applied_index
         for method, request in (
-            (member.kv.put, pb.PutRequest(key=b"x")),
-            (member.kv.txn, NESTED_PUT),
-            (member.kv.delete_range, pb.DeleteRangeRequest(key=b"x")),
-            (member.kv.compact, pb.CompactionRequest(revision=1)),
-            (member.lease.grant, pb.LeaseGrantRequest(TTL=9)),
-            (member.lease.revoke, pb.LeaseRevokeRequest(ID=9)),
+            (member.services.kv.put, pb.PutRequest(key=b"x")),
+            (member.services.kv.txn, NESTED_PUT),
+            (member.services.kv.delete_range, pb.DeleteRangeRequest(key=b"x")),
+            (member.services.kv.compact, pb.CompactionRequest(revision=1)),
+            (member.services.lease.grant, pb.LeaseGrantRequest(TTL=9)),
+            (member.services.lease.revoke, pb.LeaseRevokeRequest(ID=9)),
         ):
             with pytest.raises(RpcError, match="corrupt cluster"):
                 await call_unary(method, request.SerializeToString())
@@ -89,12 +89,12 @@ async def test_no_write_is_proposed_while_the_members_data_differs(tmp_path):
 async def test_an_alarm_type_that_crashes_etcd_members_is_rejected(member: MemberServer, alarm: int) -> None:
     unknown = pb.AlarmRequest(action=1, memberID=7, alarm=alarm).SerializeToString()
     with pytest.raises(RpcError, match="unknown type of alarm"):
-        await call_unary(member.maintenance.alarm, unknown)
+        await call_unary(member.services.maintenance.alarm, unknown)
 
 
 async def log_in(member: MemberServer, name: str) -> str:
     request = pb.AuthenticateRequest(name=name, password="pw")
-    response = await call_unary(member.auth.authenticate, request.SerializeToString())
+    response = await call_unary(member.services.auth.authenticate, request.SerializeToString())
     return str(pb.AuthenticateResponse.FromString(response).token)
 
 
@@ -111,7 +111,7 @@ async def test_a_nested_put_without_permission_is_rejected_before_the_raft_log(m
     assert (await txn(member, NESTED_PUT, root)).header.revision == 2
     delete = pb.DeleteRangeRequest(key=b"x").SerializeToString()
     with pytest.raises(RpcError, match="permission denied"):
-        await call_unary(member.kv.delete_range, delete, CallMetadata(((b"token", guest.encode()),)))
+        await call_unary(member.services.kv.delete_range, delete, CallMetadata(((b"token", guest.encode()),)))
 
 
 async def test_ranges_in_a_write_transaction_fail_on_all_members_or_none(member: MemberServer) -> None:
@@ -144,7 +144,7 @@ async def test_a_lagging_member_catches_up_before_it_rejects_a_write_because_of_
     pending.when_readable = lambda respond, reply: waiting.append(respond)  # type: ignore[method-assign]
     reply = AwaitableReply()
     arguments = NESTED_PUT.SerializeToString(), parse_transaction(NESTED_PUT), reply
-    member.prechecks.propose(*arguments)
+    member.calls.prechecks.propose(*arguments)
     [recheck] = waiting
     with pytest.raises(RpcError, match="space"):
         recheck()

@@ -43,7 +43,7 @@ async def test_a_copied_data_dir_is_a_separate_cluster_with_all_the_data(tmp_pat
         )
         await added.result()
         await put_many(member, 40, 60)
-        await member.log_compactor.wait_until_taken()
+        await member.compactors.log.wait_until_taken()
         shutil.copytree(live_dir, killed_dir)
         identity, revision = (member.opened.member_id, member.opened.cluster_id), member.store.revision
         with pytest.raises(InUseError, match="running member: stop the member first"):

@@ -162,8 +162,8 @@ async def test_slow_reads_turn_prefetching_on_and_one_confirms_it_after_each_per
             for key in keys:
                 await perform(member, pb.RangeRequest(key=key))
             totals.append(reads.total())
-            member.prefetcher.tick(trio.current_time())
-            member.prefetcher.tick(trio.current_time() + COLD_PERIOD_SECONDS)
+            member.resources.prefetcher.tick(trio.current_time())
+            member.resources.prefetcher.tick(trio.current_time() + COLD_PERIOD_SECONDS)
         assert totals == [5, 6]
 
 

@@ -36,16 +36,16 @@ def expected_usage(model: Model) -> list[tuple[int, int]]:
 
 def reported_usage(member: MemberServer) -> list[tuple[int, int]]:
     """Return the member's key count and size for each prefix."""
-    assert member.prefix_quotas is not None
-    usages = member.prefix_quotas.usages
+    assert member.quotas.prefixes is not None
+    usages = member.quotas.prefixes.usages
     assert all(usage.reserved_keys == usage.reserved_bytes == 0 for usage in usages), "no write is in flight"
     return [(usage.keys, usage.size_bytes) for usage in usages]
 
 
 async def wait_for_usage_count(member: MemberServer) -> None:
-    assert member.prefix_quotas is not None
+    assert member.quotas.prefixes is not None
     with trio.fail_after(20):
-        while any(usage.counted_to is not None for usage in member.prefix_quotas.usages):
+        while any(usage.counted_to is not None for usage in member.quotas.prefixes.usages):
             await trio.testing.wait_all_tasks_blocked(0.001)
 
 
@@ -67,9 +67,9 @@ def txn(*operations: Any, failure: Any = ()) -> Any:
 
 async def call(member: MemberServer, request: Any) -> bytes:
     handlers = {
-        pb.PutRequest: member.kv.put,
-        pb.DeleteRangeRequest: member.kv.delete_range,
-        pb.TxnRequest: member.kv.txn,
+        pb.PutRequest: member.services.kv.put,
+        pb.DeleteRangeRequest: member.services.kv.delete_range,
+        pb.TxnRequest: member.services.kv.txn,
     }
     with trio.fail_after(20):
         return await call_unary(handlers[type(request)], request.SerializeToString())
@@ -104,8 +104,8 @@ async def test_a_full_prefix_rejects_writes_until_keys_are_deleted(tmp_path: Pat
         assert await is_accepted(member, put(b"b/1", b"x" * 57))
         assert not await is_accepted(member, put(b"b/1", b"x" * 58))
         assert await is_accepted(member, put(b"b/1", b"x"))
-        assert member.prefix_quotas is not None
-        assert member.prefix_quotas.refusals == {"max-prefix-keys": 5, "max-prefix-bytes": 1}
+        assert member.quotas.prefixes is not None
+        assert member.quotas.prefixes.refusals == {"max-prefix-keys": 5, "max-prefix-bytes": 1}
 
 
 async def test_only_keys_that_are_actually_deleted_free_quota(tmp_path: Path) -> None:
@@ -121,7 +121,7 @@ async def test_only_keys_that_are_actually_deleted_free_quota(tmp_path: Path) ->
         assert not await is_accepted(member, txn(skipped, put(b"a/1")))
         assert not await is_accepted(member, txn(either, delete, put(b"a/1"), put(b"a/2")))
         first = LocalCall()
-        member.kv.txn(first, txn(either, put(b"a/1")).SerializeToString())
+        member.services.kv.txn(first, txn(either, put(b"a/1")).SerializeToString())
         assert not await is_accepted(member, txn(delete, put(b"a/2"))), "the first write has reserved the freed quota"
         await first.result()
         assert await is_accepted(member, txn(pb.DeleteRangeRequest(key=b"a/1"), put(b"a/0")))
@@ -143,9 +143,11 @@ async def test_a_lock_over_the_quota_is_resource_exhausted(tmp_path: Path) -> No
         await wait_for_usage_count(member)
         await call(member, put(b"a/0"))
         with pytest.raises(LimitReached):
-            await call_unary(member.lock.lock, v3lockpb.LockRequest(name=b"a/lock").SerializeToString())
+            await call_unary(member.services.lock.lock, v3lockpb.LockRequest(name=b"a/lock").SerializeToString())
         with pytest.raises(LimitReached):
-            await call_unary(member.election.campaign, v3electionpb.CampaignRequest(name=b"a/e").SerializeToString())
+            await call_unary(
+                member.services.election.campaign, v3electionpb.CampaignRequest(name=b"a/e").SerializeToString()
+            )
 
 
 async def test_a_refused_write_is_logged_with_its_prefix_and_limit(tmp_path: Path) -> None:
@@ -166,7 +168,7 @@ async def test_in_flight_writes_count_toward_the_quota(tmp_path: Path) -> None:
         refused = 0
         for number, pending in enumerate(calls):
             try:
-                member.kv.put(pending, put(b"a/%d" % number).SerializeToString())
+                member.services.kv.put(pending, put(b"a/%d" % number).SerializeToString())
             except LimitReached:
                 refused += 1
         assert refused == 4
@@ -239,10 +241,12 @@ async def test_usage_stays_exact_under_random_operations(tmp_path: Path, seed: i
                     apply_to_model(deletion)
                 elif action == 8:
                     grant = pb.LeaseGrantRequest(TTL=1000).SerializeToString()
-                    leases[pb.LeaseGrantResponse.FromString(await call_unary(member.lease.grant, grant)).ID] = set()
+                    leases[
+                        pb.LeaseGrantResponse.FromString(await call_unary(member.services.lease.grant, grant)).ID
+                    ] = set()
                 elif leases:
                     lease = rng.choice(list(leases))
-                    await call_unary(member.lease.revoke, pb.LeaseRevokeRequest(ID=lease).SerializeToString())
+                    await call_unary(member.services.lease.revoke, pb.LeaseRevokeRequest(ID=lease).SerializeToString())
                     for key in leases.pop(lease):
                         del model[key]
                 assert reported_usage(member) == expected_usage(model)
@@ -250,7 +254,7 @@ async def test_usage_stays_exact_under_random_operations(tmp_path: Path, seed: i
             await call(member, put(b"c/last", b"%d" % member.store.revision))
             model[b"c/last"] = b"%d" % (member.store.revision - 1)
             compaction = pb.CompactionRequest(revision=member.store.revision, physical=True)
-            await call_unary(member.kv.compact, compaction.SerializeToString())
+            await call_unary(member.services.kv.compact, compaction.SerializeToString())
             assert reported_usage(member) == expected_usage(model)
 
 
@@ -263,8 +267,8 @@ async def test_usage_is_recounted_after_a_large_deletion(tmp_path: Path) -> None
         for start in range(0, 2500, 100):
             await call(member, txn(*(put(b"a/%05d" % number, b"value") for number in range(start, start + 100))))
         await call(member, put(b"b/1"))
-        assert member.prefix_quotas is not None
-        usage, other = member.prefix_quotas.usages
+        assert member.quotas.prefixes is not None
+        usage, other = member.quotas.prefixes.usages
         assert (usage.keys, usage.size_bytes) == (2500, 2500 * 12)
         await call(member, pb.DeleteRangeRequest(key=b"a/00100", range_end=b"a/02400"))
         assert other.counted_to is None  # "b/" is not being recounted

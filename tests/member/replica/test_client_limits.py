@@ -39,7 +39,7 @@ async def test_a_client_that_fills_a_queue_does_not_block_other_clients(
 ) -> None:
     """Beyond `limit` waiting requests, each address gets a small allowance of `limit // 64` more."""
     async with running_group(tmp_path) as group:
-        serve = getattr((await group.follower()).kv, method)
+        serve = getattr((await group.follower()).services.kv, method)
         flood = call_from("10.0.0.1:1")
         for _ in range(limit):
             serve(flood, message)
@@ -63,9 +63,9 @@ async def test_writes_that_grow_after_their_admission_are_refused_at_the_ceiling
         for _ in range(2):  # Completed writes are refunded.
             calls = [LocalCall(peer=peer) for _ in range(3)]
             for call in calls:
-                member.kv.put(call, message)
+                member.services.kv.put(call, message)
             small = LocalCall(peer=peer)
-            member.kv.put(small, PUT)
+            member.services.kv.put(small, PUT)
             outcomes = [await outcome(call) for call in (*calls, small)]
             assert [isinstance(found, bytes) for found in outcomes] == [True, True, False, True]
             assert outcomes[2] == errors.TOO_MANY_REQUESTS
@@ -84,5 +84,5 @@ async def test_a_large_write_counts_against_its_own_connection_through_any_wrapp
         peer = charged_peer(small_budget(100_000, 150_000))
         calls = [LocalCall(peer=peer) for _ in range(3)]
         for call in calls:
-            member.kv.txn(call, request.SerializeToString())
+            member.services.kv.txn(call, request.SerializeToString())
         assert [isinstance(await outcome(call), bytes) for call in calls] == [True, True, False]

@@ -169,7 +169,7 @@ async def test_calls_that_require_a_leader_are_admitted_for_one_election_timeout
 
         def is_admitted() -> bool:
             try:
-                ClientCalls(replica).before(CallMetadata(((b"hasleader", b"true"),)), follower.kv.methods()[0])
+                ClientCalls(replica).before(CallMetadata(((b"hasleader", b"true"),)), follower.services.kv.methods()[0])
             except errors.RpcError as error:
                 return error != errors.NO_LEADER
             return True

@@ -22,9 +22,9 @@ async def put(member: MemberServer, count: int, value_bytes: int) -> None:
     for number in range(count):
         await submit(member, pb.PutRequest(key=b"%d" % number, value=b"v" * value_bytes))
     with trio.fail_after(20):
-        await member.log_compactor.wait_until_taken()
+        await member.compactors.log.wait_until_taken()
         await submit(member, pb.PutRequest(key=b"0", value=b"v" * value_bytes))
-        await member.log_compactor.wait_until_taken()
+        await member.compactors.log.wait_until_taken()
 
 
 def entries_in_memory(member: MemberServer) -> int:
@@ -37,7 +37,7 @@ async def test_large_entries_trigger_compaction_by_size(tmp_path: Path) -> None:
     """`put` writes 50 values of 10,000 bytes. `newest` is the snapshot up to which the Raft log was compacted."""
     async with running_member(tmp_path, snapshot_bytes=100_000) as member:
         await put(member, 50, 10_000)
-        assert member.log_compactor.newest.index > 30
+        assert member.compactors.log.newest.index > 30
         assert entries_in_memory(member) < 20
     async with running_member(tmp_path) as member:
         assert member.opened.store.count(b"\0", b"\0") == 50
@@ -46,13 +46,13 @@ async def test_large_entries_trigger_compaction_by_size(tmp_path: Path) -> None:
 async def test_the_log_in_memory_is_bounded_while_the_store_is_being_rewritten(tmp_path: Path) -> None:
     """A defragmentation holds `store_guard`, and so delays the log snapshot, for a time that grows with the store."""
     async with running_member(tmp_path, snapshot_bytes=50_000) as member:
-        async with member.store_guard:
+        async with member.resources.store_guard:
             for number in range(30):
                 await submit(member, pb.PutRequest(key=b"%d" % number, value=bytes(10_000)))
             assert entries_in_memory(member) < 5
-            assert member.log_compactor.newest.index == 0
-        await member.log_compactor.wait_until_taken()
-        assert member.log_compactor.newest.index > 0
+            assert member.compactors.log.newest.index == 0
+        await member.compactors.log.wait_until_taken()
+        assert member.compactors.log.newest.index > 0
     async with running_member(tmp_path) as member:
         assert member.store.count(b"\0", b"\0") == 30
 
@@ -61,7 +61,7 @@ async def test_small_entries_trigger_compaction_by_count(tmp_path: Path) -> None
     """`put` writes 50 values of 1 byte. `newest` is the snapshot up to which the Raft log was compacted."""
     async with running_member(tmp_path, snapshot_count=20) as member:
         await put(member, 50, 1)
-        assert member.log_compactor.newest.index >= 40
+        assert member.compactors.log.newest.index >= 40
         assert entries_in_memory(member) < 20
 
 
@@ -72,15 +72,15 @@ async def test_a_nearly_full_disk_retains_only_the_wal_needed_for_startup(tmp_pa
     async with running_member(tmp_path, segment_bytes=1 << 14, environment=Environment(statvfs=disk_space)) as member:
         for _ in range(2):
             await put(member, 50, 1000)
-            member.log_compactor.shorten()
-            await member.log_compactor.wait_until_taken()
+            member.compactors.log.shorten()
+            await member.compactors.log.wait_until_taken()
         wal = tmp_path / "member" / "wal"
         before = len(list(wal.glob("*.wal")))
         disk_space.is_full = True
         member.replica.free_space.check()
         await submit(member, pb.DeleteRangeRequest(key=b"1"))
-        member.log_compactor.shorten()
-        await member.log_compactor.wait_until_taken()
+        member.compactors.log.shorten()
+        await member.compactors.log.wait_until_taken()
         assert len(list(wal.glob("*.wal"))) < min(before, 3)
     async with running_member(tmp_path) as member:
         assert member.store.get(b"49") is not None
@@ -90,7 +90,7 @@ async def test_the_log_is_not_compacted_below_both_thresholds(tmp_path: Path) ->
     """50 values of 1 byte reach neither the default entry count nor the default size for a Raft snapshot."""
     async with running_member(tmp_path) as member:
         await put(member, 50, 1)
-        assert member.log_compactor.newest.index == 0
+        assert member.compactors.log.newest.index == 0
 
 
 @pytest.mark.parametrize(
@@ -110,7 +110,7 @@ async def test_entries_that_every_member_has_are_dropped_from_memory(tmp_path: P
         await group.assert_converged()
         await put(await group.leader(), 1, 1)
         assert all(10 <= entries_in_memory(member) < 20 for member in group.members.values())
-        assert all(member.log_compactor.newest.index == 0 for member in group.members.values())
+        assert all(member.compactors.log.newest.index == 0 for member in group.members.values())
 
 
 @pytest.mark.slow

@@ -1,5 +1,6 @@
 """When the log is compacted, what remains for followers and for a restart, and in which order that becomes durable."""
 
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -8,6 +9,7 @@ from structlog.testing import capture_logs
 from trio.testing import wait_all_tasks_blocked
 
 from dualmode import limits
+from dualmode.config.settings import CoreSettings
 from dualmode.errors import NoSpaceError
 from dualmode.member.directory.log_snapshot import LogSnapshot
 from dualmode.member.replica.log_compaction import LogCompactor
@@ -33,18 +35,23 @@ class Replica:
         #: The applied index that a crash would leave, and the index from which the next start would read the WAL.
         self._flushed_index = self._start_index = 0
         self._rows = {}
+        settings = {name: options.pop(name) for name in list(options) if name in CoreSettings.__annotations__}
+        applying = SimpleNamespace(
+            mark=lambda: LogSnapshot(self.applied_index, 1, conf_state),
+            in_batch=lambda write: write(self),
+            until_writable=trio.lowlevel.checkpoint,
+        )
         self.compactor = LogCompactor(
+            CoreSettings(Path(), **OPTIONS | settings),
             self,
             self,
             self.storage,
             LogSnapshot(),
             self.free_space,
-            mark=lambda: LogSnapshot(self.applied_index, 1, conf_state),
-            in_batch=lambda write: write(self),
-            until_writable=trio.lowlevel.checkpoint,
+            applying,
             run_blocking=self._run_slowly,
             store_guard=self.store_guard,
-            **OPTIONS | options,
+            **options,
         )
         nursery.start_soon(self.compactor.run)
 

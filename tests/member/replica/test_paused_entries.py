@@ -186,7 +186,7 @@ async def test_a_paused_entry_starts_again_after_the_disk_was_full(tmp_path: Pat
     """The disk refuses the second step or, if that is never reached, the write that publishes the revision."""
     async with running_member(tmp_path, apply_budget=ApplyBudget(keys=20, turn_seconds=0)) as member:
         await fill(member, LEASE, keys=100)
-        await member.log_compactor.wait_until_taken()  # Its flush would find the disk full before the entry does.
+        await member.compactors.log.wait_until_taken()  # Its flush would find the disk full before the entry does.
         applying, before = member.replica.applying, member.store.revision
         step, applying.step = applying.step, lambda: False
         reply = propose(member, pb.LeaseRevokeRequest(ID=LEASE))
@@ -289,7 +289,7 @@ async def test_a_snapshot_from_the_leader_cancels_an_unfinished_large_deletion(t
         group.isolate(follower)
         for number in range(40):
             await submit(leader, pb.PutRequest(key=b"away/%d" % number, value=b"v"))
-            await leader.log_compactor.wait_until_taken()
+            await leader.compactors.log.wait_until_taken()
         group.heal()
         await until(lambda: group.snapshots_sent)
         applying.step = step

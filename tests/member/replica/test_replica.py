@@ -66,7 +66,7 @@ async def test_a_restart_reads_the_log_from_its_last_snapshot_only(tmp_path: Pat
     async with running_member(tmp_path, snapshot_count=10) as member:
         for number in range(35):
             await submit(member, put(b"k%d" % number))
-            await member.log_compactor.wait_until_taken()
+            await member.compactors.log.wait_until_taken()
         await submit(member, put(b"last"))
     async with running_member(tmp_path, snapshot_count=10) as member:
         assert member.opened.log_snapshot.index >= 30
@@ -102,7 +102,7 @@ async def test_a_refused_membership_change_stays_refused_when_the_log_is_replaye
             member.replica.pending.propose_change(change, reply)
             with trio.fail_after(20):
                 result = await outcome(reply)
-            assert result == (error or encode_members(member.cluster.members))
+            assert result == (error or encode_members(member.services.cluster.members))
         expected = member.replica.conf_state
     for _ in range(2):
         async with running_member(tmp_path, snapshot_count=snapshot_count) as member:

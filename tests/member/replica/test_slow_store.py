@@ -86,11 +86,11 @@ async def test_leases_are_renewed_while_all_stores_wait_and_by_the_first_member_
         try:
             await until(lambda: leader.replica.is_cut_off_by_disk, timeout_seconds=40)
             assert all(member.replica.has_leader_for_keep_alives for member in group.members.values())
-            assert await leader.lease.renew_as_leader([1]) == [600]
+            assert await leader.services.lease.renew_as_leader([1]) == [600]
 
             waiting_engines.remove(follower.store.backend._engine)
             await until(lambda: follower.lessor.is_primary)
-            assert await follower.lease.renew_as_leader([1]) == [600]
+            assert await follower.services.lease.renew_as_leader([1]) == [600]
         finally:
             waiting_engines.clear()
         await group.assert_converged()

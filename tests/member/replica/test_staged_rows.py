@@ -57,7 +57,7 @@ async def everything_readable(member: MemberServer) -> list[Any]:
     for revision in (0, COMPACTED, COMPACTED + 5):
         for options in ({}, {"limit": 2}, {"count_only": True}, {"sort_target": pb.RangeRequest.VALUE}):
             request = pb.RangeRequest(key=b"k", range_end=b"l", revision=revision, serializable=True, **options)
-            response = pb.RangeResponse.FromString(await call(member.kv.range, request))
+            response = pb.RangeResponse.FromString(await call(member.services.kv.range, request))
             found.append((list(response.kvs), response.count))
     wanted = pb.WatchCreateRequest(key=b"k", range_end=b"l", start_revision=COMPACTED + 1, prev_kv=True)
     with LocalWatch(member.watch_hub, wanted) as watch, trio.fail_after(20):
@@ -104,7 +104,7 @@ async def test_reads_maintenance_and_a_shutdown_in_the_middle_of_an_entry(tmp_pa
         assert not any(step() for _ in range(3))
         assert member.store.backend.count(rows.revision_row(REVISION + 1, 0), rows.REVISION_END) > 3
         compact(member)
-        await call(member.maintenance.defragment, pb.DefragmentRequest())
+        await call(member.services.maintenance.defragment, pb.DefragmentRequest())
         assert await everything_readable(member) == before
     directory = tmp_path / "paused" / "member"
     export_member(directory, directory / "wal", tmp_path / "exported.db", lambda *_: None)

@@ -365,7 +365,7 @@ async def test_a_leader_renews_leases_while_its_disk_is_behind_its_followers(
     disk, peers, results = HeldDisk(), RecordingPeers(), {}
 
     async def renew(lease_id: int) -> None:
-        results[lease_id] = await member.lease.renew_as_leader([lease_id])
+        results[lease_id] = await member.services.lease.renew_as_leader([lease_id])
 
     async def settle() -> None:
         for _ in range(4):

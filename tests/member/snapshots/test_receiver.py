@@ -79,7 +79,7 @@ async def test_a_truncated_database_is_rejected(tmp_path: Path, size: int) -> No
         message = await make_snapshot(member, file)
         file.write_bytes(file.read_bytes()[:size])
         with pytest.raises(StorageError):
-            await member.snapshot_receiver.receive(with_index(message, 1000), file)
+            await member.snapshots.receiver.receive(with_index(message, 1000), file)
         assert not file.exists()
         assert extra_files(tmp_path / "member") == set()
 
@@ -92,7 +92,7 @@ async def test_a_snapshot_with_invalid_membership_is_rejected(tmp_path: Path, da
         assert message.snapshot is not None
         message.snapshot = Snapshot(data, message.snapshot.metadata)
         with pytest.raises(StorageError, match="v2 store"):
-            await member.snapshot_receiver.receive(message, file)
+            await member.snapshots.receiver.receive(message, file)
         assert not file.exists()
         assert extra_files(tmp_path / "member") == set()
 
@@ -109,7 +109,7 @@ async def test_a_conversion_that_fills_the_disk_names_the_size(tmp_path: Path, m
         file = tmp_path / "db"
         message = with_index(await make_snapshot(member, file), 1000)
         with pytest.raises(NoSpaceError, match=f"has {file.stat().st_size} bytes.*No space left"):
-            await member.snapshot_receiver.receive(message, file)
+            await member.snapshots.receiver.receive(message, file)
 
 
 async def test_an_outdated_snapshot_is_skipped(tmp_path: Path) -> None:
@@ -117,7 +117,7 @@ async def test_an_outdated_snapshot_is_skipped(tmp_path: Path) -> None:
     async with running_member(tmp_path) as member:
         file = tmp_path / "db"
         message = await make_snapshot(member, file)
-        await member.snapshot_receiver.receive(message, file)
+        await member.snapshots.receiver.receive(message, file)
         assert not file.exists()
         assert extra_files(tmp_path / "member") == set()
 
@@ -144,7 +144,7 @@ async def test_concurrent_snapshots_are_loaded_sequentially(tmp_path: Path, monk
         monkeypatch.setattr(type(member.replica.peer_messages), "has_snapshot", True)
         async with trio.open_nursery() as nursery:
             for message, file in zip(messages, files, strict=True):
-                nursery.start_soon(member.snapshot_receiver.receive, message, file)
+                nursery.start_soon(member.snapshots.receiver.receive, message, file)
         assert len(arrived) == 2
         assert max(concurrent_loads) == 1, "both snapshots are loaded in the same directory"
         assert extra_files(tmp_path / "member") == {
@@ -181,12 +181,12 @@ async def test_a_new_snapshot_deletes_an_outdated_one_that_was_received_but_neve
         monkeypatch.setattr(member.replica.peer_messages, "receive", lambda message: None)  # keep it from Raft
         message = await make_snapshot(member, tmp_path / "db")
         index = member.store.applied_index + 10  # beyond the entries that a starting member proposes by itself
-        await member.snapshot_receiver.receive(with_index(message, index), tmp_path / "db")
+        await member.snapshots.receiver.receive(with_index(message, index), tmp_path / "db")
         assert extra_files(tmp_path / "member") == {store_directories.incoming(tmp_path, index).name}
         while member.store.applied_index <= index:
             await submit(member, pb.PutRequest(key=b"k"))
         message = await make_snapshot(member, tmp_path / "db")
-        await member.snapshot_receiver.receive(with_index(message, 1000), tmp_path / "db")
+        await member.snapshots.receiver.receive(with_index(message, 1000), tmp_path / "db")
         assert extra_files(tmp_path / "member") == {store_directories.incoming(tmp_path, 1000).name}
 
 
@@ -211,7 +211,7 @@ async def test_a_replaced_store_keeps_its_files_until_its_last_view_ends(
             await submit(member, pb.PutRequest(key=key, value=value))
             replaced.flush()
         closed, dropped = replaced.view(rows.RECORDS), replaced.view(has_twin=True)
-        await member.snapshot_receiver.receive(message, tmp_path / "db")
+        await member.snapshots.receiver.receive(message, tmp_path / "db")
         with trio.fail_after(20):
             await is_closed.wait()
         assert [value in record for _, record in closed.scan(*rows.RECORDS)] == [True] * 3
@@ -237,10 +237,10 @@ async def test_a_snapshot_is_installed_during_defragmentation(tmp_path: Path) ->
         file, former = tmp_path / "db", member.store.backend
         message = with_index(await make_snapshot(member, file), 1000)
         assert message.snapshot is not None
-        await member.environment.run_blocking(make_incoming, tmp_path / "member", message.snapshot, file)
-        async with member.store_guard:
+        await member.resources.environment.run_blocking(make_incoming, tmp_path / "member", message.snapshot, file)
+        async with member.resources.store_guard:
             with trio.fail_after(20):
-                await member.snapshot_receiver.install(Ready(), message.snapshot)
+                await member.snapshots.receiver.install(Ready(), message.snapshot)
             assert member.store.applied_index == 1000
             assert former.get(b"none") is None, "a running defragmentation can still read the former store"
         with trio.fail_after(20):
@@ -272,7 +272,7 @@ async def test_a_store_that_raft_ignores_is_deleted(tmp_path, monkeypatch, is_fo
         message = with_index(await make_snapshot(member, tmp_path / "db"), 1000)
         message.term = member.replica.node.term + (-1 if is_former_leader else 1)
         message.snapshot = Snapshot(message.snapshot.data, SnapshotMetadata(ConfState((PEER,)), 1000, message.term))
-        await member.snapshot_receiver.receive(message, tmp_path / "db")
+        await member.snapshots.receiver.receive(message, tmp_path / "db")
         assert extra_files(tmp_path / "member") == {store_directories.incoming(tmp_path, 1000).name}
         await until(lambda: not extra_files(tmp_path / "member"))
         assert member.store.applied_index < 1000

@@ -77,7 +77,7 @@ def requests_of_a_round(rng: random.Random, revision: int) -> list[Any]:
 
 async def outcome(member: MemberServer, request: Any) -> Any:
     name = type(request).__name__.removesuffix("Request")
-    [method] = [one for one in (*member.kv.methods(), *member.lease.methods()) if one.name == name]
+    [method] = [one for one in (*member.services.kv.methods(), *member.services.lease.methods()) if one.name == name]
     call = LocalCall()
     try:
         method.handler(call, request.SerializeToString())

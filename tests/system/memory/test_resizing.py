@@ -25,6 +25,6 @@ async def test_the_log_in_memory_shrinks_with_the_limit(tmp_path, monkeypatch):
         client, limit_bytes = await site["member"].connect(), 64 << 20
         await client.fill(b"a", 5, 1_000_000)
         with trio.fail_after(PATIENCE_SECONDS):
-            while not members[0].log_compactor.newest.index:
+            while not members[0].compactors.log.newest.index:
                 await client.fill(b"b", 1, 1)
                 await trio.sleep(0.1)

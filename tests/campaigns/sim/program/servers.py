@@ -8,7 +8,7 @@ from typing import Any, Final
 from unittest.mock import patch
 
 from dualmode import serving
-from dualmode.member import server
+from dualmode.member import assembly
 from dualmode.runtime import cgroups
 from tests.campaigns.sim import rest
 from tests.campaigns.sim.program.plan import Plan
@@ -39,7 +39,7 @@ def memory_limits(plan: Plan) -> Iterator[None]:
         patch.object(cgroups, "memory_limit_bytes", limit_bytes),
         patch.object(cgroups, "socket_bytes", lambda: 0),
         patch.object(cgroups, "is_in_memory", lambda _: False),
-        patch.object(server, "resident_bytes", limit_bytes),
+        patch.object(assembly, "resident_bytes", limit_bytes),
         patch.multiple(serving, MIN_MEMBER_BYTES=1, MIN_PROXY_BYTES=1),
     ):
         yield
