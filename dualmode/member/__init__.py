@@ -5,6 +5,12 @@ the running member on it. The services (`kv/`, `watch/`, `lease/`, `auth/`, `con
 propose writes to `replica/`, which has `state/` apply them. `mixed/` deals with peers that run etcd, and `offline/`
 with the data of a stopped member. docs/internals/architecture.md follows a start, a Put and a watch.
 
+A background task starts in the first of these places that has all it needs. Its own helpers start in its `run`.
+
+1. `MemberServer.run` has the member's parts and `CoreSettings`. The tests without a network run these tasks too.
+2. `Peering.run` adds the peers: its tasks query other members, or keep the log usable for them.
+3. `start.py` adds the listeners and their options, the starter, the diagnosis and the stages of a start.
+
 A leader that misses heartbeats loses its leadership, so work that grows with the data is done in steps:
 
 - A large read from a socket is handled 4 KiB at a time, and after 10 ms takes turns with other connections

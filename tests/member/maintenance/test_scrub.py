@@ -13,6 +13,8 @@ from dualmode.storage.backend import Backend
 from dualmode.storage.failures import CORRUPTION_MARKER
 from dualmode.storage.mvcc import rows
 from dualmode.storage.mvcc.store import Store
+from tests.harness.waiting import until
+from tests.member.harness import running_member
 
 
 def write_store(directory: Path, prefix: bytes, value_bytes: int, suffix: str, is_damaged: bool) -> None:
@@ -59,3 +61,8 @@ async def test_a_background_scrub_detects_a_flipped_bit_in_each_kind_of_file(
         backend.close()
     assert (tmp_path / CORRUPTION_MARKER).exists() is is_damaged
     assert scrubber.completed_at == (0 if is_damaged else 1234.0)
+
+
+async def test_a_member_scrubs_its_store(tmp_path: Path) -> None:
+    async with running_member(tmp_path, scrub_seconds=0.01) as member:
+        await until(lambda: member.scrubber.completed_at > 0)
