@@ -9,6 +9,6 @@
 
 `help.py` and `show.py` print the table.
 
-A new option needs a line in `options.py`, `settings.py` and `resolve.py`. `member/server.py` or `proxy/start.py` passes
-it to each component that uses it. Then run `make generate`, which writes the reference and `embed/options.py`.
+A new option needs a line in `options.py`, `settings.py` and `resolve.py`. `member/assembly.py` or `proxy/start.py`
+passes it to each component that uses it. Then `make generate` writes the reference and `embed/options.py`.
 """
