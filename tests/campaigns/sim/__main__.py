@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import multiprocessing
 import os
+import shlex
 import sys
 import time
 from collections import Counter
@@ -108,13 +109,17 @@ def _run_many(mode: str, seeds: range, jobs: int, until_failure: bool) -> int:
 
 
 def describe_failure(outcome: Outcome, mode: str = "fast") -> str:
-    """Describe a failed run and how to reproduce it."""
+    """Describe a failed run and how to reproduce it: by its seed, or by the test that has changed the seed's plan."""
+    replay = f"python -m tests.campaigns.sim --mode {mode} --seed {outcome.seed}"
+    if not outcome.is_seeds_own:
+        test = os.environ.get("PYTEST_CURRENT_TEST", "").rpartition(" ")[0]
+        replay = f"python -m pytest {shlex.quote(test)}" if test else "the code that has changed this seed's plan"
     return "\n".join(
         (
             f"seed {outcome.seed} failed after {outcome.simulated_seconds:.3f} s:",
             *outcome.last_lines[-15:],
             f"violation: {outcome.violation}",
-            f"replay with: python -m tests.campaigns.sim --mode {mode} --seed {outcome.seed}",
+            f"replay with: {replay}",
         )
     )
 

@@ -8,7 +8,7 @@ from typing import Any
 import trio
 
 from tests.campaigns.sim.membership_changes import Operator
-from tests.campaigns.sim.node import MemberProcess
+from tests.campaigns.sim.node import MemberProcess, Node
 from tests.campaigns.sim.reference.oracle import Oracle
 from tests.campaigns.sim.stored_state import check_compacted, check_history, check_member
 from tests.campaigns.sim.trace import Violation
@@ -43,7 +43,7 @@ async def force_if_needed(world: World) -> None:
 
     As in etcd, that voter can never learn that the removal was committed. `docs/clusters.md` states this limit.
     """
-    gone = [node.member_id for node in world.nodes.values() if node.is_removed and node.has_crashed_while_leaving]
+    gone = [node.member_id for node in world.nodes.values() if node.has_crashed_while_leaving and _has_left(node)]
     for process in world.processes if world.leader is None else ():
         node, voters = process.node, set(process.member.replica.conf_state.voters)
         if any(voters == {node.member_id, leader_id} for leader_id in gone):
@@ -52,6 +52,11 @@ async def force_if_needed(world: World) -> None:
             await node.crash(is_power_cut=False)
             world.start(node)
             return
+
+
+def _has_left(node: Node) -> bool:
+    """Return whether a member has exited for good, or has restarted with its own removal already in its store."""
+    return node.is_removed or (node.process is not None and node.process.receiver.is_removed(node.member_id))
 
 
 async def outlast_faults(world: World) -> None:

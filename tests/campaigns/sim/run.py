@@ -10,7 +10,7 @@ import signal
 import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from itertools import count
 from pathlib import Path
@@ -68,6 +68,8 @@ class Outcome:
     counts: dict[str, int]
     violation: str | None
     last_lines: tuple[str, ...]
+    #: Whether the seed alone replays the run, because the caller has not changed its plan.
+    is_seeds_own: bool = False
 
 
 async def simulate(world: World) -> None:
@@ -126,7 +128,7 @@ async def _cut_all_power(world: World) -> None:
 
 def run_seed(seed: int, echo: Callable[[str], None] | None = None) -> Outcome:
     """Run the plan for `seed`."""
-    return run_plan(make_plan(seed), echo)
+    return replace(run_plan(make_plan(seed), echo), is_seeds_own=True)
 
 
 def run_plan(

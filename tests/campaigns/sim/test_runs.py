@@ -22,7 +22,7 @@ from tests.campaigns.sim.calls import call_member
 from tests.campaigns.sim.faults import FaultInjector
 from tests.campaigns.sim.membership_changes import Operator
 from tests.campaigns.sim.node import MemberProcess
-from tests.campaigns.sim.run import run_plan, run_seed
+from tests.campaigns.sim.run import Outcome, run_plan, run_seed
 from tests.campaigns.sim.scenarios import SEEDS, frequent_faults_plan, in_every_member, is_detected, single_fault_plan
 from tests.campaigns.sim.world import World
 from tests.tiers import full_except
@@ -42,8 +42,14 @@ def test_a_seeded_simulation_violates_no_invariant(seed: int) -> None:
 
 
 @pytest.mark.slow
-def test_a_run_that_needs_forcing_gets_its_final_checks(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The leader of two voters crashes during its own removal, before the other knows that this is committed."""
+@pytest.mark.parametrize("has_stored_removal", [False, True])
+def test_a_run_that_needs_forcing_gets_its_final_checks(
+    has_stored_removal: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The leader of two voters crashes during its own removal, before the other knows that this is committed.
+
+    After its restart, it applies the removal again and exits, or finds it in its store and keeps running.
+    """
     worlds: list[World] = []
 
     async def remove_leader(injector: FaultInjector, seconds: float) -> None:
@@ -62,14 +68,24 @@ def test_a_run_that_needs_forcing_gets_its_final_checks(monkeypatch: pytest.Monk
         with suppress(ConnectionError, RpcError):
             await call_member(leader, "MemberRemove", pb.MemberRemoveRequest(ID=own_id), timeout_seconds=1.0)
         assert leader.receiver.removed.is_set()
+        if has_stored_removal:
+            leader.member.store.backend.flush()
         await leader.node.crash(is_power_cut=False)
         await trio.sleep(seconds)
+        assert leader.node.is_up or not has_stored_removal
 
     monkeypatch.setattr(FaultInjector, "run", remove_leader)
     plan = replace(single_fault_plan(0, "crash"), members=2, fewest_voters=1, changes_members=False, etcd_members=0)
     outcome = run_plan(replace(plan, has_autopilot=False, single_fault=""), prepare=worlds.append)
     assert outcome.violation is None, describe_failure(outcome)
+    assert not outcome.is_seeds_own
     assert (outcome.counts["forced"], outcome.counts["healthy phase"]) == (1, 1)
+
+
+@pytest.mark.parametrize("is_seeds_own", [False, True])
+def test_a_failure_names_the_command_that_replays_it(is_seeds_own: bool, request: pytest.FixtureRequest) -> None:
+    replay = describe_failure(Outcome(7, "", 0.0, {}, "a violation", (), is_seeds_own)).splitlines()[-1]
+    assert replay.endswith("--mode fast --seed 7" if is_seeds_own else f"pytest '{request.node.nodeid}'")
 
 
 @pytest.mark.slow

@@ -47,7 +47,7 @@ def run_seed(seed: int, echo: Callable[[str], None] | None = None, **changes: An
     """Run the plan for `seed`, with `changes` to its fields, in the worker. `echo` receives each line of the trace."""
     from tests.campaigns.sim.run import Outcome
 
-    return Outcome(seed, **request(seed, echo, **changes)["outcome"])
+    return Outcome(seed, **request(seed, echo, **changes)["outcome"], is_seeds_own=not changes)
 
 
 def request(
