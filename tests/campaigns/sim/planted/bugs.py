@@ -5,9 +5,12 @@ from __future__ import annotations
 from typing import Final
 
 from tests.campaigns.sim.planted.planting import Bug
+from tests.campaigns.sim.program.short_plan import SHORT
 
 #: This many consecutive seeds are expected to find each of `BUGS`.
 SEEDS: Final = 30
+#: A single member of the whole program, whose applications begin when nothing can excuse a failure any more.
+_CALM: Final = SHORT | {"size": 1, "is_unattended": False, "proxy_command": (), "calm_seconds": 20.0}
 
 #: One bug for each invariant.
 BUGS: Final = (
@@ -111,4 +114,65 @@ BUGS: Final = (
     ),
     # No event-loop iteration grows with the data.
     Bug("apply-batch-has-no-budget", "member/replica/applying.py", "begin_batch(applier.budget)", "begin_batch()"),
+    # A server's own exit excuses nothing.
+    Bug(
+        "new-member-exits-once",
+        "member/start.py",
+        "        ready()\n",
+        "        ready()\n        if member.store.applied_index < 6: await trio.sleep(3); stopping.set()\n",
+        (2, _CALM | {"applications": (), "calm_seconds": 0.0, "fault_seconds": 5.0}),
+    ),
+    # Only a fault excuses a failed maintenance call.
+    Bug(
+        "defragmentation-always-fails",
+        "member/maintenance/service.py",
+        "call.spawn(self._defragment, call)",
+        "from dualmode.errors import TIMEOUT; raise TIMEOUT",
+        (2, _CALM | {"applications": ("maintenance",) * 3}),
+    ),
+    # Only a client's compaction excuses a compacted revision.
+    Bug(
+        "small-page-reports-a-compaction",
+        "member/state/kv/ranges.py",
+        "    from_store, from_cache = _ROUTES[_kind_of(request)]\n",
+        "    from_store, from_cache = _ROUTES[_kind_of(request)]\n"
+        "    if request.revision and request.limit == 3: from dualmode.errors import COMPACTED; raise COMPACTED\n",
+        (2, _CALM | {"applications": ("readers",) * 3}),
+    ),
+    # A recipe's own timeout excuses nothing.
+    Bug(
+        "transaction-gives-up-at-its-first-conflict",
+        "client/recipes/stm.py",
+        "if monotonic() + delay_seconds >= deadline:",
+        "if monotonic() + delay_seconds <= deadline:",
+        (2, _CALM | {"applications": ("counters",), "pause_seconds": 0.02, "calm_seconds": 3.0}),
+    ),
+    # Nor does the timeout of the wait for witnesses.
+    Bug(
+        "restart-always-waits-for-the-witness-timeout",
+        "member/unattended/decision.py",
+        "missing = _missing_witnesses(own, newest, survey, witnesses)",
+        "missing = _missing_witnesses(own, newest, survey, witnesses) or [one.name for one in peers if one.has_leader]",
+        (
+            2,
+            SHORT
+            | {
+                "is_unattended": True,
+                "proxy_command": (),
+                "applications": (),
+                "faults": ("kill",),
+                "fault_durations_seconds": (0.3,),
+                "fault_seconds": 30.0,
+                "seconds_between_faults": 15.0,
+            },
+        ),
+    ),
+    # In a healthy cluster, a call that the proxy filters must succeed like any other.
+    Bug(
+        "namespace-refuses-lease-queries",
+        "proxy/namespace/rewriting.py",
+        "    del message.keys[:]\n",
+        "    from dualmode.errors import TIMEOUT; raise TIMEOUT\n",
+        (1, {}),
+    ),
 )

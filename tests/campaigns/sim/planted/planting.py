@@ -12,10 +12,17 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from importlib.util import cache_from_source
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 ROOT: Final = Path(__file__).resolve().parents[4]
 _FAILURE: Final = re.compile(r"^seed (\d+) failed.*?^violation: (.*?)\nreplay with", re.MULTILINE | re.DOTALL)
+_RUN_PROGRAM: Final = """
+from tests.campaigns.sim.__main__ import describe_failure
+from tests.campaigns.sim.program import run_seed
+
+if (outcome := run_seed({seed}, **{changes})).violation:
+    print(describe_failure(outcome, "program"))
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,6 +33,8 @@ class Bug:
     path: str
     fixed: str
     broken: str
+    #: For a bug that only the whole program shows: a seed, and the changes to its plan that lead to the bug.
+    program_run: tuple[int, dict[str, Any]] | None = None
 
     def planted_in(self, package: Path) -> str:
         """Return the text of the file with the bug. Raises ValueError unless the fixed text occurs exactly once."""
@@ -63,21 +72,26 @@ class SourceCopy:
     def finds(self, bug: Bug, seeds: range) -> bool:
         """Return whether one of `seeds` fails with the bug and passes without it, and print the result."""
         with self.planted(bug):
-            finding = self.simulate(seeds)
+            finding = self.simulate(bug, seeds)
         if finding is None:
-            print(f"{bug.name}: NOT FOUND in {len(seeds)} seeds")
+            print(f"{bug.name}: NOT FOUND" + ("" if bug.program_run else f" in {len(seeds)} seeds"))
             return False
-        if self.simulate(range(finding.seed, finding.seed + 1)) is not None:
+        if self.simulate(bug, range(finding.seed, finding.seed + 1)) is not None:
             print(f"{bug.name}: seed {finding.seed} FAILS WITHOUT THE BUG too")
             return False
         print(f"{bug.name}: found by seed {finding.seed}: {finding.violation.strip().splitlines()[-1][:100]}")
         return True
 
-    def simulate(self, seeds: range) -> Finding | None:
-        """Run fast-mode seeds on this copy until one fails. Raises RuntimeError if the simulation itself fails."""
+    def simulate(self, bug: Bug, seeds: range) -> Finding | None:
+        """Run the bug's own run on this copy, or else fast-mode seeds until one fails.
+
+        Raises RuntimeError if the simulation itself fails.
+        """
         environment = os.environ | {"PYTHONPATH": f"{self._package.parent}{os.pathsep}{ROOT}"}
         options = f"--mode fast --first {seeds.start} --seeds {len(seeds)} --jobs 1 --until-failure"
         command = [sys.executable, "-P", "-m", "tests.campaigns.sim", *options.split()]
+        if bug.program_run:
+            command[2:] = "-c", _RUN_PROGRAM.format(seed=bug.program_run[0], changes=bug.program_run[1])
         result = subprocess.run(command, capture_output=True, text=True, env=environment, check=False)
         if failure := _FAILURE.search(result.stdout):
             return Finding(int(failure[1]), failure[2])

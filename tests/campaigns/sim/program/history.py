@@ -33,7 +33,7 @@ WATCH: Final = "/etcdserverpb.Watch/Watch"
 SETTLING_SECONDS: Final = 20.0
 _REREAD_REVISIONS: Final = 3
 _REFUSALS: Final = (Code.NOT_FOUND, Code.INVALID_ARGUMENT, Code.OUT_OF_RANGE, Code.RESOURCE_EXHAUSTED)
-#: The errors that a valid request can get from a healthy cluster.
+#: The errors that a request with a revision can get from a healthy cluster. The checker decides whether they are right.
 _ORDINARY: Final = (errors.COMPACTED.message, errors.FUTURE_REVISION.message)
 
 
@@ -70,7 +70,8 @@ class History:
         try:
             response = await send(operation.request)
         except CallError as error:
-            self.check_error(error, began_at, brief(operation.request))
+            if error.message not in _ORDINARY:
+                self.check_error(error, began_at, brief(operation.request))
             is_refusal = (
                 error.code in _REFUSALS or not error.may_have_left or error.message == errors.LEADER_CHANGED.message
             )
@@ -88,8 +89,15 @@ class History:
             raise Violation(f"{what} failed with {error.code.name}: {error.message}")
         if error.message == errors.AUTH_OLD_REVISION.message and began_at <= self._world.users_changed_until:
             return
-        if error.message not in _ORDINARY and self.is_settled(began_at):
+        if error.message == errors.COMPACTED.message:
+            self.check_compacted(what)
+        elif self.is_settled(began_at):
             raise Violation(f"{what} failed in a healthy cluster with {error.code.name}: {error.message}")
+
+    def check_compacted(self, what: str) -> None:
+        """Raise Violation unless a client has requested a compaction, which `what` has run into."""
+        if not self.checker.may_be_compacted(0):
+            raise Violation(f"{what} found its revision compacted, although no client has requested a compaction")
 
     def is_settled(self, moment: float) -> bool:
         """Return whether the cluster had recovered from all faults by `moment`, and has had none since."""

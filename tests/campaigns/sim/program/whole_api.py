@@ -150,11 +150,17 @@ class _Router:
     async def _compare(self, to_proxy: Send, method: str, request: Any, identity: Identity) -> Any:
         """Check a response from which the proxy omits keys against the member's, if nothing changes meanwhile."""
         state, direct = self._oracle.state, await self._check(self._to_member, method, request, identity)
-        with suppress(RpcError, ConnectionError):
+        is_healthy = KERNEL.now >= self._oracle.healthy_since
+        try:
             found = await to_proxy(method, request, identity)
-            again = await self._check(self._to_member, method, request, identity)
-            is_steady = isinstance(direct, Message) and direct == again and state is self._oracle.state
-            if is_steady and without_header(found) != without_header(self._namespace.response_for_client(direct)):
+        except (RpcError, ConnectionError) as error:
+            found = error
+        again = await self._check(self._to_member, method, request, identity)
+        if isinstance(direct, Message) and direct == again and state is self._oracle.state:
+            if not isinstance(found, Message):
+                if is_healthy:
+                    raise Violation(f"no fault explains that {method} fails in the namespace: {found!r}")
+            elif without_header(found) != without_header(self._namespace.response_for_client(direct)):
                 raise Violation(f"{method} returns {brief(found)} in the namespace, and {brief(direct)} outside")
         return direct
 

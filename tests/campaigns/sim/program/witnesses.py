@@ -25,7 +25,7 @@ from dualmode.member.unattended.starter import UnattendedStarter
 from dualmode.member.unattended.supervisor import Supervisor
 from dualmode.raft import Message, MessageType, RawNode
 from tests.campaigns.sim.program.system.kernel import KERNEL
-from tests.campaigns.sim.program.world import World
+from tests.campaigns.sim.program.world import Machine, World
 from tests.campaigns.sim.trace import Violation
 
 
@@ -124,12 +124,18 @@ class Witnesses:
             _fail(f"leads term {node.term}, in which another leader has committed entries")
         self._leaders[key] = run if node.core.log.term_or_zero(node.committed) == node.term else earlier
 
+    def _peers_of(self, own: Report) -> list[Machine]:
+        return [self._machines[one.name] for one in own.members if one.name in self._machines.keys() - {_name()}]
+
     def _check_start(self, own: Report, start: Start, timeout_seconds: float) -> None:
         opening = self._openings[_name()]
         if start.lacks_witnesses:
             if KERNEL.now - opening.opened_at < timeout_seconds:
                 _fail("has stopped waiting for its witnesses before the timeout")
             peers = [one for one in self._machines.values() if one.name != _name()]
+            is_heard = all(one.is_ready and one.started_at < opening.opened_at for one in self._peers_of(own))
+            if is_heard and self._world.is_calm_since(opening.opened_at):
+                _fail("has waited for the timeout, although no fault kept its witnesses from responding")
             is_alone = all(one.process is None and one.stopped_at < opening.opened_at for one in peers)
             if is_alone and len(own.voter_ids) > 1 and not own.has_waived:
                 _fail("has stopped waiting for its witnesses although none can have responded")

@@ -106,8 +106,11 @@ class Machine:
     def _note_exit(self, code: int | None) -> None:
         self._world.trace.note("exit", f"{self.name} {code}")
         # A start may be refused, for example without peers. If that never ends, the cluster does not recover.
-        if code and self.is_ready and not self.volume.files.failed_syncs:
-            raise Violation(f"{self.name} exited with status {code}, although its disk had not failed")
+        if self.is_ready and not self.volume.files.failed_syncs:
+            if code:
+                raise Violation(f"{self.name} exited with status {code}, although its disk had not failed")
+            if self._stopping_since == math.inf and not self._world.is_operator_at_work:
+                raise Violation(f"{self.name} exited, although it had been neither stopped nor removed")
         self._refused_starts = 0 if self.is_ready or not code else self._refused_starts + 1
         self.down_until = max(self.down_until, KERNEL.now + min(self._refused_starts, _LONGEST_RESTART_SECONDS))
         self._world.disturb()
@@ -304,6 +307,11 @@ class World:
         finally:
             self._disturbances -= 1
             self.disturb()
+
+    @property
+    def is_operator_at_work(self) -> bool:
+        """Whether a procedure or an incident is in progress, which may remove a member."""
+        return bool(self._disturbances)
 
     def is_calm_since(self, moment: float) -> bool:
         """Return whether no fault has been in effect after `moment`."""

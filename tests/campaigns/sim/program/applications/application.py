@@ -76,6 +76,9 @@ class Application:
         except CallError as error:
             self.world.trace.note("failure", f"{self.name}: {what}: {error.message}")
             self.history.check_error(error, began_at, f"{self.name}: {what}")
+        except TimeoutError as error:
+            if self.history.is_settled(began_at):
+                raise Violation(f"{self.name}: {what} timed out in a healthy cluster: {error}") from None
 
     def check_break(self, what: str, error: CallError) -> None:
         """Raise Violation if a stream that has had a response failed, although the proxy had to resume it."""

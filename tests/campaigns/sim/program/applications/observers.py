@@ -7,7 +7,6 @@ from typing import Any
 
 import trio
 
-from dualmode import CompactedError
 from dualmode.api import v3electionpb
 from dualmode.client.status import CallError
 from tests.campaigns.sim.program.applications.application import Application
@@ -18,7 +17,7 @@ async def observe_election(app: Application) -> None:
     """Observe the election. Each reported leader must have been the oldest candidate at some revision, in order."""
     by_recipe = app.name.startswith("app1")
     while not app.shared.is_over:
-        with app.may_fail("an observer"), suppress(CompactedError):
+        with app.may_fail("an observer"):
             await (_observe_by_recipe if by_recipe else _observe_by_service)(app)
         await trio.sleep(0.3)
 

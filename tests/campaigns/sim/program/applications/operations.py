@@ -11,6 +11,7 @@ import trio
 from dualmode import AsyncClient
 from dualmode.api import etcdserverpb as pb
 from dualmode.client.status import CallError
+from dualmode.errors import Code
 from tests.campaigns.sim.program.applications.application import Application
 from tests.campaigns.sim.program.liveness import RECOVERY_SECONDS, NotYetError, keep_trying
 from tests.campaigns.sim.program.system.kernel import KERNEL
@@ -55,8 +56,7 @@ async def maintain(app: Application) -> None:
     world, rng = app.world, app.rng
     while not app.shared.is_over:
         await trio.sleep(rng.expovariate(1 / 2))
-        # Several of these are refused by a follower or in a race with another administrator.
-        with suppress(CallError):
+        with app.may_fail("maintenance"):
             async with world.client(rng.choice(world.members).url) as client:
                 action, name = rng.randrange(6), f"guest{rng.randrange(2)}"
                 if action == 0 and not app.history.is_settled(KERNEL.now + 10):
@@ -74,7 +74,11 @@ async def maintain(app: Application) -> None:
                         await client.lease_info(lease)
                 else:
                     world.users_changed_until = max(world.users_changed_until, KERNEL.now + _USER_CHANGE_SECONDS)
-                    await _add_or_remove_user(client, name)
+                    try:
+                        await _add_or_remove_user(client, name)
+                    except CallError as error:
+                        if error.code is not Code.FAILED_PRECONDITION:  # Another administrator may have been faster.
+                            raise
 
 
 async def _add_or_remove_user(client: AsyncClient, name: str) -> None:

@@ -103,13 +103,11 @@ async def _is_read_served(client: AsyncClient, request: Any) -> bool:
 
 
 async def _is_watch_served(client: AsyncClient, request: Any) -> bool | None:
-    """Return whether a watch is created, or None if that remains open."""
+    """Return whether a watch is created, or None if its token is rejected. Raises TimeoutError."""
     stream = await client.cluster.stream(WATCH)
     try:
         stream.send(pb.WatchRequest(create_request=request).SerializeToString())
         response = pb.WatchResponse.FromString(await stream.receive(5))
-    except TimeoutError:
-        return None
     finally:
         stream.cancel()
     if "invalid auth token" in response.cancel_reason:

@@ -26,6 +26,7 @@ async def list_then_watch(app: Application) -> None:
                 if await _list_then_watch(app):
                     return
             except CompactedError:
+                app.history.check_compacted(f"the list or the watch of {app.name}")
                 app.world.trace.note("compacted", app.name)
         await trio.sleep(0.3)
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from typing import Any, Final
 
 import trio
@@ -67,7 +66,7 @@ async def transfer(app: Application) -> None:
 
 async def _repeat(app: Application, function: Callable[[Any], Awaitable[None]]) -> None:
     while True:
-        with app.may_fail("a transaction"), suppress(TimeoutError):
+        with app.may_fail("a transaction"):
             await app.client.run_transaction(function)
             if app.shared.is_over:
                 return
