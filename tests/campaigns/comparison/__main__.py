@@ -17,7 +17,7 @@ from pathlib import Path
 
 import click
 
-from tests.campaigns.comparison.days import Day, draw
+from tests.campaigns.comparison.days import SLOW_DISK_DAYS, Day, draw
 from tests.campaigns.comparison.programs import CHECKOUT, ETCD, LAST_RELEASE, Program, missing_programs, oracle
 from tests.campaigns.comparison.report import Report, judge
 from tests.campaigns.comparison.run import STEPS, run_day
@@ -47,7 +47,7 @@ def _compare(day: Day, oracles: list[Program], etcd: Path, directory: Path, judg
 
 
 @click.command(help=__doc__, context_settings={"show_default": True})
-@click.option("--first", default=0, help="The first seed.")
+@click.option("--first", default=0, help="The first seed. From 0, the days on a slow disk run too.")
 @click.option("--seeds", type=click.IntRange(1), default=9, help="The number of seeds.")
 @click.option("--minutes", type=click.FloatRange(0, min_open=True), help="Start new seeds for this long instead.")
 @click.option("--day", "texts", multiple=True, help="A day's text, to run instead of seeds; repeatable.")
@@ -65,7 +65,8 @@ def main(
     click.echo(subprocess.check_output([etcd, "--version"], text=True).splitlines()[0])
     directory, deadline = Path(tempfile.mkdtemp(prefix="comparison-")), time.monotonic() + 60 * (minutes or math.inf)
     oracles, unexpected = [oracle(name, directory) for name in names], []
-    for label, day in given or ((f"seed-{seed}", draw(seed)) for seed in numbers):
+    slow_disks = [(f"slow-disk-{number}", _parse(text)) for number, text in enumerate(SLOW_DISK_DAYS) if not first]
+    for label, day in given or itertools.chain(slow_disks, ((f"seed-{seed}", draw(seed)) for seed in numbers)):
         click.echo(f"{label}: {day}")
         report = _compare(day, oracles, etcd, directory / label, not outcomes_only)
         click.echo("\n".join(report.lines))

@@ -142,7 +142,7 @@ async def locks(site: Site, client: str, count: int) -> None:
             await writer.call("Lock", name=name, lease=lease)
         except CallError as error:
             deleted = (await call("DeleteRange", key=key)).deleted
-            if "limit reached" not in error.detail:
+            if not site.settings.requests_per_second or "limit reached" not in error.detail:
                 raise
             site.outcome.check(not deleted, "a refused Lock leaves its key")
             return

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import time
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import AsyncExitStack, contextmanager
@@ -67,6 +68,8 @@ class Access:
     tls: Certificates | None
     user: str
     watchdog: Watchdog
+    #: How long a new token is certain to be valid. This is 0 while members may restart, which makes them forget it.
+    valid_seconds: float
 
 
 class Client(ABC):
@@ -76,6 +79,8 @@ class Client(ABC):
         self._access, self._bridge, self._stack = access, bridge, stack
         self._login_lock = asyncio.Lock()
         self.token = ""
+        #: The time until which each token that this client has received must be accepted.
+        self._valid_until: dict[str, float] = {}
 
     @abstractmethod
     async def open(self) -> None:
@@ -122,12 +127,16 @@ class Client(ABC):
                 except CallError as error:
                     if "invalid auth token" not in error.detail:
                         raise
+                    if time.monotonic() < self._valid_until.get(rejected, 0):
+                        raise CallError("a valid token is rejected", method) from None
 
     async def _log_in(self, rejected: str) -> None:
         async with self._login_lock:
             if self.token == rejected:
                 request = pb.AuthenticateRequest(name=self._access.user, password=f"{self._access.user}-password")
+                valid_until = time.monotonic() + self._access.valid_seconds
                 self.token = (await self._unary("Authenticate", request)).token
+                self._valid_until[self.token] = valid_until
 
     def _token_for(self, method: str) -> str:
         return "" if method == "Authenticate" else self.token

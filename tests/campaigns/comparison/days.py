@@ -17,6 +17,11 @@ PROXIES: Final = {
     "tcp": ("--mode=tcp",),
 }
 PATHS: Final = ("direct", "haproxy", "nginx", *PROXIES)
+#: The days on a slow disk, which run before those of the seeds.
+SLOW_DISK_DAYS: Final = (
+    "disk_reads_per_second=500; cold_updates client=grpcio writers=16 batch=50 transactions=8",
+    "disk_reads_per_second=500 memory_limit_mib=256; cold_history client=grpcio keys=900 bursts=3",
+)
 #: The settings and arguments that are not numbers.
 _CHOICES: Final = {
     "path": PATHS,
@@ -48,6 +53,10 @@ class Settings:
     requests_per_second: int = 0
     #: Whether members keep their history and log only briefly, so that these reach a steady state early.
     short_history: bool = False
+    #: The speed of the disk in the steps of `cold_stores.py`.
+    disk_reads_per_second: int = 0
+    #: The memory limit that each dualmode member is given, and must stay within. etcd has none.
+    memory_limit_mib: int = 0
     election_ms: int = 2000
     #: The time allowed for a recovery, or for calls that make no progress.
     timeout_seconds: int = 30

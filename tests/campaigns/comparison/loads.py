@@ -8,6 +8,7 @@ from statistics import median
 from typing import Final
 
 from tests.campaigns.comparison.activities import connected, meanwhile, under
+from tests.campaigns.comparison.cold_stores import COLD_LOADS
 from tests.campaigns.comparison.site import Site
 
 _RECIPES: Final = ("Mutex", "Election", "STM", "RWMutex", "Queue", "PriorityQueue", "Barrier", "DoubleBarrier")
@@ -68,4 +69,4 @@ async def recipes(site: Site, count: int) -> None:
     site.outcome.check(not left, "a recipe leaves a key", str([kv.key for kv in left]))
 
 
-LOADS: Final = {function.__name__: function for function in (flood, latency, recipes)}
+LOADS: Final = {function.__name__: function for function in (flood, latency, recipes)} | COLD_LOADS

@@ -14,6 +14,7 @@ _RELEASE_FACTOR: Final = 2
 _CPU_MARGIN_SECONDS: Final = 0.15
 _MEMORY_MARGIN_MIB: Final = 128
 _WAITING_MARGIN_SECONDS: Final = 2
+_LATENCY_MARGIN_SECONDS: Final = 0.5
 #: The memory that docs/deploying.md recommends for a process. etcd often needs more, so it cannot be the oracle.
 RECOMMENDED_MIB: Final = 512
 
@@ -46,6 +47,8 @@ class Outcome:
     #: The part of `seconds` in which all clients and servers slept.
     idle_seconds: float = 0.0
     usage: dict[str, Usage] = field(default_factory=dict)
+    #: The time of the slowest call of each kind, in the steps that measure it.
+    slowest_seconds: dict[str, float] = field(default_factory=dict)
     #: Observations that are printed but not judged.
     notes: list[str] = field(default_factory=list)
 
@@ -82,12 +85,12 @@ def failures_only_here(here: Outcome, oracles: Mapping[str, Outcome]) -> list[Fi
     ]
 
 
-def excessive_costs(here: Outcome, oracles: Mapping[str, Outcome]) -> list[Finding]:
+def excessive_costs(here: Outcome, oracles: Mapping[str, Outcome], limit_mib: int) -> list[Finding]:
     """Return the large differences in cost. A step that was cut short has done other work, and is not compared."""
     found = [
-        (f"memory of the {role}", f"{usage.peak_mib:.0f} MiB against {RECOMMENDED_MIB}", "the manual")
+        (f"memory of the {role}", f"{usage.peak_mib:.0f} MiB against {limit_mib}", "the manual")
         for role, usage in here.usage.items()
-        if usage.peak_mib > RECOMMENDED_MIB and usage.added_mib > _MEMORY_MARGIN_MIB
+        if usage.peak_mib > limit_mib and usage.added_mib > _MEMORY_MARGIN_MIB
     ]
     is_complete = not any(kind.endswith(("hangs", "fails")) for kind in here.failures)
     for name, there in oracles.items():
@@ -100,6 +103,10 @@ def excessive_costs(here: Outcome, oracles: Mapping[str, Outcome]) -> list[Findi
 def _differences(here: Outcome, there: Outcome, factor: float) -> Iterator[tuple[str, str]]:
     if min(here.idle_seconds - 2 * there.idle_seconds, here.seconds - there.seconds) > _WAITING_MARGIN_SECONDS:
         yield "waiting", f"idle for {here.idle_seconds:.1f} s against {there.idle_seconds:.1f}"
+    for call in sorted(here.slowest_seconds.keys() & there.slowest_seconds.keys()):
+        taken, usual_seconds = here.slowest_seconds[call], there.slowest_seconds[call]
+        if taken > factor * usual_seconds + _LATENCY_MARGIN_SECONDS:
+            yield f"slowest {call}", f"{taken:.2f} s against {usual_seconds:.2f}"
     for role in sorted(here.usage.keys() & there.usage.keys()):
         used, usual = here.usage[role], there.usage[role]
         if used.cpu_seconds > factor * usual.cpu_seconds + _CPU_MARGIN_SECONDS:

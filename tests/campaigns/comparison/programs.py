@@ -70,8 +70,8 @@ def missing_programs(etcd: Path = ETCD) -> str:
     """Return what the comparison lacks on this machine and how to get it, or an empty string."""
     if not (etcd.exists() and BRIDGE.exists()):
         return "needs etcd and the Go client from `python -m tests.campaigns.comparison.programs`"
-    if not all(map(shutil.which, ("haproxy", "nginx", "ip"))):
-        return "needs Debian's haproxy, nginx and iproute2"
+    if not all(map(shutil.which, ("haproxy", "nginx", "ip", "cc"))):
+        return "needs Debian's haproxy, nginx, iproute2 and gcc"
     return ""
 
 

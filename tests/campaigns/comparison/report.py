@@ -6,8 +6,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from tests.campaigns.comparison.days import Day, Step
-from tests.campaigns.comparison.outcomes import Outcome, excessive_costs, failures_only_here
+from tests.campaigns.comparison.days import Day, Settings, Step
+from tests.campaigns.comparison.outcomes import RECOMMENDED_MIB, Finding, Outcome, excessive_costs, failures_only_here
 
 _DETAIL_CHARACTERS: Final = 300
 _DETAILS_SHOWN: Final = 3
@@ -29,9 +29,8 @@ def judge(day: Day, here: Sequence[Outcome], oracles: Mapping[str, Sequence[Outc
         reached = {name: outcomes[number] for name, outcomes in oracles.items() if number < len(outcomes)}
         report.lines += [f"  {step}", *(_describe(*side) for side in (*reached.items(), ("checkout", outcome)))]
         findings = failures_only_here(outcome, dict.fromkeys(oracles, Outcome()) | reached)
-        # Waiting is what a rate limit is for.
-        if judges_costs and not day.settings.requests_per_second:
-            findings += excessive_costs(outcome, reached)
+        if judges_costs:
+            findings += _costs(day.settings, outcome, reached)
         for finding in findings:
             text = f"{finding.kind}, unlike {' and '.join(finding.oracles)}"
             text += f": {finding.details[0]}" if finding.is_cost else ""
@@ -48,8 +47,16 @@ def judge(day: Day, here: Sequence[Outcome], oracles: Mapping[str, Sequence[Outc
     return report
 
 
+def _costs(settings: Settings, here: Outcome, oracles: Mapping[str, Outcome]) -> list[Finding]:
+    """Return the excessive costs, compared with the oracles that have the same disk and the same rate limit."""
+    if settings.disk_reads_per_second or settings.requests_per_second:
+        oracles = {name: outcome for name, outcome in oracles.items() if name != "etcd"}
+    return excessive_costs(here, oracles, settings.memory_limit_mib or RECOMMENDED_MIB)
+
+
 def _describe(name: str, outcome: Outcome) -> str:
     costs = [f"{role} {used.cpu_seconds:.2f} CPU s, {used.peak_mib:.0f} MiB" for role, used in outcome.usage.items()]
+    costs += [f"slowest {call} {seconds:.2f} s" for call, seconds in outcome.slowest_seconds.items()]
     lines = [f"    {name:9}{outcome.seconds:5.1f} s  {'; '.join([*costs, *outcome.notes])}".rstrip()]
     for kind, details in outcome.failures.items():
         shown = (" ".join(detail.split())[:_DETAIL_CHARACTERS] for detail, _ in details.most_common(_DETAILS_SHOWN))

@@ -101,7 +101,7 @@ async def _run_steps(day: Day, program: Program, etcd: Path, directory: Path) ->
 async def _run_step(site: Site, prefix: bytes, name: str, function: Callable[[], Awaitable[None]]) -> bool:
     """Run a step, and return whether the deployment is healthy afterwards."""
     async with AsyncExitStack() as stack:
-        site.begin_step(prefix, stack)
+        site.begin_step(prefix, stack, has_faults=name not in ACTIVITIES)
         with site.outcome.recording():
             await function()
         site.meter.read_time(site.outcome)

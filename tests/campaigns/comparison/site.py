@@ -57,8 +57,10 @@ class Site:
         self._watchdog = Watchdog(settings.timeout_seconds)
         self._is_etcd = is_etcd
 
-    def begin_step(self, prefix: bytes, stack: AsyncExitStack) -> None:
+    def begin_step(self, prefix: bytes, stack: AsyncExitStack, has_faults: bool = True) -> None:
         """Start a step whose keys have `prefix`, and whose clients are closed with `stack`."""
+        # A JWT's expiry is rounded down to a second.
+        self._valid_seconds = 0 if has_faults else self.settings.token_seconds - 1
         self.prefix, self.stack, self.outcome = prefix, stack, Outcome()
         self.start_measuring()
 
@@ -119,6 +121,8 @@ class Site:
             flags += [f"--auth-token=jwt,priv-key={key},sign-method=HS256,ttl={settings.token_seconds}s"]
         if settings.requests_per_second and not is_etcd:
             flags += [f"--max-requests-per-second={settings.requests_per_second}"]
+        if settings.memory_limit_mib and not is_etcd:
+            flags += [f"--memory-limit-bytes={settings.memory_limit_mib << 20}"]
         if self.is_unattended:
             hosts = ",".join(member.peer_url.partition("//")[2] for member in self.members)
             flags += [f"--cluster-hosts={hosts}", f"--cluster-size={settings.members}"]
@@ -194,7 +198,8 @@ class Site:
         return await self._client("grpcio", [member.target], "")
 
     async def _client(self, kind: str, targets: list[str], user: str) -> Any:
-        access = Access(targets, self.cluster.tls, self._user and (user or self._user), self._watchdog)
+        user = self._user and (user or self._user)
+        access = Access(targets, self.cluster.tls, user, self._watchdog, self._valid_seconds)
         client = CLIENTS[kind](access, self._bridge, self.stack)
         await client.open()
         return client

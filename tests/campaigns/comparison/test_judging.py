@@ -7,7 +7,7 @@ import inspect
 
 import pytest
 
-from tests.campaigns.comparison.days import Day, draw
+from tests.campaigns.comparison.days import SLOW_DISK_DAYS, Day, draw
 from tests.campaigns.comparison.growth import check_growth
 from tests.campaigns.comparison.loads import LOADS
 from tests.campaigns.comparison.outcomes import CallError, Outcome, Usage
@@ -38,7 +38,7 @@ def test_seeds_draw_every_step_and_their_text_replays_them() -> None:
     days = [draw(seed) for seed in range(100)]
     assert [Day.parse(str(draw(seed))) for seed in range(100)] == days
     assert {step.name for day in days for step in day.steps} == STEPS.keys() - LOADS.keys() - {"soak"}
-    for day in days:
+    for day in (*days, *map(Day.parse, SLOW_DISK_DAYS)):
         for step in day.steps:
             inspect.signature(STEPS[step.name]).bind(None, **step.arguments)
 
@@ -111,6 +111,22 @@ def test_an_oracle_that_does_not_start_excuses_nothing() -> None:
 def test_only_large_costs_count(here: Outcome, there: Outcome, found: list[str]) -> None:
     assert [line.split()[1] for line in compare(here, there, there).unexpected] == found
     assert compare(here, there, there, judges_costs=False).unexpected == []
+
+
+@pytest.mark.parametrize(
+    ("settings", "here", "found"),
+    [
+        ("", Outcome(usage=costing().usage, slowest_seconds={"Get": 2}), []),
+        ("", Outcome(usage=costing().usage, slowest_seconds={"Get": 3}), [f"slowest Get, unlike {LAST_RELEASE}"]),
+        ("disk_reads_per_second=500", costing(cpu_seconds=6), [f"CPU time of the members, unlike {LAST_RELEASE}"]),
+        ("requests_per_second=50", costing(seconds=9, idle_seconds=8), [f"waiting, unlike {LAST_RELEASE}"]),
+        ("", costing(peak_mib=300), []),
+        ("memory_limit_mib=256", costing(peak_mib=300), ["memory of the members, unlike the manual"]),
+    ],
+)
+def test_a_slow_disk_or_a_limit_is_judged_beside_the_release(settings: str, here: Outcome, found: list[str]) -> None:
+    there = Outcome(seconds=1, usage=costing().usage, slowest_seconds={"Get": 1})
+    assert [line.split(": ")[1] for line in compare(here, there, there, f"{settings}; locks").unexpected] == found
 
 
 @pytest.mark.parametrize(

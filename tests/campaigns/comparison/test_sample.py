@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -39,6 +40,8 @@ DAYS = {
     "nginx": """path=nginx tokens=jwt round_trip_ms=10 receive_buffer_mib=6; locks client=json count=10;
         sessions client=go leases=2; expiry client=go ttl_seconds=10; steady client=go seconds=1 per_second=20""",
     "soak": "members=3 tls=1 tokens=simple short_history=1; soak seconds=6",
+    "slow-disk": """disk_reads_per_second=500 memory_limit_mib=256; cold_history client=grpcio keys=30 bursts=1""",
+    "slow-disk-updates": "disk_reads_per_second=500; cold_updates client=grpcio writers=4 batch=20 transactions=4",
     "power-cut": "members=3 unattended=1; power_cut returning=2",
     "forced-survivor": "members=3 unattended=1; forced_survivor",
     "large-revisions": """path=direct; queue client=go keys=20000 batch=300; clean_up client=go keys=10000;
@@ -86,6 +89,24 @@ def test_a_server_that_refuses_large_values_is_reported(tmp_path: Path) -> None:
     text = "; ".join(["", "burst client=go count=2 size_bytes=10", *steps])
     report = report_of(text, Program("broken", tmp_path), tmp_path)
     assert report.unexpected == [f"{step}: Put fails, unlike etcd" for step in steps]
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(
+    ("day", "flag", "kind"),
+    [
+        ("; locks client=go count=40", "--max-prefix-keys=/1/000000/=1", "Lock fails"),
+        (
+            "tokens=simple; steady client=grpcio seconds=10 per_second=1",
+            "--auth-token-ttl=1",
+            "a valid token is rejected",
+        ),
+    ],
+)
+def test_a_servers_own_message_excuses_nothing(day: str, flag: str, kind: str, tmp_path: Path) -> None:
+    """The flag stands for a bug: a limit that the day has not set, or tokens that expire early."""
+    program = replace(CHECKOUT, wrapper=("sh", "-c", f'case "$*" in *" member "*) exec "$@" {flag};; esac', "-"))
+    assert any(f"{kind}, unlike etcd" in line for line in report_of(day, program, tmp_path).unexpected)
 
 
 @pytest.mark.full
