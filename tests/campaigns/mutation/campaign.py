@@ -162,7 +162,7 @@ class Campaign:
             costs.update({test: weight * total for test, total in zip(tests, totals, strict=True)})
         chosen, seconds = [], 0.0
         for test in sorted(costs, key=costs.__getitem__):
-            if seconds < self._settings.seconds_per_mutant:
+            if not chosen or seconds + test.seconds < self._settings.seconds_per_mutant:
                 chosen.append(test)
                 seconds += test.seconds + _OVERHEAD_SECONDS
         return chosen, len(reaching)

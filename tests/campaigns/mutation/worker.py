@@ -144,7 +144,7 @@ def _in_child(results: Iterator[dict], limits_seconds: list[float], *, stops_at_
     directory = tempfile.mkdtemp(prefix="mutant")
     if not (child := os.fork()):
         try:
-            os.setsid()
+            os.setpgid(0, 0)  # A new session would have its own share of the processors, whatever its niceness.
             os.environ["TMPDIR"] = tempfile.tempdir = directory
             with open(writer, "w") as stream:
                 for result in results:
