@@ -18,11 +18,12 @@ _WITHOUT_FLUSH: Final = struct.pack("I", 2)
 class Volume:
     """A new file system that is mounted at `directory`. Its image stays beside that directory."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, size_bytes: int = _SIZE_BYTES) -> None:
         self._directory, self._image = directory, directory.with_suffix(".img")
         with self._image.open("xb") as image:
-            image.truncate(_SIZE_BYTES)
-        subprocess.run(["mkfs.ext4", "-q", self._image], check=True)
+            image.truncate(size_bytes)
+        # Root could otherwise write to blocks that count as used.
+        subprocess.run(["mkfs.ext4", "-q", "-T", "default", "-m", "0", self._image], check=True)
         self._mount()
 
     def cut_power(self) -> None:

@@ -1,0 +1,104 @@
+"""One run: start a cluster on small volumes, fill it, follow the page, and check that writes resume."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import time
+from collections.abc import Callable
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Final
+
+from dualmode.api.key_range import prefix_end
+from tests.campaigns.full_disks.filling import KEPT, UNWANTED, fill
+from tests.campaigns.full_disks.plan import Plan
+from tests.campaigns.linearizability.volume import Volume
+from tests.campaigns.runbooks.operator import Operator
+from tests.campaigns.runbooks.page import operators_environment, runbooks
+from tests.harness.cluster import Cluster, Program
+from tests.harness.grpc_client import try_put
+from tests.harness.waiting import eventually
+
+_MIB: Final = 1 << 20
+_STEP: Final = "3. Otherwise, make the store smaller"
+_MAX_ROUNDS: Final = 30
+#: The quota is not what is tested, and a busy machine should cause no election.
+_FLAGS: Final = (f"--quota-backend-bytes={8 << 30}", "--election-timeout=3000")
+
+
+def run_plan(plan: Plan, directory: Path, report: Callable[[str], None], program: Program = "dualmode") -> None:
+    """Carry out `plan` in the empty `directory`, where the logs stay. Raises AssertionError or StuckError."""
+    sizes = {f"m{number}": size for number, size in enumerate(plan.volumes_mib, 1)}
+    with ExitStack() as stack:
+        for name, size_mib in sizes.items():
+            stack.callback((directory / f"{name}.img").unlink, missing_ok=True)
+            stack.callback(Volume(directory / name, size_mib * _MIB).close)
+            (directory / name).chmod(0o700)
+        if plan.usable_mib:
+            _take_space(directory, sizes, plan)
+        cluster = stack.enter_context(Cluster(directory, (*_FLAGS, f"--storage-engine={plan.engine}"), has_relays=False))
+        cluster.start_new(dict.fromkeys(sizes, program))
+        cluster.wait_for_leader()
+        clients = {name: cluster.connect(member) for name, member in cluster.members.items()}
+        # A member with less space than a quorum needs may fill up completely. The page says so.
+        needed = [name for name in sizes if sizes[name] >= plan.quorum_mib]
+        roomiest = max(sizes, key=sizes.__getitem__)
+
+        def note(text: str) -> None:
+            report(f"{text}; MiB free: {[shutil.disk_usage(directory / name).free // _MIB for name in sizes]}")
+
+        kept = fill(plan, [clients[name] for name in ([roomiest] if plan.uses_roomiest else needed)])
+        note(f"writes are refused, with {kept} keys to keep")
+        environment = operators_environment(directory) | {"ETCDCTL_ENDPOINTS": cluster.endpoints()}
+        with Operator(directory, environment) as operator:
+            spare = [cluster.members[name].target for name in sizes if name not in needed]
+            rounds = next((one for one in range(1, _MAX_ROUNDS) if _follow_step(operator, spare, note)), 0)
+            assert rounds, "the deletion is still refused"
+        for name in needed:
+            eventually(lambda name=name: try_put(clients[name], "again"), f"{name} accepts writes")
+            counts = [
+                clients[name].Range(key=prefix, range_end=prefix_end(prefix), count_only=True).count
+                for prefix in (KEPT, UNWANTED)
+            ]
+            # A write that has timed out may have been applied.
+            assert counts[0] >= kept, f"{name} has {counts[0]} of {kept} keys"
+            assert counts[1] == 0, f"{name} still has {counts[1]} deleted keys"
+        assert len(cluster.pids()) == len(sizes), "a member has exited"
+        note(f"writes resume after {rounds} rounds")
+
+
+def _take_space(directory: Path, sizes: dict[str, int], plan: Plan) -> None:
+    """Add another program's file to each volume, in proportion to its size."""
+    for name, size_mib in sizes.items():
+        reserve_mib = size_mib // 10
+        left_bytes = (reserve_mib + plan.usable_mib * size_mib // plan.quorum_mib) * _MIB
+        with (directory / name / "other").open("wb") as file:
+            os.posix_fallocate(file.fileno(), 0, max(1, shutil.disk_usage(directory / name).free - left_bytes))
+
+
+def _follow_step(operator: Operator, spare: list[str], note: Callable[[str], None]) -> bool:
+    """Run the page's commands once, and return whether its own deletion was accepted.
+
+    Only the defragmentation of the endpoints in `spare` may fail.
+    """
+    is_complete = True
+    for command in runbooks(["recover/disk-full"], heading_levels=3)[_STEP].splitlines():
+        began = time.monotonic()
+        output, has_failed = _run(operator, command)
+        while has_failed and "the disk is too full" in output:
+            is_complete, smaller = False, re.search(r"`(dualmode ctl del [^`]*)`", output)
+            output, has_failed = _run(operator, smaller[1]) if smaller else ("", False)
+        failed_at = re.findall(r"Failed to defragment etcd member\[(.*?)\]", output)
+        is_excused = failed_at and set(failed_at) <= set(spare)
+        if "ctl" in command and "=" not in command:
+            note(f"{command.split()[2]} took {time.monotonic() - began:.0f} s: {output.strip()[:40]!r}")
+        assert not has_failed or is_excused, f"`{command}` printed:\n{output}"
+    return is_complete
+
+
+def _run(operator: Operator, command: str) -> tuple[str, bool]:
+    """Return a command's output, and whether it has failed."""
+    output = operator.run(f"{command} || echo '--- failed'")
+    return output, "--- failed" in output
