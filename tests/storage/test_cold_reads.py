@@ -21,6 +21,25 @@ def test_a_store_is_cold_if_its_reads_cost_more_than_prefetching(reads, is_cold)
     assert cold.is_cold == is_cold
 
 
+@pytest.mark.parametrize(("waiting_share", "is_cold"), [(1.0, False), (0.5, True), (0.0, True)])
+def test_the_wait_for_a_processor_does_not_make_a_store_cold(waiting_share, is_cold):
+    waited = [1.0]
+    cold = ColdReads(lambda: sum(waited))
+    for _ in range(100):
+        cold.begin()
+        waited.append(0.003 * waiting_share)
+        cold.note(0.003, 100)
+    assert cold.is_cold == is_cold
+
+
+def test_quick_reads_do_not_ask_the_scheduler():
+    cold = ColdReads(lambda: pytest.fail("that costs more than a read"))
+    for _ in range(3):
+        cold.begin()
+        cold.note(0.00001, 100)
+    assert not cold.is_cold
+
+
 def test_the_oldest_fetched_records_make_room():
     cold, record = ColdReads(), bytes(FETCHED_BYTES // 3)
     for row in (b"a", b"b", b"b", b"c"):

@@ -17,10 +17,12 @@ import trio.testing
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.member.concurrency.local_client import LocalWatch
-from dualmode.member.prefetching.prefetcher import COLD_PERIOD_SECONDS, JOB_TIMEOUT_SECONDS, start_in_thread
+from dualmode.member.prefetching.prefetcher import COLD_PERIOD_SECONDS, JOB_TIMEOUT_SECONDS, THREADS, start_in_thread
 from dualmode.member.server import MemberServer
 from dualmode.member.watch.watcher import WatchBounds
 from dualmode.rpc.local_calls import LocalCall
+from dualmode.runtime.fair_queue import Party
+from dualmode.runtime.platform import ProcessorWaits
 from dualmode.storage.layout import LARGE_RECORD_BYTES, RECORDS_FROM
 from tests.member.harness import QUICK_DISK, running_member, submit
 from tests.rpc.iterations import IterationCounter
@@ -86,6 +88,7 @@ async def slow_member(directory: Path, start_prefetch: Any = start_in_thread, **
         trio.lowlevel.add_instrument(engine.iterations)
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(time, "perf_counter", lambda: 1 + engine.reads.total() * READ_SECONDS)
+            patch.setattr(ProcessorWaits, "seconds", lambda _: 0.0)  # Real waits are no part of that time.
             yield member, engine.reads
 
 
@@ -153,6 +156,29 @@ async def test_a_list_of_keys_loads_no_record(tmp_path, options):
     for kv in expected.kvs:
         kv.value = b""
     assert keys == expected.SerializeToString()
+
+
+async def test_a_past_get_waits_for_its_record_without_a_task_that_would_hold_it(tmp_path, monkeypatch):
+    async with slow_member(tmp_path) as (member, reads):
+        member.store.backend.cold_reads.is_cold = True
+        monkeypatch.setattr(
+            LocalCall, "spawn", lambda *_: pytest.fail("a burst of such tasks exceeds the memory limit")
+        )
+        [kv] = pb.RangeResponse.FromString(await perform(member, REQUESTS["past get"])).kvs
+        assert (kv.mod_revision, reads.total()) == (2, 0)
+
+
+@pytest.mark.parametrize("is_write_last", [False, True])
+async def test_neither_writes_nor_reads_keep_all_threads(tmp_path, is_write_last):
+    held, done, client = [], trio.Event(), Party("user", "connection")
+    async with slow_member(tmp_path, lambda work, on_done: held.append(on_done)) as (member, _):
+        member.prefetcher.start([b"Kmany"] * 10_000, client if is_write_last else None)
+        await trio.testing.wait_all_tasks_blocked()
+        member.prefetcher.start([b"Kone"], None if is_write_last else client).on_done = done.set
+        for _ in range(THREADS + 4):
+            held.pop(0)()
+            await trio.testing.wait_all_tasks_blocked()
+        assert done.is_set()
 
 
 async def test_slow_reads_turn_prefetching_on_and_one_confirms_it_after_each_period(tmp_path):
