@@ -50,6 +50,15 @@ def snapshot_space_bytes(status: os.statvfs_result, replaced_bytes: int, held_by
     return max(free - reserve, min(free // 2, replaced_bytes))
 
 
+def conversion_floor_bytes(status: os.statvfs_result) -> int:
+    """Return the space that must stay free while a received database becomes a store, given the disk before that.
+
+    The database is deleted afterwards, so the conversion may borrow half of what is left of the reserve. The member's
+    own log and store still need the other half.
+    """
+    return min(free_bytes(status), reserve_bytes(status.f_blocks * status.f_frsize, limits.FREE_SPACE_BYTES)) // 2
+
+
 def lacks_inodes(status: os.statvfs_result) -> bool:
     """Return whether too few files can be created. Btrfs and others have no such limit, and report a total of 0."""
     return status.f_files > 0 and status.f_favail < _MIN_INODES

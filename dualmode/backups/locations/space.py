@@ -13,6 +13,8 @@ from dualmode.storage.disk_space import free_bytes
 #: By default, the smaller of these applies. That is at least twice the space below which a member refuses writes.
 _RESERVE_BYTES: Final = 1 << 30
 _RESERVE_DIVISOR: Final = 5
+#: The size of a backup is not known in advance, but a lower reserve is no remedy if it yields less than this.
+_USEFUL_BYTES: Final = 500_000
 
 
 def require_space(directory: Path, size_bytes: int, reserve_bytes: int | None) -> None:
@@ -29,7 +31,7 @@ def require_space(directory: Path, size_bytes: int, reserve_bytes: int | None) -
         return
     name, remedy = describe_full(directory)
     message = f"cannot write to {name}: the disk is nearly full, with {available_bytes / 1e6:,.0f} MB free; {remedy}"
-    if size_bytes < available_bytes:
+    if size_bytes + _USEFUL_BYTES <= available_bytes:
         message += (
             f". Backups leave {reserve_bytes / 1e6:,.0f} MB free for a member; if no member runs on this disk, set "
             "--reserve-bytes 0"

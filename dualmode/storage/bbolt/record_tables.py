@@ -7,8 +7,9 @@ memory.
 from __future__ import annotations
 
 from array import array
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
+from itertools import chain
 from typing import Final
 
 from dualmode.errors import StorageError
@@ -18,6 +19,7 @@ from dualmode.storage.bbolt.leaf_reader import Data, LeafLocation, read_leaf
 from dualmode.storage.bbolt.reader import BboltFile
 from dualmode.storage.bbolt.record_notes import NOTE, NotesFile
 from dualmode.storage.bbolt.summary import are_puts, revision_of
+from dualmode.storage.engines.interface import Change
 from dualmode.storage.layout import LARGE_RECORD_BYTES
 from dualmode.storage.mvcc import keyvalue, large_records, replaced_records, rows
 from dualmode.storage.mvcc.digest import checksum_of
@@ -31,6 +33,8 @@ _DELETED: Final = -1
 RESTORE_RUN_RECORDS: Final = 128 * 1024
 #: The head rows that are read from the file in one pass.
 _HEAD_BATCH_BYTES: Final = 4 << 20
+#: The rows that are written between two checks of the disk's space.
+_CHECKED_BYTES: Final = 1 << 20
 
 
 class RecordRows:
@@ -175,12 +179,20 @@ class LoadedRun:
     newest: int  # The main revision of the last record.
 
 
-def write_runs(file: BboltFile, backend: Backend, max_records: int = RESTORE_RUN_RECORDS) -> Iterator[LoadedRun]:
-    """Lazily load one run after another into `backend`. Raises `StorageError`."""
+def write_runs(
+    file: BboltFile,
+    backend: Backend,
+    max_records: int = RESTORE_RUN_RECORDS,
+    check_space: Callable[[], None] | None = None,
+) -> Iterator[LoadedRun]:
+    """Lazily load one run after another into `backend`. Raises `StorageError`.
+
+    `check_space` is called after about every megabyte of rows, and can raise `NoSpaceError`.
+    """
     has_references = False
     for number, locations in enumerate(_runs(file, max_records)):
         records = RecordRows(file.data, backend.get if has_references else None)
-        yield _write_run(records, locations, backend, number)
+        yield _write_run(records, locations, backend, number, check_space)
         has_references = records.has_references
 
 
@@ -198,12 +210,36 @@ def _runs(file: BboltFile, max_records: int) -> Iterator[list[LeafLocation]]:
         yield run
 
 
-def _write_run(records: RecordRows, locations: list[LeafLocation], backend: Backend, number: int) -> LoadedRun:
-    backend.load(map(records.take, locations))
-    backend.load([records.history()])
-    backend.load([records.heads(with_deletions=number > 0)])
+def _checked(chunks: Iterable[Iterable[Change]], check_space: Callable[[], None]) -> Iterator[list[Change]]:
+    """Yield the same rows in chunks of bounded size, and call `check_space` before each."""
+    chunk: list[Change] = []
+    size_bytes = 0
+    for row in chain.from_iterable(chunks):
+        chunk.append(row)
+        size_bytes += len(row[0]) + len(row[1] or b"")
+        if size_bytes >= _CHECKED_BYTES:
+            check_space()
+            yield chunk
+            chunk, size_bytes = [], 0
+    check_space()
+    yield chunk
+
+
+def _write_run(
+    records: RecordRows,
+    locations: list[LeafLocation],
+    backend: Backend,
+    number: int,
+    check_space: Callable[[], None] | None,
+) -> LoadedRun:
+    def load(chunks: Iterable[Iterable[Change]]) -> None:
+        backend.load(chunks if check_space is None else _checked(chunks, check_space))
+
+    load(map(records.take, locations))
+    load([records.history()])
+    load([records.heads(with_deletions=number > 0)])
     if records.replaced:
-        backend.load([sorted(records.replaced)])
+        load([sorted(records.replaced)])
     notes = NotesFile(backend.directory / f"{number}.notes", records.last_revision)
     notes.write(records.notes())
     return LoadedRun(notes, records.record_count, records.record_bytes, records.last_revision[0])
