@@ -35,6 +35,8 @@ class MessageDecoder:
         #: An incomplete message, and the size at which it can be examined again.
         self._buffer = bytearray()
         self._needed_bytes = _LENGTH
+        #: The context of the last link heartbeat that had one (`space_report.py`).
+        self.link_context = b""
 
     def feed(self, data: bytes) -> list[Message]:
         """Return the messages that `data` completes, skipping link heartbeats and unknown types. Raises `PeerError`."""
@@ -65,6 +67,8 @@ class MessageDecoder:
                 raise PeerError("unexpected MsgSnap on a stream, which cannot carry the database")
             if message.type is not MessageType.HEARTBEAT or message.to or message.sender:
                 found.append(message)
+            elif message.context:
+                self.link_context = message.context
         if position < end:
             buffer += data[position:]
         return found

@@ -37,6 +37,7 @@ from dualmode.peer.outbound_stream import APPEND, MESSAGE, OutboundStream
 from dualmode.peer.peer_counters import PeerCounters
 from dualmode.peer.pipeline import Pipeline
 from dualmode.peer.refusals import ADDRESSEE_MISMATCH, describe_refusal, is_removal_notice
+from dualmode.peer.space_report import SpaceReport
 from dualmode.peer.stream_reader import StreamReader
 from dualmode.raft import Message, MessageType
 from dualmode.runtime import conditions, log
@@ -157,10 +158,24 @@ class RemotePeer:
         """Whether the peer reaches this member, which it shows by requesting a stream."""
         return bool(self._attached)
 
-    def send_heartbeat(self) -> None:
-        """Send a link heartbeat on every outbound stream."""
-        for attached in self._attached.values():
-            attached.send_heartbeat()
+    def send_heartbeat(self, report: SpaceReport | None) -> None:
+        """Send a link heartbeat on every outbound stream, with this member's disk space if that is known."""
+        for kind, attached in self._attached.items():
+            if kind == MESSAGE and report is not None:
+                self.send_space(report)
+            else:
+                attached.send_heartbeat()
+
+    def send_space(self, report: SpaceReport) -> None:
+        """Send this member's disk space in a link heartbeat, if the peer has requested the message stream."""
+        attached = self._attached.get(MESSAGE)
+        if attached is not None:
+            attached.send([Message(MessageType.HEARTBEAT, context=report.encode())])
+
+    @property
+    def space(self) -> SpaceReport | None:
+        """The disk space that the peer has last reported on its open stream, if any."""
+        return self._reader.space
 
     def send(self, messages: list[Message]) -> None:
         """Send each message on the stream for its type, or by POST if there is none (etcd's `peer.pick`)."""

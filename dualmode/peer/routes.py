@@ -135,6 +135,8 @@ class StreamRoute(BodylessRoute):
             link, stream_id, self._kind, self._transport.entry_blocks, self._transport.unsent_bytes
         )
         peer.attach(self._kind, attached)
+        if self._transport.space is not None:
+            peer.send_space(self._transport.space)
         return _Detach(lambda: peer.detach(self._kind, attached))
 
 

@@ -21,6 +21,7 @@ from dualmode.peer.interface import MemberIdentity, RaftReceiver
 from dualmode.peer.message_stream import MessageDecoder
 from dualmode.peer.outbound_stream import APPEND
 from dualmode.peer.peer_counters import PeerCounters
+from dualmode.peer.space_report import SpaceReport, decode_report
 from dualmode.runtime.backoff import Backoff
 from dualmode.urls import Url, parse_url
 
@@ -79,6 +80,12 @@ class StreamReader:
         self._start_task = start_task
         self._read_seconds = read_seconds
         self._dialer = dialer
+        self._messages: MessageDecoder | None = None
+
+    @property
+    def space(self) -> SpaceReport | None:
+        """The peer's last report on the open message stream. Another release may be behind the next stream."""
+        return None if self._messages is None else decode_report(self._messages.link_context)
 
     async def run(self, kind: str) -> None:
         """Keep the stream of type `kind` open until cancelled."""
@@ -121,6 +128,8 @@ class StreamReader:
             inbound = InboundStream(
                 stream.socket_stream, stream.body, decoder, self._receiver, self._peer.counters, self._polling
             )
+            if isinstance(decoder, MessageDecoder):
+                self._messages = decoder
             self._peer.stream_opened(kind)
             began_at = trio.current_time()
             failure, is_silent = Failure("the peer ended the stream"), False
@@ -131,5 +140,7 @@ class StreamReader:
             except STREAM_ERRORS as error:
                 failure = failure_of(error)
             finally:
+                if decoder is self._messages:
+                    self._messages = None
                 self._peer.stream_closed(failure, is_silent=is_silent)
             return trio.current_time() - began_at

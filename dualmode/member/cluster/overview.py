@@ -102,11 +102,6 @@ class Overview:
             listed.append({"id": f"{member.id:x}", "name": member.name, "watches": text})
         return {"members": listed}
 
-    async def peer_states(self) -> dict[int, MemberState]:
-        """Return the state of each peer that reports one, by member ID."""
-        responses = await self._query_peers(self._client.state)
-        return {member_id: state for member_id, state in responses.items() if isinstance(state, MemberState)}
-
     async def _query_peers(self, request: Request) -> dict[int, Any]:
         """Send `request` to all peers, and return each one's response or failure by member ID."""
         responses: dict[int, Any] = {}

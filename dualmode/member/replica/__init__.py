@@ -34,4 +34,5 @@ than one apply batch holds.
 `pending_requests.py`, `proposals.py`, `log_writer.py`, `disk_sync.py` and `applying.py`, and a linearizable read
 through `reads.py`. `peer_messages.py`, `commit_notices.py` and `leadership.py` deal with the other members.
 `log_compaction.py` bounds the log, and `wanted_snapshots.py` and `spilled_log.py` keep what a lagging member needs.
+`free_space.py` measures the disks, and `quorum_space.py` decides which writes fit on them.
 """

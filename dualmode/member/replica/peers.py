@@ -7,6 +7,7 @@ from typing import Protocol
 
 from dualmode.peer.interface import SnapshotSource
 from dualmode.peer.member_state import MemberState
+from dualmode.peer.space_report import SpaceReport
 from dualmode.raft import Message
 from dualmode.version import ETCD_VERSION
 
@@ -19,6 +20,12 @@ class Peers(Protocol):
 
     async def state_of(self, member_id: int) -> MemberState | None:
         """Ask a member for its state, and return None unless it reports one."""
+
+    def report_space(self, report: SpaceReport, is_urgent: bool) -> None:
+        """Tell all peers this member's disk space: now if `is_urgent`, and otherwise with the next link heartbeat."""
+
+    def space_of(self, member_id: int) -> SpaceReport | None:
+        """Return the disk space that a member has last reported on its current connection, if any."""
 
     def send_snapshot(self, message: Message, source: SnapshotSource) -> None:
         """Start sending a snapshot. The outcome is reported to the replica."""
@@ -50,6 +57,13 @@ class NoPeers:
 
     async def state_of(self, member_id: int) -> MemberState | None:
         """Return None, because no peer reports a state."""
+        return None
+
+    def report_space(self, report: SpaceReport, is_urgent: bool) -> None:
+        """Discard the report."""
+
+    def space_of(self, member_id: int) -> SpaceReport | None:
+        """Return None, because no peer reports its space."""
         return None
 
     def send_snapshot(self, message: Message, source: SnapshotSource) -> None:

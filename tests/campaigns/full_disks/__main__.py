@@ -26,7 +26,9 @@ from tests.harness.cluster import Program
 def main(seeds: int, first: int, usable_mib: int, source: str | None) -> None:
     """Fill one cluster for each seed until it refuses writes, and free it as the page "A disk is full" says."""
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))  # The volumes are then unmounted.
-    program = ("env", f"PYTHONPATH={source}", sys.executable, "-P", "-m", "dualmode", "member") if source else "dualmode"
+    program = (
+        ("env", f"PYTHONPATH={source}", sys.executable, "-P", "-m", "dualmode", "member") if source else "dualmode"
+    )
     plans = [replace(draw(seed), usable_mib=usable_mib) for seed in range(first, first + seeds)]
     failed = [plan.seed for plan in plans if not _passes(plan, program)]
     print(f"{seeds - len(failed)} of {seeds} runs passed; failed seeds: {failed}")

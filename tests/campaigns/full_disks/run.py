@@ -38,7 +38,9 @@ def run_plan(plan: Plan, directory: Path, report: Callable[[str], None], program
             (directory / name).chmod(0o700)
         if plan.usable_mib:
             _take_space(directory, sizes, plan)
-        cluster = stack.enter_context(Cluster(directory, (*_FLAGS, f"--storage-engine={plan.engine}"), has_relays=False))
+        cluster = stack.enter_context(
+            Cluster(directory, (*_FLAGS, f"--storage-engine={plan.engine}"), has_relays=False)
+        )
         cluster.start_new(dict.fromkeys(sizes, program))
         cluster.wait_for_leader()
         clients = {name: cluster.connect(member) for name, member in cluster.members.items()}

@@ -130,6 +130,14 @@ class Directory:
 Change = tuple[tuple[Directory, str, File | Directory | None], ...]
 
 
+def _size_bytes(inode: File | Directory) -> int:
+    if isinstance(inode, File):
+        return len(inode.data)
+    rows = getattr(inode.holder, "state", inode.rows)
+    rows_bytes = sum(len(key) + len(value) for key, value in rows.values.items()) if rows else 0
+    return rows_bytes + sum(map(_size_bytes, inode.names.values()))
+
+
 class FileSystem:
     """A file system between two crashes. Paths are lists of names, and errors are the system calls' `OSError`s."""
 
@@ -139,7 +147,9 @@ class FileSystem:
         #: The directory changes that are not durable yet, oldest first.
         self._journal: list[Change] = []
         self.is_gone = False
-        self.is_full = False
+        self._is_full = False
+        #: The size of a disk that fills up with what is stored on it, or 0 if only a fault fills it.
+        self.capacity_bytes = 0
         #: Whether a full disk shows only in writes and syncs, and not in the reported free space.
         self.has_quota = False
         #: Whether every sync of a file lacks space, as on a full copy-on-write file system despite preallocation.
@@ -153,6 +163,20 @@ class FileSystem:
         self.before_change: Callable[[], None] | None = None
         #: Called before that, and only observes.
         self.on_change: Callable[[], None] = lambda: None
+
+    @property
+    def is_full(self) -> bool:
+        """Whether writes fail for lack of space."""
+        return self._is_full or 0 < self.capacity_bytes <= self.used_bytes
+
+    @is_full.setter
+    def is_full(self, is_full: bool) -> None:
+        self._is_full = is_full
+
+    @property
+    def used_bytes(self) -> int:
+        """The size of all files, and of the rows of the stores."""
+        return _size_bytes(self.root)
 
     # --- Lookup -------------------------------------------------------------------------------------------------
 

@@ -6,6 +6,7 @@ member that is down are lost, and those that it sent before it went down still a
 
 from __future__ import annotations
 
+import math
 import random
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Sequence
@@ -24,6 +25,8 @@ from dualmode.peer.codec import decode_message, encode_message
 from dualmode.peer.interface import KvHash, MemberIdentity
 from dualmode.peer.member import Member
 from dualmode.peer.member_state import MemberState
+from dualmode.peer.space_report import SpaceReport
+from dualmode.peer.transport import PEER_HEARTBEAT_SECONDS
 from dualmode.raft import Message, MessageType
 from dualmode.runtime.task_owner import TaskOwner
 from tests.campaigns.sim.confirmations import Confirmations
@@ -230,6 +233,9 @@ class SimulatedTransport:
         self._received = count()
         self.peers: dict[int, _Link] = {}
         self._tasks = TaskOwner()
+        #: When a report was last sent to each peer, and each peer's last report with the time at which it was sent.
+        self._reported_at: dict[int, float] = {}
+        self.spaces: dict[int, tuple[float, SpaceReport]] = {}
 
     def add_peer(self, member_id: int, peer_urls: Sequence[str]) -> None:
         """See PeerTransport."""
@@ -266,6 +272,23 @@ class SimulatedTransport:
     def runs_dualmode(self, member_id: int) -> bool:
         """See PeerTransport."""
         return member_id not in self._network.etcd_ids
+
+    def report_space(self, report: SpaceReport, is_urgent: bool) -> None:
+        """See PeerTransport. A report also goes out on each new connection, and with each link heartbeat."""
+        network, own_id, now = self._network, self.identity.member_id, trio.current_time()
+        for peer in self.peers:
+            since, reported_at = self.active_since(peer), self._reported_at.get(peer, -math.inf)
+            if since is None or not network.etcd_ids.isdisjoint((own_id, peer)):
+                continue
+            if is_urgent or reported_at <= max(since, now - PEER_HEARTBEAT_SECONDS):
+                self._reported_at[peer] = now
+                spaces = network.processes[peer].transport.spaces
+                network.later(network.delay_seconds, partial(spaces.update, {own_id: (now, report)}))
+
+    def space_of(self, member_id: int) -> SpaceReport | None:
+        """See PeerTransport."""
+        since, (sent_at, report) = self.active_since(member_id), self.spaces.get(member_id, (0.0, None))
+        return report if since is not None and since <= sent_at else None
 
     def send(self, messages: Sequence[Message]) -> None:
         """See PeerTransport."""

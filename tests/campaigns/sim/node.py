@@ -94,7 +94,7 @@ class MemberProcess:
             snapshot_catch_up_entries=plan.catch_up_entries,
             commit_notice_delay_seconds=0.05,  # Simulated writes are sparse, and would rarely fall within the default.
             wal_segments_kept=plan.segments_kept,
-            free_space_bytes=0,
+            free_space_bytes=plan.reserve_bytes,
             slow_apply_seconds=1e9,
             watch_progress_seconds=3.0,
             lease_checkpoint=plan.lease_checkpoints,

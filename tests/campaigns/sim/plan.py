@@ -80,6 +80,9 @@ _SINGLE_MEMBER_SHARES = {
 }
 #: The share of those that have a large store, unless their focus is elsewhere.
 _LARGE_STORE_SHARE = 0.25
+#: The share of runs that end by filling their disks, and the reserve of those disks.
+_FULL_DISKS_SHARE = 0.15
+_RESERVE_BYTES = 3_000_000
 #: A run with a focus leaves out the other clients, and the delays that keep its own from making progress.
 _BARE = {
     "writers": 3,
@@ -176,6 +179,8 @@ class Plan:
     has_jwts: bool = False
     #: Whether the leader promotes and removes members, instead of the operator.
     has_autopilot: bool = False
+    #: The reserve of each disk. If there is one, the run ends by filling disks of unequal sizes; see `full_disks.py`.
+    reserve_bytes: int = 0
 
     @property
     def election_seconds(self) -> float:
@@ -295,4 +300,5 @@ def _any_plan(seed: int, rng: random.Random) -> Plan:
         single_fault=random.Random(f"{seed} single fault").choice(SINGLE_FAULTS),
         prefetch_seconds=random.Random(f"{seed} prefetches").choice((0.0, 0.0, 0.001, 0.01)),
         large_record_bytes=random.Random(f"{seed} large records").choice((1, 30, LARGE_RECORD_BYTES)),
+        reserve_bytes=_RESERVE_BYTES if random.Random(f"{seed} full disks").random() < _FULL_DISKS_SHARE else 0,
     )

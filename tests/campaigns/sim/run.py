@@ -30,6 +30,7 @@ from tests.campaigns.sim.agreement import force_if_needed, outlast_faults, wait_
 from tests.campaigns.sim.autopilot import INTERVAL_SECONDS
 from tests.campaigns.sim.calls import UnaryCall
 from tests.campaigns.sim.faults import FaultInjector
+from tests.campaigns.sim.full_disks import fill_and_free
 from tests.campaigns.sim.inspections import Inspector
 from tests.campaigns.sim.load import Load
 from tests.campaigns.sim.logs import failing_on_tracebacks
@@ -100,6 +101,9 @@ async def simulate(world: World) -> None:
         await inject_single_fault(world, await wait_for_convergence(world, load.operator))
         load.check()
         load.leave()
+        if world.plan.reserve_bytes and not world.plan.has_large_store:
+            await fill_and_free(world, await wait_for_convergence(world, load.operator))
+            await wait_for_convergence(world, load.operator)
         await check_at_rest(partial(_unremoved_members, world))
         await _cut_all_power(world)
         await wait_for_convergence(world, load.operator)

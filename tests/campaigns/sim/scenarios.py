@@ -53,6 +53,7 @@ def frequent_faults_plan(seed: int, **changes: Any) -> Plan:
         aimed_faults=(),
         single_fault="",
         fills_log=False,
+        reserve_bytes=0,
         burstiness=0.0,
         shrunk_share=0.0,
         apply_budget_keys=1000,

@@ -220,6 +220,8 @@ def _copyfile(path: str, to: Any, **_: Any) -> Any:
 
 def _statvfs(files: FileSystem) -> os.statvfs_result:
     free = 0 if files.is_full and not files.has_quota else _FREE_BLOCKS
+    if files.capacity_bytes:
+        free = max(files.capacity_bytes - files.used_bytes, 0) // _BLOCK_BYTES
     return os.statvfs_result((_BLOCK_BYTES, _BLOCK_BYTES, 2 * _FREE_BLOCKS, free, free, 0, 0, 0, 0, 255))
 
 

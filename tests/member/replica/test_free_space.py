@@ -7,6 +7,7 @@ import pytest
 
 from dualmode.limits import FREE_SPACE_BYTES, MIB
 from dualmode.member.replica.free_space import FreeSpace, log_snapshot_bytes, segment_bytes
+from dualmode.peer.space_report import SpaceReport
 from dualmode.storage.disk_space import reserve_bytes
 
 
@@ -78,14 +79,15 @@ def test_log_snapshots_are_further_apart_than_small_segments(tmp_path: Path, siz
     assert log_snapshot_bytes(tmp_path / "not made yet", lambda _: disk(size, 0)) == expected
 
 
-@pytest.mark.parametrize(("free", "checks"), [(10**12, 1), (5_000_000, 80), (0, 400)])
-def test_writes_cause_checks_only_near_the_reserve(tmp_path: Path, free: int, checks: int) -> None:
-    """100 MB are logged. Asking a network file system for its free space takes a round trip."""
-    asked = []
-    space = FreeSpace([tmp_path], 0, lambda path: asked.append(path) or disk(10**12, free))
-    for step in range(1, 401):
-        space.note_logged(step * 250_000)
-    assert len(asked) == checks
+@pytest.mark.parametrize(
+    ("store_free", "log_free", "is_writable", "expected"),
+    [(300, 40, True, (30, 290, 300)), (5, 40, True, (-5, -5, 5)), (300, 40, False, (0, 0, 10))],
+)
+def test_the_report_tells_the_stores_disk_from_the_logs(store_free, log_free, is_writable, expected) -> None:
+    """Tombstones go only to the store, so a small volume for the log must refuse no deletion."""
+    free = {"/": store_free, "/proc": log_free}
+    space = FreeSpace(map(Path, free), 10, lambda path: disk(500, free[str(path)]), lambda: is_writable)
+    assert space.check(7) == SpaceReport(7, *expected)
 
 
 def test_a_file_system_without_a_size_is_not_full(tmp_path: Path) -> None:

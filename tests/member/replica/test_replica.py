@@ -124,13 +124,13 @@ async def test_low_disk_space_rejects_writes_but_allows_deletions(tmp_path: Path
     async with running_member(tmp_path, environment=Environment(statvfs=disk_space)) as member:
         await submit(member, put(b"a"))
         disk_space.is_full = True
-        member.replica.free_space.check()
+        member.replica.check_space()
         with pytest.raises(RpcError) as caught:
             await submit(member, put(b"b"))
         assert caught.value == errors.NO_SPACE
         await submit(member, pb.DeleteRangeRequest(key=b"a"))
         disk_space.is_full = False
-        member.replica.free_space.check()
+        member.replica.check_space()
         await submit(member, put(b"b"))
 
 
@@ -213,13 +213,13 @@ async def test_a_batch_that_the_store_has_no_space_for_is_visible_and_written_la
     """`is_from_read` proposes from a socket read, not a task. A disk quota shows only when a store write fails."""
     async with running_member(tmp_path, environment=QUICK_DISK) as member:
         await submit(member, put(b"a"))
-        store, free_space = member.store, member.replica.free_space
+        store = member.store
         with full_disk(store.backend):
             response = await propose(member, put(b"b"), is_from_read).result()  # durable in the log
             assert pb.PutResponse.FromString(response).header.revision == 3
             assert [len(store.select(b"a", b"c", revision)) for revision in (0, 2)] == [2, 1]
             deletion = propose(member, pb.DeleteRangeRequest(key=b"a"), is_from_read)
-            free_space.check()
+            member.replica.check_space()
             with pytest.raises(RpcError) as caught:
                 await submit(member, put(b"c"))
             assert caught.value == errors.NO_SPACE
@@ -228,7 +228,7 @@ async def test_a_batch_that_the_store_has_no_space_for_is_visible_and_written_la
             assert not deletion.is_over
         with trio.fail_after(20):
             assert pb.DeleteRangeResponse.FromString(await deletion.result()).header.revision == 4
-        free_space.check()
+        member.replica.check_space()
         await submit(member, put(b"c"))
     async with running_member(tmp_path) as member:
         assert [member.store.get(key) is not None for key in (b"a", b"b", b"c")] == [False, True, True]

@@ -48,6 +48,13 @@ BUGS: Final = (
         "pass",
     ),
     Bug("store-files-are-not-synced", "storage/file_archive.py", "platform.sync_file(file.fileno())", "pass"),
+    # A cluster whose disks have filled can be freed.
+    Bug(
+        "only-the-own-disk-refuses-writes",
+        "member/replica/replica.py",
+        "space.update(own, reports, len(others) - len(reports),",
+        "space.update(own, [], 0,",
+    ),
     # A watch receives every event.
     Bug(
         "watch-skips-all-but-the-first-change",
