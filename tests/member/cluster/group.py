@@ -13,9 +13,11 @@ from dualmode.config.settings import CoreSettings
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import DualmodeError, RpcError
 from dualmode.member.directory.open_member import Bootstrap, open_member
+from dualmode.member.replica.environment import Environment
 from dualmode.member.replica.peers import NoPeers
 from dualmode.member.server import MemberServer
 from dualmode.peer.interface import SnapshotSource
+from dualmode.peer.space_report import SpaceReport
 from dualmode.raft import Message, MessageType
 from dualmode.rpc.local_calls import AwaitableReply
 from tests.harness.waiting import until
@@ -39,10 +41,30 @@ class InMemoryPeers(NoPeers):
         self._group.send_snapshot(message, source)
 
 
+class ReportingPeers(InMemoryPeers):
+    """A connection that also knows which members it reaches, and their disk space."""
+
+    def report_space(self, report: SpaceReport, is_urgent: bool) -> None:
+        if is_urgent:
+            self._group.spaces[self._own_id] = report
+
+    def space_of(self, member_id: int) -> SpaceReport | None:
+        return self._group.spaces.get(member_id)
+
+    def active_since(self, member_id: int) -> float | None:
+        is_cut = self._group.isolated & {self._own_id, member_id} or self._group.by_id(member_id) is None
+        return None if is_cut else 0.0
+
+
 class Group:
     """The running members by name, and the network between them."""
 
-    def __init__(self, directory: Path, nursery: trio.Nursery, **options: Any) -> None:
+    def __init__(
+        self, directory: Path, nursery: trio.Nursery, environment: Environment | None = None, **options: Any
+    ) -> None:
+        """With an `environment`, the members also tell each other the disk space that it shows."""
+        self._environment = environment
+        self.spaces: dict[int, SpaceReport] = {}
         self.members: dict[str, MemberServer] = {}
         self.isolated: set[int] = set()
         #: Called with every message before delivery; returning False drops it.
@@ -68,8 +90,8 @@ class Group:
         opened = open_member(directory / "member", directory / "member" / "wal", bootstrap)
         self._stopped[name] = trio.Event()
         try:
-            port = InMemoryPeers(self, opened.member_id)
-            member = MemberServer(CoreSettings(directory, **self._options), opened, Flusher(), peers=port)
+            port = (ReportingPeers if self._environment else InMemoryPeers)(self, opened.member_id)
+            member = MemberServer(CoreSettings(directory, **self._options), opened, Flusher(), self._environment, port)
             async with trio.open_nursery() as nursery:
                 self._scopes[name] = nursery.cancel_scope
                 await nursery.start(member.run)

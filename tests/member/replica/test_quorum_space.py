@@ -1,0 +1,151 @@
+"""The two rules for full disks, as logic."""
+
+from itertools import combinations
+from random import Random
+
+import pytest
+
+from dualmode.member.replica.quorum_space import DeletionBudget, QuorumSpace, of_quorum, tombstone_bytes
+from dualmode.peer.space_report import SpaceReport
+
+MB = 10**6
+RESERVE = 80 * MB
+AMPLE = 10_000 * MB
+#: A peer that is connected but reports nothing, such as etcd, and one that is not connected.
+SILENT, DOWN = "silent", "down"
+
+
+def report(margin, index=0):
+    return SpaceReport(index, margin, margin, margin + RESERVE)
+
+
+def space_of(own, *peers, record_bytes=0):
+    space = QuorumSpace()
+    space.note_log(0, 0)
+    connected = [None if one == SILENT else report(one) for one in peers if one != DOWN]
+    space.update(report(own), connected, peers.count(DOWN), record_bytes)
+    return space
+
+
+@pytest.mark.parametrize(
+    ("margins", "is_short"),
+    [
+        ((1,), False),
+        ((0,), True),
+        ((AMPLE, 0), True),
+        ((AMPLE, 0, 0), True),
+        ((AMPLE, 1, -RESERVE), False),
+        ((-RESERVE, AMPLE, AMPLE), False),
+        ((AMPLE, DOWN, DOWN), False),
+        ((AMPLE, AMPLE, DOWN), False),
+        ((AMPLE, 0, DOWN), True),
+        ((0, AMPLE, DOWN), True),
+        ((AMPLE, SILENT, SILENT), False),
+        ((AMPLE, SILENT, DOWN), False),
+        ((AMPLE, SILENT, 0), False),
+        ((0, SILENT, AMPLE), True),
+        ((AMPLE, AMPLE, AMPLE, 0, DOWN), False),
+        ((AMPLE, AMPLE, 0, 0), True),
+    ],
+)
+def test_growth_is_refused_unless_a_quorum_has_a_margin(margins, is_short):
+    space = space_of(*margins)
+    assert (space.is_short, space.window_bytes > 0) == (is_short, not is_short)
+
+
+def test_a_quorums_value_is_that_of_the_best_quorum_that_can_be_formed():
+    rng = Random(0)
+    for _ in range(300):
+        values, absent = [rng.randrange(-5, 5) for _ in range(rng.randint(1, 6))], rng.randrange(4)
+        size = min((len(values) + absent) // 2 + 1, len(values))
+        assert of_quorum(values, absent) == max(map(min, combinations(values, size)))
+
+
+@pytest.mark.parametrize("peers", [(), (AMPLE, 90 * MB), (AMPLE, DOWN), (90 * MB, 90 * MB, DOWN, SILENT)])
+def test_the_windows_of_all_voters_fit_into_the_margin_and_an_eighth_of_the_reserve(peers):
+    stored_bytes = 3 * (1 + len(peers)) * space_of(90 * MB, *peers).window_bytes
+    assert 0 <= stored_bytes - 100 * MB < 20
+
+
+@pytest.mark.parametrize(("peer_index", "logged_mb"), [(0, 50), (10, 50), (19, 50), (20, 40), (30, 0), (99, 0)])
+def test_the_entries_that_a_peer_lacks_delay_writes_but_refuse_none(peer_index, logged_mb):
+    space = QuorumSpace()
+    for index, logged_bytes in (10, 0), (20, 10 * MB), (35, 20 * MB), (30, 40 * MB), (30, 50 * MB):
+        space.note_log(index, logged_bytes)  # The log was truncated after the third.
+    space.update(report(AMPLE, 30), [report(110 * MB, peer_index)], 0, 0)
+    assert (space.is_short, space.window_bytes) == (False, (120 - 3 * logged_mb) * MB // 6)
+
+
+def test_a_peer_that_lags_very_far_counts_with_a_bounded_part_of_the_log():
+    space = QuorumSpace()
+    for index in range(2000):
+        space.note_log(index, index * MB)
+    space.update(report(AMPLE, 1999), [report(AMPLE)], 0, 0)
+    assert space.window_bytes == pytest.approx((AMPLE + 10 * MB - 3 * 511 * MB) / 6, abs=1)
+
+
+@pytest.mark.parametrize(
+    ("told", "now", "logged_bytes", "is_news"),
+    [
+        (report(AMPLE), report(AMPLE - 100 * MB), 100 * MB, False),
+        (report(0), report(0), 0, False),
+        (report(-16 * MB), report(-15 * MB), 0, False),
+        (report(16 * MB), report(14 * MB), 0, True),
+        (report(16 * MB), report(16 * MB), MB // 2, True),
+        (report(1), report(0), 0, True),
+        (report(0), report(1), 0, True),
+        (SpaceReport(0, MB, AMPLE, AMPLE), SpaceReport(0, MB, 2 * MB, 2 * MB), 0, True),
+        (SpaceReport(0, 2 * MB, AMPLE, AMPLE), SpaceReport(0, MB, AMPLE, AMPLE), 0, True),
+    ],
+)
+def test_peers_get_extra_reports_only_if_a_margin_may_have_changed_noticeably(told, now, logged_bytes, is_news):
+    space = QuorumSpace()
+    space.note_log(0, 0)
+    assert space.is_news(told)
+    space.note_log(1, logged_bytes)
+    assert space.is_news(now) == is_news
+
+
+@pytest.mark.parametrize(("margins", "is_ample"), [((201,), True), ((200,), False), ((AMPLE, 200, 200), False)])
+def test_space_is_ample_if_a_quorum_could_delete_everything(margins, is_ample):
+    assert space_of(*margins, record_bytes=100).is_ample == is_ample
+
+
+@pytest.mark.parametrize("key_bytes", [1, 50, 5000])
+def test_a_tombstone_is_at_most_twice_the_smallest_record_of_its_key(key_bytes):
+    assert 2 * key_bytes < tombstone_bytes(key_bytes, 1) <= 2 * (key_bytes + 33)
+
+
+@pytest.mark.parametrize(
+    ("margins", "expected"),
+    [((500 * MB,), 500 * MB), ((0,), 20 * MB), ((-RESERVE,), MB), ((AMPLE, 0, -RESERVE), 20 * MB)],
+)
+def test_a_deletion_may_take_the_quorums_margin_or_a_quarter_of_its_free_space(margins, expected):
+    assert DeletionBudget(space_of(*margins)).available_bytes(-1, 10) == expected
+
+
+def test_deletions_share_their_part_of_the_reserve_until_the_next_compaction():
+    budget = DeletionBudget(space_of(0))
+    for left_mb in (20, 12, 4):
+        assert budget.available_bytes(5, 10) == left_mb * MB
+        budget.take(8 * MB)
+        budget.release(8 * MB)
+    assert budget.available_bytes(5, 10) == 0
+    budget.take(MB)
+    assert budget.available_bytes(6, 10) == 19 * MB
+
+
+def test_deletions_of_missing_keys_are_not_refused_for_a_compaction_that_is_impossible():
+    budget = DeletionBudget(space_of(0))
+    budget.take(budget.available_bytes(10, 10))
+    budget.release(20 * MB)
+    assert budget.available_bytes(10, 10) == 20 * MB
+
+
+def test_deletions_from_the_margin_count_only_while_they_are_in_flight():
+    budget = DeletionBudget(space_of(120 * MB))
+    for _ in range(3):
+        assert budget.available_bytes(5, 10) == 120 * MB
+        budget.take(120 * MB)
+        assert budget.available_bytes(5, 10) == 50 * MB
+        budget.release(120 * MB)
