@@ -44,6 +44,13 @@ class NoSpaceError(StorageError):
     """The disk is full. The failed write has left nothing half done, and a retry may succeed."""
 
 
+class FilesInUseError(NoSpaceError):
+    """A compaction has paused, because reads keep the files that it has replaced on a nearly full disk."""
+
+    #: The first row that has not been compacted.
+    next_row = b""
+
+
 class CorruptionError(StorageError):
     """Stored data is damaged or missing. The message names the file or directory and the remedy."""
 

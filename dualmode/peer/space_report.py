@@ -11,6 +11,8 @@ from typing import Final
 from dualmode.runtime.frozen import frozen
 
 _FORMAT: Final = struct.Struct(">Qqqq")
+#: Some FUSE file systems report more free space than a field can hold.
+_MAX_BYTES: Final = 2**63 - 1
 
 
 @frozen
@@ -25,7 +27,8 @@ class SpaceReport:
 
     def encode(self) -> bytes:
         """Return the context of a link heartbeat."""
-        return _FORMAT.pack(self.applied_index, self.margin_bytes, self.store_margin_bytes, self.store_free_bytes)
+        sizes = self.margin_bytes, self.store_margin_bytes, self.store_free_bytes
+        return _FORMAT.pack(self.applied_index, *[max(-_MAX_BYTES, min(one, _MAX_BYTES)) for one in sizes])
 
 
 def decode_report(context: bytes) -> SpaceReport | None:

@@ -17,7 +17,7 @@ from dualmode.api import etcdserverpb, membershippb
 from dualmode.api.snapshot_epochs import EPOCH_REQUEST, SnapshotEpochs
 from dualmode.config.durations import format_duration
 from dualmode.config.settings import CoreSettings
-from dualmode.errors import Code, NoSpaceError, RpcError, fixed_error
+from dualmode.errors import Code, FilesInUseError, NoSpaceError, RpcError, fixed_error
 from dualmode.member.lease.interface import ProposeFor
 from dualmode.member.maintenance.facts import alarm_text
 from dualmode.member.maintenance.hashes import Hasher
@@ -31,12 +31,16 @@ from dualmode.rpc.decode import decode
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.runtime import log
 from dualmode.runtime.metrics import Histogram, exponential_buckets
+from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc import rows
 from dualmode.version import ETCD_VERSION
 
 _log = log.get("maintenance")
 
 _SERVICE: Final = "etcdserverpb.Maintenance"
+#: How long a defragmentation waits for reads to release the files that it has replaced, and how often it looks.
+FILES_IN_USE_SECONDS: Final = 120.0
+_FILES_IN_USE_POLL_SECONDS: Final = 0.5
 _VALIDATE, _ENABLE, _CANCEL = 0, 1, 2
 _UNKNOWN_ACTION: Final = fixed_error(Code.UNKNOWN, "etcdserver: unknown method")
 
@@ -166,11 +170,11 @@ class MaintenanceService:
             self.is_defragmenting = True
             self.on_defragmentation(True)
             try:
-                await self._in_thread(backend.flush)
+                await trio.to_thread.run_sync(backend.flush)
                 for low, high in rows.GROWING:  # One range at a time, so that a shutdown waits for only one.
-                    if self._replica.store.backend is not backend:
-                        break  # A snapshot from the leader has replaced the store.
-                    await self._in_thread(backend.compact, low, high)
+                    await self._compact(backend, low, high)
+            except NoSpaceError as error:
+                raise RpcError(Code.RESOURCE_EXHAUSTED, str(error)) from None
             finally:
                 self.is_defragmenting = False
                 self.on_defragmentation(False)
@@ -183,12 +187,20 @@ class MaintenanceService:
             )
         call.reply(b"")
 
-    @staticmethod
-    async def _in_thread(work: Callable[..., None], *bounds: bytes) -> None:
-        try:
-            await trio.to_thread.run_sync(work, *bounds)
-        except NoSpaceError as error:
-            raise RpcError(Code.RESOURCE_EXHAUSTED, str(error)) from None
+    async def _compact(self, backend: Backend, low: bytes, high: bytes) -> None:
+        """Compact a range of rows, unless a snapshot from the leader replaces the store. Raises `NoSpaceError`."""
+        paused_at: float | None = None
+        while self._replica.store.backend is backend:
+            try:
+                await trio.to_thread.run_sync(backend.compact, low, high)
+                return
+            except FilesInUseError as error:
+                if paused_at is None or error.next_row != low:
+                    _log.info("the defragmentation waits until reads release the files that it has replaced")
+                    low, paused_at = error.next_row, trio.current_time()
+                elif trio.current_time() - paused_at >= FILES_IN_USE_SECONDS:
+                    raise
+            await trio.sleep(_FILES_IN_USE_POLL_SECONDS)
 
     # --- Leadership --------------------------------------------------------------------------------------------
 

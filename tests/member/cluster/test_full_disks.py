@@ -37,7 +37,7 @@ class Disks:
 
     def _used(self, name):
         member = self.group and self.group.members.get(name)
-        return 2 * member.log_writer.written_bytes if member else 0
+        return 2 * member.log.writer.written_bytes if member else 0
 
     def margin(self, name):
         return self._ends[name] - self._used(name)
@@ -256,7 +256,7 @@ async def test_the_error_shows_keys_only_to_a_caller_that_may_read_them(tmp_path
         async def delete_as(name, **interval):
             started = LocalCall(peer=PeerIdentity("local", is_tls=True, common_name=name))
             try:
-                leader.kv.delete_range(started, pb.DeleteRangeRequest(**interval).SerializeToString())
+                leader.services.kv.delete_range(started, pb.DeleteRangeRequest(**interval).SerializeToString())
             except RpcError as error:
                 return error
             return await outcome(started)

@@ -1,5 +1,6 @@
 """The Maintenance service of a running member."""
 
+import math
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -9,7 +10,7 @@ import trio
 
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb
-from dualmode.errors import RpcError
+from dualmode.errors import Code, FilesInUseError, RpcError
 from dualmode.member.maintenance.facts import MemberFacts
 from dualmode.member.server import MemberServer
 from dualmode.rpc.local_calls import AwaitableReply
@@ -160,6 +161,31 @@ async def test_defragmentation_reports_its_start_and_end_and_preserves_data(memb
     assert not response.HasField("header")
     assert notifications == [True, False]
     assert (await call(member, "Range", key=b"a")).kvs[0].value == b"1"
+
+
+@pytest.mark.parametrize("pauses", [3, math.inf])
+async def test_a_defragmentation_continues_where_it_has_paused_for_reads_but_does_not_wait_for_ever(
+    member: MemberServer, monkeypatch: pytest.MonkeyPatch, pauses: float
+) -> None:
+    starts = []
+
+    def compact(_: object, low: bytes, high: bytes) -> None:
+        starts.append(low)
+        if len(starts) <= pauses:
+            error = FilesInUseError("in use")
+            error.next_row = b"Kmiddle"
+            raise error
+
+    monkeypatch.setattr("dualmode.member.maintenance.service._FILES_IN_USE_POLL_SECONDS", 0.001)
+    monkeypatch.setattr("dualmode.member.maintenance.service.FILES_IN_USE_SECONDS", 0.01 if pauses > 3 else 100)
+    monkeypatch.setattr(type(member.store.backend._engine), "compact", compact)
+    if pauses > 3:
+        with pytest.raises(RpcError, match="in use") as raised:
+            await call(member, "Defragment")
+        assert raised.value.code is Code.RESOURCE_EXHAUSTED
+    else:
+        await call(member, "Defragment")
+        assert starts[:5] == [b"K", b"Kmiddle", b"Kmiddle", b"Kmiddle", b"R"]
 
 
 async def test_move_leader_in_a_single_member_cluster_accepts_only_its_own_id(member: MemberServer) -> None:

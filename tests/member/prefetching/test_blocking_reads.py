@@ -172,9 +172,9 @@ async def test_a_past_get_waits_for_its_record_without_a_task_that_would_hold_it
 async def test_neither_writes_nor_reads_keep_all_threads(tmp_path, is_write_last):
     held, done, client = [], trio.Event(), Party("user", "connection")
     async with slow_member(tmp_path, lambda work, on_done: held.append(on_done)) as (member, _):
-        member.prefetcher.start([b"Kmany"] * 10_000, client if is_write_last else None)
+        member.resources.prefetcher.start([b"Kmany"] * 10_000, client if is_write_last else None)
         await trio.testing.wait_all_tasks_blocked()
-        member.prefetcher.start([b"Kone"], None if is_write_last else client).on_done = done.set
+        member.resources.prefetcher.start([b"Kone"], None if is_write_last else client).on_done = done.set
         for _ in range(THREADS + 4):
             held.pop(0)()
             await trio.testing.wait_all_tasks_blocked()

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import os
+from contextlib import nullcontext
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -171,6 +174,26 @@ async def test_the_directory_sync_is_repeated_when_a_snapshot_is_resent_after_it
         make_incoming(tmp_path / "member", snapshot, tmp_path / "db")
     make_incoming(tmp_path / "member", snapshot, tmp_path / "db")
     assert synced == [tmp_path / "member"] * 2
+
+
+@pytest.mark.parametrize(
+    ("before_mb", "after_mb", "fits"), [(900, 51, True), (900, 49, False), (40, 21, True), (40, 19, False)]
+)
+async def test_a_conversion_leaves_half_of_what_remains_of_the_reserve(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, before_mb: int, after_mb: int, fits: bool
+) -> None:
+    """The reserve is 100 MB, and the space is gone in the middle of the records."""
+    async with running_member(tmp_path) as member:
+        for number in range(5):
+            await submit(member, pb.PutRequest(key=b"%d" % number, value=bytes(1_100_000)))
+        snapshot = with_index(await make_snapshot(member, tmp_path / "db"), 1000).snapshot
+    assert snapshot is not None
+    free_mb = [after_mb] * 3 + [before_mb] * 2
+    disk = lambda _: os.statvfs_result((1, 10**6, 1000, 0, free_mb.pop() if free_mb else before_mb, 0, 0, 0, 0, 255))  # noqa: E731
+    monkeypatch.setattr(receiver, "platform", SimpleNamespace(disk_status=disk))
+    with nullcontext() if fits else pytest.raises(NoSpaceError, match="would leave less than"):
+        make_incoming(tmp_path / "member", snapshot, tmp_path / "db")
+    assert len(extra_files(tmp_path / "member")) == fits
 
 
 @pytest.mark.plain

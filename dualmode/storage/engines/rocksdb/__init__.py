@@ -8,6 +8,7 @@
 - Compacted records are reclaimed lazily (`options.py`). They are scattered over all files, so doing that after each
   compaction would rewrite the store.
 - Files and compactions are sized to fit into the disk's reserve (`options.py`), so a full store can still shrink.
+  A defragmentation pauses while reads keep the files that it has replaced (`compaction_steps.py`).
 - `memtable_flushing.py` decides when to flush, and lets the store survive a full disk. It also flushes once scans have
   spent too much on deleted rows (`tombstones.py`), because a queue would slow down with every job. Flushing after a
   fixed number of deletions would burden stores that never scan them.

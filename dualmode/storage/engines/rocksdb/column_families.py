@@ -193,9 +193,9 @@ class Database:
     def compact_range(self, low: bytes, high: bytes) -> None:
         """Rewrite the table and blob files that hold [low, high), without their deleted rows."""
         if low < RECORDS_FROM:
-            compact_fully(self.main, low, min(high, RECORDS_FROM))
+            compact_fully(self.main, low, min(high, RECORDS_FROM), has_readers=True)
         if high > RECORDS_FROM:
-            compact_fully(self.records, max(low, RECORDS_FROM), high)
+            compact_fully(self.records, max(low, RECORDS_FROM), high, has_readers=True)
 
     def property_int_value(self, name: str) -> int:
         """Return a RocksDB property, summed over both data families unless it describes the whole database."""
