@@ -21,7 +21,7 @@ from tests.harness.cluster import Program
 @click.command()
 @click.option("--seeds", default=30, show_default=True, help="Number of runs.")
 @click.option("--first", default=0, show_default=True, help="Seed of the first run.")
-@click.option("--usable-mib", default=0, help="Let another file take the rest of the volumes, which shortens the runs.")
+@click.option("--usable-mib", default=0, help="Shorten the runs: another file takes all but this and the reserve.")
 @click.option("--source", type=click.Path(exists=True), help="Directory with the dualmode package that members run.")
 def main(seeds: int, first: int, usable_mib: int, source: str | None) -> None:
     """Fill one cluster for each seed until it refuses writes, and free it as the page "A disk is full" says."""

@@ -36,7 +36,8 @@ def _request(plan: Plan, rng: Random, number: int) -> tuple[pb.TxnRequest, int]:
         is_kept = position % _KEPT_INTERVAL == 0
         kept += is_kept
         put = request.success.add().request_put
-        put.key = (KEPT if is_kept else UNWANTED) + rng.randbytes(20).hex().encode()
+        name = (b"" if plan.is_scattered else b"%08d" % position) + rng.randbytes(plan.key_bytes // 2).hex().encode()
+        put.key = (KEPT if is_kept else UNWANTED) + name[: plan.key_bytes]
         if plan.kind == "pods":
             put.value = make_pod(rng)
         else:

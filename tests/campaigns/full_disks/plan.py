@@ -23,7 +23,11 @@ class Plan:
     writers: int
     #: Whether all writers use the member with the largest volume. Otherwise they are spread over all members.
     uses_roomiest: bool
-    #: Another file takes all but this much of the volume that limits the quorum, and as much of the others. 0: none.
+    #: The length of a key after its prefix. The tombstones of long keys can take more space than their values.
+    key_bytes: int
+    #: Whether keys are written in random order, which makes the engines rewrite much more.
+    is_scattered: bool
+    #: Unless this is 0, another file takes all but this much and the reserve. Larger volumes keep more, in proportion.
     usable_mib: int = 0
 
     @property
@@ -40,4 +44,5 @@ def draw(seed: int) -> Plan:
     rng.shuffle(volumes)
     engine = rng.choice(("rocksdb", "sqlite"))
     sizes = tuple(min(one, 1024) for one in volumes)
-    return Plan(seed, sizes, engine, rng.choice(KINDS), rng.choice(WRITERS), rng.random() < 0.5)
+    kind, writers, uses_roomiest = rng.choice(KINDS), rng.choice(WRITERS), rng.random() < 0.5
+    return Plan(seed, sizes, engine, kind, writers, uses_roomiest, rng.choice((40, 200)), rng.random() < 0.5)

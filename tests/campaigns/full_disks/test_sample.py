@@ -1,0 +1,25 @@
+"""A sample of the campaign, on volumes of which another file takes most."""
+
+import os
+
+import pytest
+
+from tests.campaigns.full_disks.plan import Plan
+from tests.campaigns.full_disks.run import run_plan
+from tests.storage.engines.writing import ENGINES
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@pytest.mark.timeout(600)
+@pytest.mark.skipif(not os.access("/dev/loop-control", os.W_OK), reason="needs root and loop devices")
+@pytest.mark.parametrize("engine", ENGINES)
+@pytest.mark.parametrize(
+    ("volumes_mib", "kind", "writers", "is_deletion_refused"),
+    [((256, 1024, 256), "large values", 200, False), ((256,), "leased keys", 4, True)],
+)
+def test_the_page_frees_a_full_cluster(tmp_path, engine, volumes_mib, kind, writers, is_deletion_refused):
+    lines = []
+    plan = Plan(1, volumes_mib, engine, kind, writers, True, key_bytes=200, is_scattered=False, usable_mib=48)
+    run_plan(plan, tmp_path, lambda line: print(line) or lines.append(line))
+    assert ("after 1 rounds" not in lines[-1]) == is_deletion_refused
