@@ -1,0 +1,119 @@
+"""Real volumes: those of the advised size refuse nothing, and the reserve covers the expiry of leases."""
+
+import os
+import shutil
+import subprocess
+import sys
+from contextlib import ExitStack
+
+import pytest
+
+from dualmode.api import etcdserverpb as pb
+from tests.campaigns.linearizability.volume import Volume
+from tests.harness.cluster import Cluster
+from tests.harness.grpc_client import try_put
+from tests.harness.waiting import eventually
+from tests.releases import V0_10_0
+from tests.storage.engines.writing import ENGINES
+from tools.released_tests import git_archive, missing_commits
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.full,
+    pytest.mark.timeout(900),
+    pytest.mark.skipif(not os.access("/dev/loop-control", os.W_OK), reason="needs root and loop devices"),
+]
+
+MB = 10**6
+BURST_PUTS = 200
+#: Three times the store, plus 1 GB.
+ADVISED_BYTES = (3 * BURST_PUTS + 1000) * MB
+#: The requests of a burst then have 25 s, also on a busy machine.
+PATIENT = ("--election-timeout=10000", "--unsafe-no-fsync")
+
+
+def open_cluster(stack, directory, names, volume_bytes, flags):
+    for name in names:
+        stack.callback((directory / f"{name}.img").unlink)
+        stack.callback(Volume(directory / name, volume_bytes).close)
+    return stack.enter_context(Cluster(directory, flags, has_relays=False))
+
+
+def burst(cluster, name):
+    """Send large values all at once, and delete them in both ways. Any error fails the test."""
+    client, value = cluster.connect(cluster.members[name]), os.urandom(MB)
+    calls = [client.begin("Put", pb.PutRequest(key=b"k%d" % one, value=value), 300) for one in range(BURST_PUTS)]
+    assert {call.details() for call in calls if call.exception()} == set()
+    assert client.Txn(success=[{"request_delete_range": {"key": b"k0"}}]).succeeded
+    deleted = client.DeleteRange(key=b"k", range_end=b"l")
+    assert deleted.deleted == BURST_PUTS - 1
+    client.Compact(revision=deleted.header.revision, physical=True)
+
+
+def restart_as(cluster, name, program):
+    cluster.stop(name)
+    cluster.members[name].program = program
+    cluster.restart(name)
+    cluster.wait_for_leader()
+
+
+@pytest.mark.skipif(bool(missing_commits([V0_10_0])), reason="needs the git history")
+def test_no_burst_is_refused_during_an_upgrade_with_a_member_down_or_during_a_rollback(tmp_path):
+    subprocess.run(["tar", "-x"], input=git_archive(V0_10_0, "dualmode"), cwd=tmp_path, check=True)
+    earlier = ("env", "-C", str(tmp_path), sys.executable, "-m", "dualmode", "member")
+    with ExitStack() as stack:
+        cluster = open_cluster(stack, tmp_path, "abc", ADVISED_BYTES, PATIENT)
+        cluster.start_new(dict.fromkeys("abc", earlier))
+        restart_as(cluster, "a", "dualmode")
+        burst(cluster, "a")
+        restart_as(cluster, "b", "dualmode")
+        cluster.move_leader("a")
+        cluster.kill("c")
+        burst(cluster, "b")
+        cluster.restart("c")
+        restart_as(cluster, "b", earlier)
+        burst(cluster, "a")
+        cluster.wait_until_equal()
+
+
+def test_no_burst_is_refused_beside_etcd_and_a_learner_without_space(tmp_path):
+    with ExitStack() as stack:
+        cluster = open_cluster(stack, tmp_path, "abcd", ADVISED_BYTES, PATIENT)
+        cluster.start_new({"a": "dualmode", "b": "etcd", "c": "etcd"})
+        leave_free(tmp_path / "d", 100 * MB)
+        cluster.add("d", "dualmode", learner=True)
+        burst(cluster, "a")
+        cluster.wait_until_equal()
+
+
+def leave_free(directory, free_bytes):
+    with (directory / "other").open("wb") as file:
+        os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(directory).free - free_bytes)
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+@pytest.mark.parametrize(("volume_mib", "key_count"), [(256, 50_000), (2048, 400_000)])
+def test_the_reserve_covers_the_stated_number_of_keys_whose_leases_end(tmp_path, engine, volume_mib, key_count):
+    with ExitStack() as stack:
+        cluster = open_cluster(stack, tmp_path, "a", volume_mib << 20, (*PATIENT, f"--storage-engine={engine}"))
+        cluster.start_new({"a": "dualmode"})
+        client, volume = cluster.connect(cluster.members["a"]), tmp_path / "a"
+        for lease in range(1, 11):
+            client.LeaseGrant(ID=lease, TTL=86_400)
+        for start in range(0, key_count, 100):
+            keys = [b"%08d" % number + os.urandom(21).hex().encode() for number in range(start, start + 100)]
+            client.Txn(success=[{"request_put": {"key": key, "lease": 1 + start * 10 // key_count}} for key in keys])
+        client.call("Defragment", pb.DefragmentRequest(), 600)
+        reserve_bytes = min(shutil.disk_usage(volume).total // 10, 160 << 20)
+        for _ in range(2):  # The member deletes its older WAL files after the first time.
+            (volume / "other").unlink(missing_ok=True)
+            leave_free(volume, reserve_bytes - MB)
+            client.call("Defragment", pb.DefragmentRequest(), 600)
+        before_bytes = shutil.disk_usage(volume).free
+        for lease in range(1, 11):
+            client.call("LeaseRevoke", pb.LeaseRevokeRequest(ID=lease), 600)
+        print(f"{before_bytes} bytes were free, and {shutil.disk_usage(volume).free} are left")
+        revision = client.Range(key=b"any").header.revision
+        client.call("Compact", pb.CompactionRequest(revision=revision, physical=True), 600)
+        client.call("Defragment", pb.DefragmentRequest(), 600)
+        eventually(lambda: try_put(client, "again"), "writes resume")
