@@ -27,6 +27,8 @@ class Plan:
     key_bytes: int
     #: Whether keys are written in random order, which makes the engines rewrite much more.
     is_scattered: bool
+    #: Whether the operator keeps deleting for as long as an error offers a smaller deletion, and only then compacts.
+    is_impatient: bool
     #: Unless this is 0, another file takes all but this much and the reserve. Larger volumes keep more, in proportion.
     usable_mib: int = 0
 
@@ -45,4 +47,5 @@ def draw(seed: int) -> Plan:
     engine = rng.choice(("rocksdb", "sqlite"))
     sizes = tuple(min(one, 1024) for one in volumes)
     kind, writers, uses_roomiest = rng.choice(KINDS), rng.choice(WRITERS), rng.random() < 0.5
-    return Plan(seed, sizes, engine, kind, writers, uses_roomiest, rng.choice((40, 200)), rng.random() < 0.5)
+    key_bytes, is_scattered, is_impatient = rng.choice((40, 200)), rng.random() < 0.5, rng.random() < 0.5
+    return Plan(seed, sizes, engine, kind, writers, uses_roomiest, key_bytes, is_scattered, is_impatient)

@@ -56,7 +56,7 @@ def run_plan(plan: Plan, directory: Path, report: Callable[[str], None], program
         environment = operators_environment(directory) | {"ETCDCTL_ENDPOINTS": cluster.endpoints()}
         with Operator(directory, environment) as operator:
             spare = [cluster.members[name].target for name in sizes if name not in needed]
-            rounds = next((one for one in range(1, _MAX_ROUNDS) if _follow_step(operator, spare, note)), 0)
+            rounds = next((one for one in range(1, _MAX_ROUNDS) if _follow_step(plan, operator, spare, note)), 0)
             assert rounds, "the deletion is still refused"
         for name in needed:
             eventually(lambda name=name: try_put(clients[name], "again"), f"{name} accepts writes")
@@ -80,7 +80,7 @@ def _take_space(directory: Path, sizes: dict[str, int], plan: Plan) -> None:
             os.posix_fallocate(file.fileno(), 0, max(1, shutil.disk_usage(directory / name).free - left_bytes))
 
 
-def _follow_step(operator: Operator, spare: list[str], note: Callable[[str], None]) -> bool:
+def _follow_step(plan: Plan, operator: Operator, spare: list[str], note: Callable[[str], None]) -> bool:
     """Run the page's commands once, and return whether its own deletion was accepted.
 
     Only the defragmentation of the endpoints in `spare` may fail.
@@ -92,6 +92,9 @@ def _follow_step(operator: Operator, spare: list[str], note: Callable[[str], Non
         while has_failed and "the disk is too full" in output:
             is_complete, smaller = False, re.search(r"`(dualmode ctl del [^`]*)`", output)
             output, has_failed = _run(operator, smaller[1]) if smaller else ("", False)
+            if smaller and plan.is_impatient and not has_failed:
+                output, has_failed = _run(operator, command)
+                is_complete = not has_failed
         failed_at = re.findall(r"Failed to defragment etcd member\[(.*?)\]", output)
         is_excused = failed_at and set(failed_at) <= set(spare)
         if "ctl" in command and "=" not in command:

@@ -20,6 +20,6 @@ from tests.storage.engines.writing import ENGINES
 )
 def test_the_page_frees_a_full_cluster(tmp_path, engine, volumes_mib, kind, writers, is_deletion_refused):
     lines = []
-    plan = Plan(1, volumes_mib, engine, kind, writers, True, key_bytes=200, is_scattered=False, usable_mib=48)
+    plan = Plan(1, volumes_mib, engine, kind, writers, True, 200, is_scattered=False, is_impatient=True, usable_mib=48)
     run_plan(plan, tmp_path, lambda line: print(line) or lines.append(line))
     assert ("after 1 rounds" not in lines[-1]) == is_deletion_refused
