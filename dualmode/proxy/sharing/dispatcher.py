@@ -123,7 +123,7 @@ class ResponseDispatcher:
             (watch, upstream.progress[0])
             for upstream in self._subscriptions.upstream.by_id.values()
             for watch in upstream.members
-            if upstream.progress[0] > max(watch.floor, watch.reported)
+            if upstream.progress[0] > watch.bookmark
         ]
 
     def _on_created(self, message: etcdserverpb.WatchResponse, response: ParsedResponse) -> None:
@@ -209,9 +209,9 @@ class ResponseDispatcher:
             upstream.position = max(upstream.position, response.revision)
             for watch in upstream.members:  # a progress notification
                 client = watch.stream.client
-                if watch.floor <= response.revision and client.capacity_bytes >= 0:
+                if watch.bookmark <= response.revision and client.capacity_bytes >= 0:
                     client.send_now(response.addressed(watch.watch_id))
-                    watch.reported = max(watch.reported, response.revision)
+                    watch.reported = response.revision
             return
         if upstream.fragments:
             response.complete(self.take_fragments(upstream))

@@ -9,6 +9,9 @@ still true, but may name a revision from before that request.
 A response covers only the watches that the member had created before it, and etcd's confirmation of a watch can
 overtake an earlier response. A client therefore waits for a response that certainly covers all its watches. That
 decision does not rely on the guess that a request was dropped.
+
+After a failover, the member may lag behind what a client has already received. Its response is then withheld, and the
+request is repeated like a dropped one.
 """
 
 from __future__ import annotations
@@ -92,6 +95,8 @@ class ProgressRequests:
                 continue
             if not all(map(self._covers, stream.watches.values())):
                 is_inconclusive = True
+                continue
+            if any(watch.is_confirmed and watch.bookmark > response.revision for watch in stream.watches.values()):
                 continue
             while progress_requests and progress_requests[0] <= self._requests_settled:
                 progress_requests.popleft()

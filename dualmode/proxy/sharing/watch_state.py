@@ -60,6 +60,11 @@ class ClientWatch:
     #: Whether the watch is being recreated, in which case its client must not get a second confirmation.
     is_silent: bool = False
 
+    @property
+    def bookmark(self) -> int:
+        """The revision that the watch is known to have reached. No progress response may name an older one."""
+        return max(self.floor, self.reported)
+
 
 @dataclass(slots=True, eq=False)
 class DownstreamWatches:

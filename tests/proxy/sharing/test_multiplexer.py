@@ -642,6 +642,46 @@ def test_progress_is_reported_after_failover_without_new_events() -> None:
     assert (client.received[-1].watch_id, client.received[-1].header.revision) == (-1, 10)
 
 
+@pytest.mark.parametrize("is_requested", [False, True])
+@pytest.mark.parametrize("last", ["event", "confirmation", "progress"])
+def test_progress_does_not_go_backwards_at_a_member_that_lags(last, is_requested) -> None:
+    """The client has learnt of revision 12 in one of three ways, and its watch then moves to a member at 11."""
+    sim = Simulation()
+    client, stream = sim.client()
+
+    def report() -> None:
+        sim.member.events.append(sim.member._response(-1 if is_requested else next(iter(sim.member.watches))))
+        sim.deliver()
+
+    if last == "confirmation":
+        sim.put_elsewhere(2)
+    sim.shared.create(stream, create(b"a"))
+    sim.deliver()
+    if last != "confirmation":
+        sim.put_elsewhere(1)
+        sim.member.put(b"a" if last == "event" else b"b")
+    if last == "progress":
+        sim.shared.request_progress(stream)
+    sim.deliver()
+    assert client.received[-1].header.revision == 12
+    client.received.clear()
+
+    sim.member.revision = 11
+    sim.lose_member()
+    sim.deliver()
+    if is_requested:
+        sim.shared.request_progress(stream)
+    report()
+    assert client.received == []
+    sim.member.revision = 12
+    if is_requested:
+        sim.shared.retry_progress()
+        sim.deliver()
+    else:
+        report()
+    assert [response.header.revision for response in client.received] == [12]
+
+
 def test_dropped_progress_requests_do_not_block_later_ones() -> None:
     """The member drops the first client's requests. A response with watch ID -1 answers the second client's."""
     sim = Simulation()
