@@ -218,6 +218,7 @@ async def _serve_until_stopped(
         nursery.start_soon(upstreams.run)
         nursery.start_soon(transports.run)
         nursery.start_soon(HealthChecker(upstreams, connector.probe_connection).run)
+        nursery.start_soon(upstreams.cut_off_detector.run)
         if settings.refresh_seconds:
             nursery.start_soon(discovery.run, upstreams, proxy_user)
         nursery.start_soon(serving.certificates.run)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
@@ -12,6 +13,7 @@ from dualmode.client.status import CallError
 from dualmode.errors import Code
 from dualmode.http.interface import Fields
 from dualmode.rpc.grpc.framing import Unframer, frame
+from dualmode.runtime.waking import Signal
 from dualmode.urls import Url
 
 HEAD = ((b"content-type", b"application/grpc"),)
@@ -65,6 +67,7 @@ class FakeUpstreams:
     cluster_generation = 0
     has_leader = True
     degradation = ""
+    healthy_at = -math.inf
     received_at = 0.0
     reason = "connection reset"
     target = Url("http", "127.0.0.1", 2379)
@@ -76,6 +79,8 @@ class FakeUpstreams:
         self.reserved_for: object = None
         self.acknowledged_bytes = 0
         self.leaving = trio.Event()
+        #: Its `set` reports that a search has found no healthy endpoint.
+        self.cut_off_detector = Signal()
         self.received: list[ReceivedCall] = []
         #: The attempt number of each call that was sent.
         self.attempts: list[int] = []

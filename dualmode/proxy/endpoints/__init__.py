@@ -7,6 +7,7 @@ Terms:
     probe       the call that finds a connection's cluster and health, before its first use and then periodically
     round       one attempt at the endpoints in turn, until one is healthy; unrelated to a round of `edge/`
     failover    a change of the current endpoint within one cluster
+    cut off     said of a proxy that has lost its member, and has searched in vain for a healthy one
     switch      a change to another cluster, which fails every call in flight and begins a new *generation*
 
 This package provides connections, and never repeats a client's call. `proxy/forwarding/retry_rule.py` decides that.
@@ -20,6 +21,7 @@ gateway has its own failover, in `proxy/tcp/`.
       WaitingCalls      waiting_calls.py      the calls that wait for a connection, also through an outage
       LoadBalancer      load_balancing.py     the other endpoints that a policy uses
       SilenceDetector   silence_detector.py   the checks of connections that only finish their calls
+      CutOffDetector    cut_off.py            the search for a healthy endpoint while the current one is silent
     HealthChecker       health_checks.py      the periodic probes, and the decision to leave a connection
     EndpointConnector   connecting.py         dialling, and the first probe
     MemberDiscovery     member_discovery.py   the list of endpoints

@@ -1,58 +1,62 @@
-"""The dials that a round starts early, so that the waits for slow endpoints overlap."""
+"""Dialling endpoints in turn until one is healthy, such that a frozen one does not hold up the others."""
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from typing import NamedTuple
 
 import trio
 
 from dualmode.errors import PeerError
 from dualmode.proxy.endpoints.connecting import ProbedConnection
-from dualmode.runtime.waking import Signal
+from dualmode.proxy.limits import DIALS
 from dualmode.urls import Url
 
 
-class DialsAhead:
-    """The dials of one round, which asks for each endpoint at most once. Cancel `run`, then call `close_unused`."""
+class Dialled(NamedTuple):
+    """The result of `dial_in_turn`."""
 
-    def __init__(self, connect: Callable[[Url], Awaitable[ProbedConnection]]) -> None:
-        self._connect = connect
-        self._started: set[Url] = set()
-        #: The results that the round has not asked for yet.
-        self._results: dict[Url, ProbedConnection | PeerError] = {}
-        self._finished = Signal()
+    #: The first healthy connection, or else the open one whose endpoint comes first.
+    best: ProbedConnection | None
+    #: The errors of the failed dials, in the order of their endpoints.
+    errors: list[PeerError]
 
-    async def run(self, targets: Sequence[Url], delay_seconds: float) -> None:
-        """Dial the endpoints that the round has not reached after `delay_seconds`."""
-        await trio.sleep(delay_seconds)
-        async with trio.open_nursery() as nursery:
-            for target in targets:
-                if target not in self._started:
-                    self._started.add(target)
-                    nursery.start_soon(self._dial, target)
 
-    async def _dial(self, target: Url) -> None:
+async def dial_in_turn(
+    targets: Iterable[Url], connect: Callable[[Url], Awaitable[ProbedConnection]], patience_seconds: float
+) -> Dialled:
+    """Dial one endpoint after another, and after `patience_seconds` all the remaining ones, until one is healthy.
+
+    All connections but the best are closed.
+    """
+    results: dict[int, ProbedConnection | PeerError] = {}
+
+    async def dial(position: int, target: Url, is_done: trio.Event) -> None:
         try:
-            self._results[target] = await self._connect(target)
+            results[position] = opened = await connect(target)
+            if not opened.info.problem:
+                nursery.cancel_scope.cancel()
         except PeerError as error:
-            self._results[target] = error
-        self._finished.set()
+            results[position] = error
+        is_done.set()
 
-    async def connect(self, target: Url) -> ProbedConnection:
-        """Return the early connection to `target` if it is still open, or else a new one. Raises PeerError."""
-        if target in self._started:
-            while target not in self._results:
-                await self._finished.wait()
-            result = self._results.pop(target)
-            if isinstance(result, PeerError):
-                raise result
-            if result.connection.is_open:
-                return result
-        self._started.add(target)
-        return await self._connect(target)
+    patient_until = trio.current_time() + patience_seconds
+    async with trio.open_nursery() as nursery:
+        for position, target in enumerate(targets):
+            nursery.start_soon(dial, position, target, is_done := trio.Event())
+            with trio.move_on_at(patient_until):
+                await is_done.wait()
+            if nursery.cancel_scope.cancel_called:
+                break
+    ordered = [results[position] for position in sorted(results)]
+    usable = [one for one in ordered if isinstance(one, ProbedConnection) and one.connection.is_open]
+    best = min(usable, key=lambda opened: bool(opened.info.problem), default=None)
+    for opened in usable:
+        if opened is not best:
+            opened.connection.close()
+    return Dialled(best, [one for one in ordered if isinstance(one, PeerError)])
 
-    def close_unused(self) -> None:
-        """Close the connections that the round has not asked for."""
-        for result in self._results.values():
-            if not isinstance(result, PeerError):
-                result.connection.close()
+
+def for_load_balancers(targets: Sequence[Url]) -> list[Url]:
+    """Repeat `targets` if there are few, because a load balancer may send a dial to the very member that is frozen."""
+    return list(targets) * max(1, DIALS // max(1, len(targets)))

@@ -78,6 +78,7 @@ class HealthChecker:
             info = await upstreams.probe(connection.target)
             if info.is_silent or not connection.is_open:
                 return
+        upstreams.note_probe(info, began)
         upstreams.pool.record_health(connection, info.problem)
         is_selected = connection in upstreams.connections()
         if is_selected and upstreams.balancer is not None:

@@ -1,0 +1,103 @@
+"""The search that decides whether the proxy is *cut off*: whether it has lost its member, and no other is healthy.
+
+Clients may know another proxy, so some streams end when this one is cut off. That is costly if it is wrong: all Go
+clients with a password then log in together, just before their leases expire. Silence therefore only starts a search,
+which probes all endpoints until the current one responds or is replaced. There is one search for all streams.
+
+    seconds since the last data    0            2                2.5             4
+                                   last probe   next probe       search begins   cut off, unless one was healthy
+
+    seconds since a broken connection           0                1.5             3
+
+A lease of 10 s is renewed every 3.3 s, so its client then still has about 2 s to reach another proxy.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+import trio
+
+from dualmode.client.allowed_addresses import NO_LEADER, EndpointInfo
+from dualmode.client.upstream.connection import UpstreamConnection
+from dualmode.proxy.endpoints.dialling_ahead import for_load_balancers
+from dualmode.proxy.limits import CALL_TIMEOUT_SECONDS, CUT_OFF_SECONDS, PROXY_HEALTH_SECONDS
+from dualmode.runtime.waking import Signal
+from dualmode.urls import Url
+
+#: The silence after which the response to a health check is overdue.
+_OVERDUE_SECONDS: Final = PROXY_HEALTH_SECONDS + 0.5
+#: How long no endpoint must have proved healthy.
+_SEARCH_SECONDS: Final = 1.5
+#: The interval between a search's probes of one endpoint, and between its results.
+_INTERVAL_SECONDS: Final = 0.5
+
+
+class CutOffDetector:
+    """Searches `targets()` while `current()` is silent or None. It relies on the traffic of the health checks."""
+
+    def __init__(
+        self,
+        targets: Callable[[], list[Url]],
+        probe: Callable[[Url], Awaitable[EndpointInfo]],
+        current: Callable[[], UpstreamConnection | None],
+    ) -> None:
+        self._targets = targets
+        self._probe = probe
+        self._current = current
+        self._cut_off = Signal()
+        self._lost_at = self._healthy_at = -math.inf
+        #: When each endpoint has last responded to this search that it has no leader.
+        self._leaderless_at: dict[Url, float] = {}
+
+    async def wait(self) -> None:
+        """Wait until the search next finds the proxy cut off. It does so repeatedly for as long as that lasts."""
+        await self._cut_off.wait()
+
+    def note_loss(self) -> None:
+        """Record that the current connection has just ended."""
+        self._lost_at = trio.current_time()
+
+    async def run(self) -> None:
+        """Search whenever that is necessary, until cancelled."""
+        while True:
+            left_seconds = self._due_at() - trio.current_time()
+            if left_seconds > 0:  # A loss during the sleep can bring the search forward.
+                await trio.sleep(min(left_seconds, CUT_OFF_SECONDS - _SEARCH_SECONDS))
+            else:
+                await self._search()
+
+    def _due_at(self) -> float:
+        """Return when a search must begin if nothing changes."""
+        if (connection := self._current()) is not None:
+            return connection.received_at + _OVERDUE_SECONDS
+        # Without a connection no stream can begin, and the rounds do the dialling.
+        return self._lost_at + CUT_OFF_SECONDS - _SEARCH_SECONDS if self._cut_off.is_awaited else math.inf
+
+    async def _search(self) -> None:
+        began = trio.current_time()
+        self._leaderless_at.clear()
+        async with trio.open_nursery() as nursery:
+            while self._due_at() <= began:
+                since = trio.current_time() - _SEARCH_SECONDS
+                if max(began, self._healthy_at) <= since and not self._may_be_electing(since):
+                    self._cut_off.set()
+                for target in for_load_balancers(self._targets()):
+                    nursery.start_soon(self._check, target)
+                await trio.sleep(_INTERVAL_SECONDS)
+            nursery.cancel_scope.cancel()
+
+    async def _check(self, target: Url) -> None:
+        with trio.move_on_after(CALL_TIMEOUT_SECONDS):  # Dials can have a much longer timeout, and would pile up.
+            problem = (await self._probe(target)).problem
+            if not problem:
+                self._healthy_at = trio.current_time()
+            elif problem == NO_LEADER:
+                self._leaderless_at[target] = trio.current_time()
+
+    def _may_be_electing(self, since: float) -> bool:
+        """Return whether half of the endpoints lack only a leader. Fewer are cut off together with the proxy."""
+        leaderless = sum(moment > since for moment in self._leaderless_at.values())
+        return leaderless > 0 and 2 * leaderless >= len(self._targets())

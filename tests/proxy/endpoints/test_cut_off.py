@@ -1,0 +1,206 @@
+"""When a proxy counts as cut off, and how soon it reaches a healthy member, on a simulated clock."""
+
+from __future__ import annotations
+
+import itertools
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+from trio.testing import wait_all_tasks_blocked
+
+from dualmode.client.allowed_addresses import A_LEARNER, NO_LEADER, EndpointInfo
+from dualmode.edge.flusher import Flusher
+from dualmode.errors import PeerError
+from dualmode.proxy.endpoints.connecting import ProbedConnection
+from dualmode.proxy.endpoints.failover import Upstreams
+from dualmode.proxy.endpoints.health_checks import HealthChecker
+from dualmode.urls import parse_url
+from tests.proxy.endpoints.test_failover import FakeConnection
+
+FROZEN, KILLED, SLOW = "frozen", "killed", "slow"
+#: The fault follows a health check immediately, so that the next one is furthest away.
+CALM_SECONDS = 4.01
+
+
+async def within(seconds, is_true):
+    """Return whether `is_true` becomes true in time."""
+    for _ in range(seconds * 50):
+        if is_true():
+            return True
+        await trio.sleep(0.02)
+    return False
+
+
+class Site:
+    """A proxy's endpoints. Each is a string of the members that its dials reach in turn."""
+
+    def __init__(self, endpoints):
+        self.states = {}
+        self.dials = 0
+        self.connections = []
+        #: The seconds after the fault at which a stream was told that the proxy is cut off.
+        self.cut_offs = []
+        self._fault_at = trio.current_time() + CALM_SECONDS
+        self._backends = {name: itertools.cycle(name) for name in endpoints}
+        self.upstreams = Upstreams([parse_url(f"http://{name}:1") for name in endpoints], self._open, Flusher())
+
+    async def _open(self, target, start_task):
+        self.dials += 1
+        member = next(self._backends[target.host])
+        await trio.sleep(1.25 if self.states.get(member) == SLOW else 0.001)
+        await within(10, lambda: self.states.get(member) != FROZEN)
+        if self.states.get(member) in (FROZEN, KILLED):
+            raise PeerError(f"{target}: unreachable")
+        connection = FakeConnection(target)
+        connection.member = member
+        self.connections.append(connection)
+        return ProbedConnection(connection, await self.probe(connection))
+
+    async def probe(self, connection):
+        if await within(3, lambda: self.states.get(connection.member) != FROZEN):
+            connection.received_at, state = trio.current_time(), self.states.get(connection.member, "")
+            return EndpointInfo(1, "" if state == SLOW else state)
+        return EndpointInfo(problem="no response", is_silent=True)
+
+    async def stream(self):
+        while True:
+            await self.upstreams.cut_off_detector.wait()
+            self.cut_offs.append(trio.current_time() - self._fault_at)
+
+    def fail(self, **states):
+        self.states |= states
+        for connection in self.connections:
+            if states.get(connection.member) == KILLED:
+                connection.abort()
+
+    async def seconds_until_moved(self):
+        def has_moved():
+            ready = self.upstreams.ready
+            return ready is not None and self.states.get(ready.member, SLOW) == SLOW
+
+        assert await within(20, has_moved)
+        return trio.current_time() - self._fault_at
+
+
+@asynccontextmanager
+async def running(endpoints, streams=1):
+    site = Site(endpoints)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(site.upstreams.run)
+        nursery.start_soon(site.upstreams.cut_off_detector.run)
+        nursery.start_soon(HealthChecker(site.upstreams, site.probe).run)
+        await trio.sleep(1)
+        for _ in range(streams):
+            nursery.start_soon(site.stream)
+        await trio.sleep(CALM_SECONDS - 1)
+        yield site
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize(
+    ("endpoints", "states", "seconds"),
+    [
+        ("abc", {"a": FROZEN}, 5.1),
+        ("abc", {"a": KILLED}, 0.1),
+        ("abc", {"a": NO_LEADER}, 2.1),
+        ("abcde", {"a": FROZEN, "b": FROZEN}, 5.3),
+        ("abcde", {"a": KILLED, "b": FROZEN}, 0.3),
+        ("abcde", {"a": NO_LEADER, "b": FROZEN}, 2.3),
+        ("abc", {"a": FROZEN, "b": SLOW, "c": SLOW}, 5.6),
+        (["aaab"], {"a": FROZEN}, 5.3),
+    ],
+)
+async def test_a_proxy_that_can_reach_a_healthy_member_moves_there_and_is_never_cut_off(
+    endpoints, states, seconds, autojump_clock
+):
+    """A lease of 10 s can have as little as 6 s left at the fault."""
+    async with running(endpoints) as site:
+        site.fail(**states)
+        assert await site.seconds_until_moved() < seconds
+        await trio.sleep(30)
+        assert site.cut_offs == []
+        assert [one for one in site.connections if one.is_open] == [site.upstreams.ready]
+
+
+@pytest.mark.parametrize(
+    ("endpoints", "states", "seconds"),
+    [
+        ("a", {"a": FROZEN}, 4),
+        ("a", {"a": KILLED}, 3),
+        ("abc", dict.fromkeys("abc", FROZEN), 4),
+        ("abc", dict.fromkeys("abc", KILLED), 3),
+        ("abc", {"a": KILLED, "b": FROZEN, "c": FROZEN}, 3),
+        ("abc", {"a": FROZEN, "b": FROZEN, "c": NO_LEADER}, 4),
+        ("ab", {"a": FROZEN, "b": A_LEARNER}, 4),
+    ],
+)
+async def test_a_proxy_without_a_healthy_member_is_cut_off_until_one_returns(
+    endpoints, states, seconds, autojump_clock
+):
+    async with running(endpoints) as site:
+        site.fail(**states)
+        await trio.sleep(seconds + 1.1)
+        assert site.cut_offs == pytest.approx([seconds, seconds + 0.5, seconds + 1], abs=0.02)
+        site.states.clear()
+        await trio.sleep(30)
+        assert len(site.cut_offs) == 3
+
+
+@pytest.mark.parametrize(("state", "seconds"), [(FROZEN, 3.9), (KILLED, 2.4)])
+async def test_a_short_outage_of_the_only_member_goes_unnoticed(state, seconds, autojump_clock):
+    async with running("a") as site:
+        site.fail(a=state)
+        await trio.sleep(seconds)
+        site.states.clear()
+        await trio.sleep(30)
+        assert site.cut_offs == []
+
+
+@pytest.mark.parametrize("others", ["b", "bc"])
+async def test_a_long_election_is_no_cut_off_and_is_followed_by_a_failover(others, autojump_clock):
+    """The health check looks for another member during the election, and would next do so after 10 s."""
+    async with running("a" + others) as site:
+        site.fail(a=FROZEN, **dict.fromkeys(others, NO_LEADER))
+        await trio.sleep(5.6)
+        site.states = {"a": FROZEN}
+        assert await site.seconds_until_moved() < 6.1
+        assert site.cut_offs == []
+
+
+async def test_an_election_excuses_nothing_once_its_members_have_fallen_silent(autojump_clock):
+    async with running("abc") as site:
+        site.fail(a=FROZEN, b=NO_LEADER, c=NO_LEADER)
+        await trio.sleep(4.1)
+        site.fail(b=FROZEN, c=FROZEN)
+        await trio.sleep(2)
+        assert site.cut_offs[0] == pytest.approx(6, abs=0.02)
+
+
+async def test_the_search_aborts_no_calls_at_a_member_that_wakes_up(autojump_clock):
+    async with running("a") as site:
+        connection = site.upstreams.ready
+        site.fail(a=FROZEN)
+        await trio.sleep(4.5)
+        site.states.clear()
+        await trio.sleep(30)
+        assert site.upstreams.ready is connection
+
+
+async def test_a_thousand_streams_cause_no_more_dials_than_one(autojump_clock):
+    dials = []
+    for streams in (1, 1000):
+        async with running("abc", streams) as site:
+            assert site.dials == 1, "a healthy endpoint causes no search"
+            site.fail(a=FROZEN)
+            await trio.sleep(10)
+            await wait_all_tasks_blocked()
+            dials.append(site.dials)
+    assert dials[0] == dials[1] < 25
+
+
+async def test_only_the_rounds_dial_in_an_outage_without_streams(autojump_clock):
+    async with running("a", streams=0) as site:
+        site.fail(a=KILLED)
+        await trio.sleep(60)
+        assert site.dials < 62
