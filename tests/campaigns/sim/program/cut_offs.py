@@ -1,42 +1,45 @@
-"""The streams that the proxy has ended because it was cut off, so that their clients can turn to another proxy."""
+"""The times at which the injected faults left the proxy no healthy member. Only those excuse a stream that ends."""
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterator
-from contextlib import contextmanager
+import math
 from typing import Final
-from unittest.mock import patch
 
-import trio
-
-from dualmode.errors import RpcError
-from dualmode.proxy.sharing.resumable_call import ResumableCall
 from tests.campaigns.sim.program.system.kernel import KERNEL
-from tests.campaigns.sim.trace import Trace, Violation
+from tests.campaigns.sim.program.world import Machine, World
 
-#: The time for which the manual promises that such a stream waits.
-_WAIT_SECONDS: Final = 3.0
-_MESSAGE: Final = re.compile(r"the endpoint was lost: (no endpoint is available: .*|\S+ does not respond)")
-
-
-@contextmanager
-def checking_cut_offs(trace: Trace) -> Iterator[None]:
-    """Note each such stream during the block, and end the run if its member had not been silent for long enough."""
-    end_cut_off = ResumableCall._end_cut_off
-
-    def check(call: ResumableCall, reason: str) -> None:
-        silent_seconds = trio.current_time() - call.connection.received_at
-        # A member that shuts down ends its streams first, and may continue to send other responses.
-        if silent_seconds < _WAIT_SECONDS and not call.connection.is_retired_by_server:
-            KERNEL.abort(Violation(f"the proxy ended a stream after {silent_seconds:.3f} s of silence: {reason}"))
-        trace.note("cut off", reason)
-        end_cut_off(call, reason)
-
-    with patch.object(ResumableCall, "_end_cut_off", check):
-        yield
+#: Shorter than any fault.
+_SAMPLE_SECONDS: Final = 0.05
+#: The time after such a moment in which the members elect a leader, and a slow client reads up to its stream's end.
+_AFTERMATH_SECONDS: Final = 3.0
 
 
-def is_cut_off(trace: Trace, error: RpcError) -> bool:
-    """Return whether `error` is that of such a stream."""
-    return trace.counts["cut off"] > 0 and _MESSAGE.fullmatch(error.message) is not None
+def healthy_members(world: World) -> list[Machine]:
+    """Return the running members that the proxy can connect to, and that are connected to a quorum of such members."""
+    network = world.network
+    running = [member for member in world.members if member.is_running]
+
+    def has_quorum(member: Machine) -> bool:
+        return 2 * sum(network.can_dial(member.host, peer.host) for peer in running) > len(world.members)
+
+    return [member for member in running if has_quorum(member) and network.can_dial(world.proxy.host, member.host)]
+
+
+class CutOffs:
+    """Samples the state of the machines and the network for the rest of the run."""
+
+    def __init__(self, world: World) -> None:
+        self._world = world
+        self._cut_off_at = -math.inf
+        if world.plan.spares_proxy:
+            self._sample()
+
+    def _sample(self) -> None:
+        KERNEL.after(_SAMPLE_SECONDS, self._sample)
+        if not healthy_members(self._world):
+            self._cut_off_at = KERNEL.now
+
+    @property
+    def is_recent(self) -> bool:
+        """Whether the proxy has had no healthy member just now."""
+        return KERNEL.now - self._cut_off_at <= _AFTERMATH_SECONDS

@@ -14,6 +14,7 @@ from collections.abc import Iterable
 from itertools import product
 from typing import Final
 
+from tests.campaigns.sim.program.cut_offs import healthy_members
 from tests.campaigns.sim.program.system.kernel import KERNEL
 from tests.campaigns.sim.program.system.network import Endpoint
 from tests.campaigns.sim.program.world import Machine, World
@@ -90,11 +91,20 @@ class Faults:
         def strike() -> None:
             self._schedule()
             world = self._world
-            if self._is_active:
-                victims = world.members if world.plan.spares_proxy else world.servers
+            if self._is_active and (victims := self._possible_victims()):
                 self._inject(self._rng.choice(world.plan.faults), self._rng.choice(victims))
 
         KERNEL.after(self._rng.expovariate(1 / self._world.plan.seconds_between_faults), strike)
+
+    def _possible_victims(self) -> list[Machine]:
+        world = self._world
+        if not world.plan.spares_quorum:
+            return world.members if world.plan.spares_proxy else world.servers
+        healthy = healthy_members(world)
+        if 2 * (len(healthy) - 1) <= world.size:
+            return []
+        addresses = {endpoint.remote for endpoint in world.proxy.host.endpoints}
+        return [one for one in healthy if (one.host.address, _CLIENT_PORT) in addresses] or healthy
 
     def _aim(self, message: str) -> None:
         rng, servers = self._rng, self._world.servers

@@ -22,6 +22,13 @@ OUTAGES: Final = ("kill", "power_cut", "stop", "pause", "isolate", "partition", 
 #: Faults that the other end of a connection notices immediately. A repeated name is chosen more often.
 _PROMPT_FAULTS: Final = (*["reset_in_flight"] * 6, "kill", "stop")
 _UPSTREAM_FAULTS: Final = (*_PROMPT_FAULTS, "power_cut", "pause", "block_upstream", "block_upstream", "cut_from_peers")
+#: The changes to a plan whose faults strike only a minority, but for longer than a failover takes.
+MINORITY_FAULTS: Final = {
+    "spares_quorum": True,
+    "faults": ("kill", "stop", "power_cut", "pause", "pause", "block_upstream", "cut_from_peers"),
+    "fault_durations_seconds": (1.0, 7.0, 7.0),
+    "fault_seconds": 12.0,
+}
 APPLICATIONS: Final = (
     *("json", "watches", "readers", "cached", "keep_alives", "leases", "permissions"),
     *("locks", "observers", "counters", "monitoring", "maintenance", "services"),
@@ -111,6 +118,8 @@ class Plan:
     faults: tuple[str, ...] = ()
     #: Whether faults strike only the members and their connections, so that the proxy must hide them from streams.
     spares_proxy: bool = False
+    #: Whether they also leave the proxy a healthy quorum, so that no stream may end at all.
+    spares_quorum: bool = False
     seconds_between_faults: float = 2.0
     fault_durations_seconds: tuple[float, ...] = (0.3, 1.0, 2.5, 5.0, 10.0)
     #: The probability of a fault when a process logs something for the first time.
@@ -216,6 +225,8 @@ def _behind_proxy(plan: Plan, rng: random.Random, size: int, has_cache: bool = F
         seconds_between_faults=rng.choice((0.4, 0.8)),
         fault_durations_seconds=(0.1, 0.3, 1.0) if size == 1 else (0.3, 1.0, 4.0),
     )
+    if size > 1 and plan.fork("quorum").random() < 0.5:
+        plan = replace(plan, **MINORITY_FAULTS)
     plan = replace(plan, **changes)
     # Tokens then expire under the streams that were opened with them.
     return replace(plan, member_flags=(*plan.member_flags, *_some(rng, ("--auth-token-ttl=2",), 0.5 * plan.has_auth)))

@@ -13,7 +13,6 @@ from tests.campaigns.sim.program.applications import Applications, prepare
 from tests.campaigns.sim.program.budgets import Budgets
 from tests.campaigns.sim.program.certificates import with_certificates
 from tests.campaigns.sim.program.connections import ProxyConnections
-from tests.campaigns.sim.program.cut_offs import checking_cut_offs
 from tests.campaigns.sim.program.faults import Faults
 from tests.campaigns.sim.program.healthy import check_healthy
 from tests.campaigns.sim.program.history import SETTLING_SECONDS, History
@@ -77,7 +76,6 @@ async def _run(world: World) -> None:
         servers.observed(),
         checking_synced_writes(),
         noting_interrupted_relays(world.trace),
-        checking_cut_offs(world.trace),
     ):
         operator, faults = Operator(world), Faults(world)
         if world.plan.uses_whole_api:

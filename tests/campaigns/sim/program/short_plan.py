@@ -10,6 +10,7 @@ SHORT = {
     "member_flags": (),
     "namespace": b"",
     "spares_proxy": False,
+    "spares_quorum": False,
     "balancer_idle_seconds": 0,
     "pause_seconds": 0.3,
     "large_values": 0.0,

@@ -9,6 +9,7 @@ import pytest
 
 from tests.campaigns.sim.__main__ import describe_failure
 from tests.campaigns.sim.program import run_seed
+from tests.campaigns.sim.program.plan import MINORITY_FAULTS
 from tests.campaigns.sim.program.short_plan import SHORT
 from tests.tiers import full_except
 
@@ -47,6 +48,17 @@ def test_services_return_after_their_machines_were_paused_and_cut_off() -> None:
     outcome = run_seed(2, **SHORT | changes | faults | {"calm_seconds": 1.0})
     assert outcome.violation is None
     assert outcome.counts["leading"] > 4
+
+
+@pytest.mark.parametrize("size", full_except((3, 5), 3))
+@pytest.mark.parametrize("fault", full_except(("pause", "power_cut", "cut_from_peers"), "pause"))
+def test_no_stream_ends_while_the_proxy_has_a_healthy_member(size: int, fault: str) -> None:
+    changes = {"size": size, "is_unattended": False, "proxy_command": ("proxy",), "spares_proxy": True}
+    changes |= {"applications": ("keep_alives", "watches"), "pause_seconds": 1.0, "calm_seconds": 2.0}
+    changes |= MINORITY_FAULTS | {"faults": (fault,), "fault_durations_seconds": (7.0,)}
+    outcome = run_seed(2, **SHORT | changes)
+    assert outcome.violation is None
+    assert outcome.counts["failover"] > 0
 
 
 def test_an_unattended_cluster_replaces_a_lost_volume_under_load() -> None:

@@ -70,6 +70,11 @@ class Machine:
     def data_dir(self) -> str:
         return f"{self.volume.path}/data"
 
+    @property
+    def is_running(self) -> bool:
+        """Whether the process has started, and is neither frozen nor shutting down."""
+        return self.is_ready and self.paused_until <= KERNEL.now and self._stopping_since == math.inf
+
     def _supervise(self) -> None:
         KERNEL.after(_SUPERVISION_SECONDS, self._supervise)
         if self.process is None:
@@ -333,6 +338,8 @@ class World:
                 KERNEL.abort(Violation(f"{name} logged a traceback: {message}\n{describe_error(error)}"))
         if machine is not None and message in ("waiting to start", "waiting for a leader"):
             machine.wait_reason = event["reason"]
+        if message == "failing over to another endpoint":
+            self.trace.note("failover")
         # The monitor of the event loop is a global, so it confuses the processes' loops.
         if message != "call" and not message.startswith("the event loop was blocked"):
             fields = " ".join(f"{key}={str(value)[:400]}" for key, value in event.items())

@@ -26,6 +26,7 @@ from tests.campaigns.sim.program.applications import (
     watches,
 )
 from tests.campaigns.sim.program.applications.application import Application, Shared
+from tests.campaigns.sim.program.cut_offs import CutOffs
 from tests.campaigns.sim.program.history import History
 from tests.campaigns.sim.program.liveness import RECOVERY_SECONDS, keep_trying
 from tests.campaigns.sim.program.world import World, spawn, until
@@ -70,7 +71,7 @@ class Applications:
     """Starts the plan's applications on one cluster."""
 
     def __init__(self, world: World, history: History) -> None:
-        self._shared = Shared(world, history)
+        self._shared = Shared(world, history, CutOffs(world))
         self._unfinished: list[str] = []
         names = [f"app{len(world.applications) + number + 1}" for number in range(_PROCESSES)]
         world.applications = [spawn(name, world.add_host(name), partial(self._run, name)) for name in names]

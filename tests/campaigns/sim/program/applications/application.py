@@ -13,7 +13,7 @@ import trio
 from dualmode import AsyncClient, errors
 from dualmode.client.status import CallError
 from tests.campaigns.sim.program.certificates import common_name
-from tests.campaigns.sim.program.cut_offs import is_cut_off
+from tests.campaigns.sim.program.cut_offs import CutOffs
 from tests.campaigns.sim.program.history import History
 from tests.campaigns.sim.program.relays import claim_interrupted_relay
 from tests.campaigns.sim.program.system.kernel import KERNEL
@@ -29,6 +29,7 @@ class Shared:
 
     world: World
     history: History
+    cut_offs: CutOffs
     is_over: bool = False
     pauses: int = 0
     #: The periods in which clients believed that they held a lock.
@@ -85,7 +86,9 @@ class Application:
         if what == "a watch" and error.code is errors.Code.UNAVAILABLE and claim_interrupted_relay(self.world.trace):
             return
         is_token_rejected = self.world.has_auth and errors.INVALID_AUTH_TOKEN.message in error.message
-        if self.world.plan.spares_proxy and not is_token_rejected and not is_cut_off(self.world.trace, error):
+        # The applications' keep-alives may end early, so that they could turn to another proxy. Their watches wait.
+        is_cut_off = what == "a keep-alive" and error.code is errors.Code.UNAVAILABLE and self.shared.cut_offs.is_recent
+        if self.world.plan.spares_proxy and not is_token_rejected and not is_cut_off:
             raise Violation(f"{self.name}: the proxy did not resume {what}: {error.message}")
 
     def may_have_expired_token(self, error: CallError) -> bool:
