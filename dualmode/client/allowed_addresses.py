@@ -47,6 +47,8 @@ class EndpointInfo(NamedTuple):
     is_leader: bool = False
     #: Whether requests sent to the endpoint come back to this proxy.
     is_loop: bool = False
+    #: The Raft term; 0 if the endpoint did not report it.
+    term: int = 0
 
 
 class EndpointRule:

@@ -81,6 +81,7 @@ class FakeUpstreams:
         self.leaving = trio.Event()
         #: Its `set` reports that a search has found no healthy endpoint.
         self.cut_off_detector = Signal()
+        self.elections = Signal()
         self.received: list[ReceivedCall] = []
         #: The attempt number of each call that was sent.
         self.attempts: list[int] = []

@@ -49,6 +49,7 @@ class HealthChecker:
     def __init__(self, upstreams: Upstreams, probe_connection: Probe) -> None:
         self._upstreams = upstreams
         self._probe_connection = probe_connection
+        self._term = 0
 
     async def run(self) -> None:
         """Check all connections periodically until cancelled."""
@@ -88,6 +89,9 @@ class HealthChecker:
             upstreams.degradation = info.problem
             if info.problem:
                 await upstreams.fail_over(connection, info.problem, is_silent=is_silent)
+            elif info.term not in (0, self._term):
+                self._term = info.term
+                upstreams.elections.set()
         elif info.problem and is_silent == is_selected:
             # The balancer keeps a selected connection that responds. Any other may be silent only because its probe
             # waits behind large requests, so it just gets no new calls until the silence is long.

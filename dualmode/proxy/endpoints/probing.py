@@ -69,7 +69,7 @@ async def probe_endpoint(connection: UpstreamConnection, mark: bytes) -> Endpoin
         return EndpointInfo(problem="its response is malformed")
     problem = A_LEARNER if status.isLearner else "" if status.leader else NO_LEADER
     is_leader = bool(status.leader) and status.leader == status.header.member_id
-    return EndpointInfo(status.header.cluster_id, problem, is_leader=is_leader)
+    return EndpointInfo(status.header.cluster_id, problem, is_leader=is_leader, term=status.header.raft_term)
 
 
 def info_from_json(body: bytes) -> EndpointInfo:
@@ -95,11 +95,11 @@ async def is_draining(connection: UpstreamConnection) -> bool:
 
 async def _by_watch(connection: UpstreamConnection) -> EndpointInfo:
     """Probe an endpoint that refuses Status without a token, by creating a watch."""
-    problem, cluster_id = "", 0
+    problem, header = "", etcdserverpb.ResponseHeader()
     for more in (((b"hasleader", b"true"),), ()):
         try:
             with trio.fail_after(CALL_TIMEOUT_SECONDS):
-                cluster_id = await _cluster_id(connection, request_head(connection.target, _WATCH).plus(*more))
+                header = await _header(connection, request_head(connection.target, _WATCH).plus(*more))
         except trio.TooSlowError:
             return EndpointInfo(problem=f"no response within {CALL_TIMEOUT_SECONDS:g} s", is_silent=True)
         except CallError as error:
@@ -113,15 +113,15 @@ async def _by_watch(connection: UpstreamConnection) -> EndpointInfo:
         except ValueError:
             problem = "its response is malformed"
         break
-    return EndpointInfo(cluster_id, problem)
+    return EndpointInfo(header.cluster_id, problem, term=header.raft_term)
 
 
-async def _cluster_id(connection: UpstreamConnection, head: Fields) -> int:
+async def _header(connection: UpstreamConnection, head: Fields) -> etcdserverpb.ResponseHeader:
     with ClientStream(connection) as call:
         call.start(head)
         await call.send(_CREATE)
         response = await call.receive()
-    return int(etcdserverpb.WatchResponse.FromString(response or b"").header.cluster_id)
+    return etcdserverpb.WatchResponse.FromString(response or b"").header
 
 
 def request_head(target: Url, path: bytes) -> Fields:

@@ -68,6 +68,14 @@ def refused_watch(call: ReceivedCall) -> None:
     call.send(response.SerializeToString())
 
 
+async def test_a_probe_reads_the_term_with_and_without_authentication() -> None:
+    header = {"cluster_id": 7, "raft_term": 5}
+    response = pb.StatusResponse(header=header, leader=2).SerializeToString()
+    refusal = pb.WatchResponse(header=header, watch_id=-1, created=True, canceled=True).SerializeToString()
+    assert await probe(lambda call: call.respond(response)) == EndpointInfo(7, term=5)
+    assert await probe(no_token, lambda call: call.send(refusal)) == EndpointInfo(7, term=5)
+
+
 def no_leader(call: ReceivedCall) -> None:
     assert call.head.get(b"hasleader") == b"true"
     call.fail(14, b"etcdserver: no leader")
