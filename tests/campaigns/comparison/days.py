@@ -27,6 +27,7 @@ _CHOICES: Final = {
     "path": PATHS,
     "tokens": ("simple", "jwt"),
     "client": ("go", "grpcio", "json"),
+    "library": ("go", "python"),
     "load": ("put", "get", "watch"),
     "faults": ("kill", "freeze", "partition"),
     "volume": ("empty", "older", "foreign"),

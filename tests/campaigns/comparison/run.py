@@ -19,6 +19,7 @@ from tests.campaigns.comparison.bridge import open_bridge
 from tests.campaigns.comparison.days import Day, Settings
 from tests.campaigns.comparison.events import EVENTS, FINAL_EVENTS
 from tests.campaigns.comparison.false_alarms import check_diagnosis
+from tests.campaigns.comparison.fleet import FLEET_EVENTS
 from tests.campaigns.comparison.loads import LOADS
 from tests.campaigns.comparison.meter import IdleClock
 from tests.campaigns.comparison.outcomes import Outcome
@@ -30,7 +31,7 @@ from tests.harness.namespaces import UNSHARE, require_own_namespaces
 from tests.harness.processes import environment
 from tests.harness.servers import make_certificates
 
-STEPS: Final = ACTIVITIES | EVENTS | FINAL_EVENTS | LOADS | {"soak": soak}
+STEPS: Final = ACTIVITIES | EVENTS | FLEET_EVENTS | FINAL_EVENTS | LOADS | {"soak": soak}
 _BUG_MARKERS: Final = ("this is a bug in dualmode", "Traceback (most recent call last)")
 
 

@@ -6,8 +6,8 @@ import asyncio
 import re
 import secrets
 import time
-from collections.abc import Awaitable, Callable, Iterable
-from contextlib import AsyncExitStack
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import AbstractContextManager, AsyncExitStack
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -16,7 +16,7 @@ import httpx
 import psutil
 
 from tests.campaigns.comparison.balancers import BALANCERS
-from tests.campaigns.comparison.bridge import Bridge
+from tests.campaigns.comparison.bridge import Bridge, Replies
 from tests.campaigns.comparison.clients import CLIENTS, Access
 from tests.campaigns.comparison.days import PROXIES, Settings
 from tests.campaigns.comparison.meter import IdleClock, Meter
@@ -196,6 +196,17 @@ class Site:
     async def direct(self, member: ClusterMember) -> Any:
         """Return a new client of one member."""
         return await self._client("grpcio", [member.target], "")
+
+    def targets(self, kind: str) -> list[str]:
+        """Return the addresses of the day's path for a kind of client."""
+        return self._targets[kind]
+
+    def go_session(self, targets: Sequence[str], user: str, key: bytes) -> AbstractContextManager[Replies]:
+        """Run a Go client that keeps a lease alive and watches `key`, for the duration of the block."""
+        fields = {"Endpoints": targets, "User": user, "Password": user and f"{user}-password"}
+        if tls := self.cluster.tls:
+            fields |= {"CA": tls.authority, "Cert": tls.client_certificate, "Key": tls.client_key}
+        return self._bridge.command("session", key, **fields)
 
     async def _client(self, kind: str, targets: list[str], user: str) -> Any:
         user = self._user and (user or self._user)

@@ -37,6 +37,9 @@ DAYS = {
     "large-in-both-directions": """path=namespace receive_buffer_mib=6 election_ms=20000;
         burst client=go count=200 size_bytes=1000000 connections=16 previous=1""",
     "failovers": "path=proxy members=3; failovers client=grpcio faults=kill,freeze,partition count=3 applications=100",
+    "fleet": """path=proxy members=3 tls=1 tokens=jwt election_ms=1000;
+        minority_failures faults=freeze count=3; minority_failures faults=kill,partition count=3;
+        cut_off_proxy library=python faults=kill applications=5""",
     "nginx": """path=nginx tokens=jwt round_trip_ms=10 receive_buffer_mib=6; locks client=json count=10;
         sessions client=go leases=2; expiry client=go ttl_seconds=10; steady client=go seconds=1 per_second=20""",
     "soak": "members=3 tls=1 tokens=simple short_history=1; soak seconds=6",

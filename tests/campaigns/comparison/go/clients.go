@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"bytes"
 	"context"
-	"crypto/tls"
 	"fmt"
 	"io"
 	"math"
@@ -35,22 +34,27 @@ type message interface {
 // connections holds each connection under the ID of the command that opened it.
 var connections sync.Map
 
-// connect keeps a client open until the command is cancelled. Without endpoints, it is only an HTTP client.
-func connect(ctx context.Context, c *command) (err error) {
-	var secure *tls.Config
+// configOf returns the configuration of etcd's client for the command's endpoints and credentials.
+func configOf(ctx context.Context, c *command) (config etcd.Config, err error) {
+	config = etcd.Config{Context: ctx, Endpoints: c.Endpoints, Username: c.User, Password: c.Password, Logger: zap.NewNop()}
 	if c.CA != "" {
 		files := transport.TLSInfo{TrustedCAFile: c.CA, CertFile: c.Cert, KeyFile: c.Key}
-		if secure, err = files.ClientConfig(); err != nil {
-			return err
-		}
+		config.TLS, err = files.ClientConfig()
 	}
-	pool := &http.Transport{TLSClientConfig: secure.Clone(), ForceAttemptHTTP2: true, MaxIdleConnsPerHost: 100}
+	return config, err
+}
+
+// connect keeps a client open until the command is cancelled. Without endpoints, it is only an HTTP client.
+func connect(ctx context.Context, c *command) error {
+	config, err := configOf(ctx, c)
+	if err != nil {
+		return err
+	}
+	pool := &http.Transport{TLSClientConfig: config.TLS.Clone(), ForceAttemptHTTP2: true, MaxIdleConnsPerHost: 100}
 	defer pool.CloseIdleConnections()
 	opened := connection{http: &http.Client{Transport: pool}}
 	if len(c.Endpoints) > 0 {
-		opened.etcd, err = etcd.New(etcd.Config{
-			Context: ctx, Endpoints: c.Endpoints, TLS: secure, Username: c.User, Password: c.Password, Logger: zap.NewNop(),
-		})
+		opened.etcd, err = etcd.New(config)
 		if err != nil {
 			return err
 		}

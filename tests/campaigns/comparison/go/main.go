@@ -92,6 +92,8 @@ func execute(ctx context.Context, c *command) error {
 		return relay(c)
 	case "connect":
 		return connect(ctx, c)
+	case "session":
+		return session(ctx, c)
 	}
 	client, ok := connections.Load(c.Connection)
 	if !ok {
