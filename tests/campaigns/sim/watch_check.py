@@ -70,6 +70,8 @@ class WatchCheck:
         reached = response.header.revision
         if reached > self._ledger.revision:
             raise Violation(f"{self}: received revision {reached}, which no member has applied")
+        if not response.events and reached + 1 < self._resume_revision:
+            raise Violation(f"{self}: progress went back to revision {reached}")
         received = [(event.kv.mod_revision, event.type, event.kv.SerializeToString()) for event in response.events]
         expected = self._expected_events(reached)
         if received != expected:
