@@ -1,5 +1,7 @@
 """Proposals that wait to be proposed, and the table of those that wait for their entry."""
 
+from dualmode.api import etcdserverpb as pb
+from dualmode.api import membershippb
 from dualmode.errors import RpcError
 from dualmode.member.replica.proposals import IncomingProposals, Proposal, WaitingProposals
 
@@ -92,6 +94,16 @@ def test_a_forwarded_proposal_that_a_snapshot_may_include_is_abandoned_instead_o
     waiting.note_snapshot()
     assert waiting.take_lost(3) == []
     assert waiting.take_abandoned(3) == [forwarded, prepared]
+
+
+def test_only_announcements_are_repeated_after_a_snapshot() -> None:
+    requests = [None, pb.PutRequest(), pb.AlarmRequest(), membershippb.ClusterMemberAttrSetRequest()]
+    waiting, proposals = WaitingProposals(), [proposal(request_id=number) for number in range(1, 5)]
+    for one, request in zip(proposals, requests, strict=True):
+        one.request = request
+    waiting.enter_forwarded(2, proposals)
+    assert waiting.note_snapshot() == proposals[3:]
+    assert len(waiting) == 3
 
 
 def test_a_delivery_failure_from_an_earlier_term_does_not_affect_a_proposal_forwarded_again() -> None:
