@@ -58,6 +58,8 @@ class Settings:
     disk_reads_per_second: int = 0
     #: The memory limit that each dualmode member is given, and must stay within. etcd has none.
     memory_limit_mib: int = 0
+    #: The interval between the progress notifications of idle watches.
+    progress_seconds: int = 0
     election_ms: int = 2000
     #: The time allowed for a recovery, or for calls that make no progress.
     timeout_seconds: int = 30

@@ -113,6 +113,8 @@ class Site:
             flags += ["--auto-compaction-retention=2m", "--snapshot-count=2000"]
         else:
             flags += ["--auto-compaction-mode=revision", "--auto-compaction-retention=10000"]
+        if settings.progress_seconds:
+            flags += [f"--experimental-watch-progress-notify-interval={settings.progress_seconds}s"]
         if settings.tokens == "simple":
             flags += [f"--auth-token-ttl={settings.token_seconds}"]
         elif settings.tokens == "jwt":

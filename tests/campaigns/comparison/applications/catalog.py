@@ -10,6 +10,7 @@ from typing import Final
 from tests.campaigns.comparison import events
 from tests.campaigns.comparison.applications import failures, recoveries, rewinding
 from tests.campaigns.comparison.applications.application import Application
+from tests.campaigns.comparison.applications.control_plane import kubernetes_workload
 from tests.campaigns.comparison.applications.kubernetes import ApiServer
 from tests.campaigns.comparison.applications.patroni import OldPatroni, Patroni
 from tests.campaigns.comparison.applications.scene import Scene
@@ -32,6 +33,7 @@ class Deployment:
     unattended: bool = True
     #: A partition needs relays. The manual's commands need its ports, which only a site without relays has.
     has_relays: bool = False
+    progress_seconds: int = 0
 
 
 @dataclass(frozen=True)
@@ -46,6 +48,8 @@ class Event:
 
 _RELAYED: Final = Deployment(has_relays=True)
 _FIVE: Final = Deployment(members=5, has_relays=True)
+#: As kubeadm sets it up. A quiet watch could otherwise not resume after a compaction.
+_KUBEADM: Final = Deployment(progress_seconds=5)
 _MANUAL: Final = Deployment(unattended=False)
 
 
@@ -83,6 +87,7 @@ EVENTS: Final = {
     "recover/quota": Event(recoveries.quota),
     "recover/certificates": Event(recoveries.certificates),
     "rewinding": Event(rewinding.namespace_deleted, is_final=True),
+    "kubernetes-workload": Event(kubernetes_workload, _KUBEADM, is_final=True),
     "recover/disk-full": Event(recoveries.disk_full, is_final=True),
     "disk-stays-full": Event(recoveries.disk_stays_full, is_final=True),
     "manual/replace": Event(recoveries.member_down, _MANUAL),

@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import secrets
 import shutil
-from typing import Final
+from typing import Any, Final
 
 import grpc
 import httpx
 
 from tests.campaigns.comparison.applications.application import Application
 from tests.campaigns.comparison.applications.processes import Supervised, root_certificates
+from tests.campaigns.comparison.outcomes import CallError
 from tests.campaigns.comparison.site import Site
 from tests.harness.grpc_client import Client
 from tests.harness.kube_apiserver import api_server_command
@@ -30,15 +31,17 @@ class ApiServer(Application):
 
     def __init__(self, site: Site, name: str, is_late: bool) -> None:
         super().__init__(site, name, is_late)
-        port, token, tls = free_port(), secrets.token_hex(), root_certificates(site)
+        port, tls = free_port(), root_certificates(site)
+        #: An administrator's.
+        self.token = secrets.token_hex()
         urls = [f"https://{target}" for target in site.application_targets("certificate")]
-        command = api_server_command("kube-apiserver", urls, tls, self.directory, port, token)
+        command = api_server_command("kube-apiserver", urls, tls, self.directory, port, self.token)
         self._process = Supervised(site, name, command)
         #: An administrator's client.
         self.http = httpx.AsyncClient(
             base_url=f"https://127.0.0.1:{port}",
             verify=tls.client_context(),
-            headers={"Authorization": f"Bearer {token}"},
+            headers={"Authorization": f"Bearer {self.token}"},
             timeout=_TIMEOUT_SECONDS,
             trust_env=False,
         )
@@ -48,7 +51,12 @@ class ApiServer(Application):
     @classmethod
     def missing(cls) -> str:
         """Return what this machine lacks to run the API server, or an empty string."""
-        return "" if shutil.which("kube-apiserver") else "needs kube-apiserver, which conda-forge has"
+        is_complete = all(map(shutil.which, ("kube-apiserver", "kube-controller-manager", "kube-scheduler")))
+        return "" if is_complete else "needs kube-apiserver and its controllers, from conda-forge's kubernetes-server"
+
+    def add_flags(self, *flags: str) -> None:
+        """Override flags from the next start on."""
+        self._process.command += flags
 
     async def start(self) -> None:
         """Start the API server."""
@@ -71,10 +79,9 @@ class ApiServer(Application):
         except httpx.TransportError as error:
             return f"it does not respond: {error!r}"
         try:
-            stored = await asyncio.to_thread(self._stored, revision)
-        except grpc.RpcError as error:
-            self._members.append(self._members.pop(0))
-            return f"the store cannot be read at the cache's revision: {error.details()}"
+            stored = await self.stored(self.prefix.encode(), revision)
+        except CallError as error:
+            return f"{error.kind}: {error.detail}"
         if differences := sorted(cached.items() ^ stored.items()):
             self._violation = f"its watch cache differs from the store at revision {revision} in {differences[:3]}"
             return self._violation
@@ -95,8 +102,16 @@ class ApiServer(Application):
         objects = {item["metadata"]["name"]: int(item["metadata"]["resourceVersion"]) for item in listed["items"]}
         return int(listed["metadata"]["resourceVersion"]), objects
 
-    def _stored(self, revision: int) -> dict[str, int]:
-        key = self.prefix.encode()
-        with Client(self._members[0].target, root_certificates(self.site), _TIMEOUT_SECONDS) as client:
-            found = client.Range(key=key, range_end=key + b"\xff", revision=revision, keys_only=True)
-        return {kv.key.removeprefix(key).decode(): kv.mod_revision for kv in found.kvs}
+    async def stored(self, prefix: bytes, revision: int) -> dict[str, int]:
+        """Return the revision of each key in the store at `revision`, without `prefix`. Raises `CallError`."""
+
+        def read() -> Any:
+            with Client(self._members[0].target, root_certificates(self.site), _TIMEOUT_SECONDS) as client:
+                return client.Range(key=prefix, range_end=prefix + b"\xff", revision=revision, keys_only=True)
+
+        try:
+            found = await asyncio.to_thread(read)
+        except grpc.RpcError as error:
+            self._members.append(self._members.pop(0))
+            raise CallError("the store cannot be read at the cache's revision", error.details()) from None
+        return {kv.key.removeprefix(prefix).decode(): kv.mod_revision for kv in found.kvs}

@@ -66,6 +66,7 @@ async def _run_site(
         tls=True,
         tokens="simple",
         token_seconds=300,
+        progress_seconds=deployment.progress_seconds,
         timeout_seconds=timeout_seconds,
     )
     reserve_ports_of_manual()
