@@ -16,7 +16,7 @@ from dualmode.member.mixed.etcd_members import EtcdMembers
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
-from tests.member.harness import running_member, submit
+from tests.member.harness import QUICK_DISK, running_member, submit
 from tests.rpc.calling import call_unary
 
 
@@ -103,3 +103,14 @@ async def test_a_long_compaction_pauses_less_than_a_short_one(
             nursery.cancel_scope.cancel()
         assert store.state.record_count == 1
         assert steps * COMPACTION_STEP_SECONDS / trio.current_time() == pytest.approx(busy_share, abs=0.01)
+
+
+async def test_only_a_batch_that_compacts_wakes_the_task(tmp_path: Path, autojump_clock) -> None:
+    async with running_member(tmp_path, environment=QUICK_DISK) as member:
+        steps, counts = member.compactors.history.step_milliseconds, []
+        put = pb.PutRequest(key=b"k")
+        for request in (put, put, pb.CompactionRequest(revision=3), put):
+            await submit(member, request)
+            await trio.sleep(1)
+            counts.append(steps.count)
+        assert counts[0] == counts[1] < counts[2] == counts[3]
