@@ -86,6 +86,25 @@ async def test_a_nearly_full_disk_retains_only_the_wal_needed_for_startup(tmp_pa
         assert member.store.get(b"49") is not None
 
 
+async def test_at_the_reserve_the_log_is_deleted_at_once_and_then_kept_short(tmp_path: Path) -> None:
+    """Such a member may still store others' writes. Its log must not take the space of the flush that would free it."""
+    disk_space, wal = FakeFreeSpace(), tmp_path / "member" / "wal"
+    options = {"segment_bytes": 1 << 14, "snapshot_bytes": 100_000, "environment": Environment(statvfs=disk_space)}
+    async with running_member(tmp_path, **options) as member:
+        await put(member, 90, 1000)
+        assert (member.compactors.log.newest.index, len(list(wal.glob("*.wal"))) > 5) == (0, True)
+        disk_space.is_full = True
+        member.replica.check_space()
+        await member.compactors.log.wait_until_taken()
+        assert len(list(wal.glob("*.wal"))) == 1
+        for _ in range(80):
+            await submit(member, pb.DeleteRangeRequest(key=bytes(1000)))
+            await member.compactors.log.wait_until_taken()
+            assert len(list(wal.glob("*.wal"))) <= 3
+    async with running_member(tmp_path) as member:
+        assert member.store.get(b"89") is not None
+
+
 async def test_the_log_is_not_compacted_below_both_thresholds(tmp_path: Path) -> None:
     """50 values of 1 byte reach neither the default entry count nor the default size for a Raft snapshot."""
     async with running_member(tmp_path) as member:
