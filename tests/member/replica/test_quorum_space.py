@@ -67,6 +67,12 @@ def test_the_windows_of_all_voters_fit_into_the_margin_and_an_eighth_of_the_rese
     assert 0 <= stored_bytes - 100 * MB < 20
 
 
+def test_a_large_disk_lends_its_reserve_to_no_small_one():
+    space, small = space_of(AMPLE), SpaceReport(0, MB, MB, 17 * MB)
+    space.update(report(AMPLE), [small, small], 0, 0)
+    assert space.window_bytes == pytest.approx(3 * MB / 9, abs=1)
+
+
 @pytest.mark.parametrize(("peer_index", "logged_mb"), [(0, 50), (10, 50), (19, 50), (20, 40), (30, 0), (99, 0)])
 def test_the_entries_that_a_peer_lacks_delay_writes_but_refuse_none(peer_index, logged_mb):
     space = QuorumSpace()
