@@ -22,8 +22,8 @@ from tests.campaigns.mutation.selection import (
     is_selected,
 )
 
-#: The distance of a test file that has changed, or that was asked for, but is not near to the module.
-_FAR = 4
+#: The most that the distance of a test file can be if it has changed or was asked for, and that of any other.
+_ADDED, _FAR = 2, 4
 #: Roughly what pytest itself needs for a test.
 _OVERHEAD_SECONDS = 0.005
 _PROGRESS_INTERVAL_SECONDS = 30
@@ -120,8 +120,10 @@ class Campaign:
                 is_added = name in (self._changed or ()) or is_selected(name, self._settings.tests)
                 source = self.source(name)
                 near = {module: found for module in modules if (found := distance(module, name, source)) is not None}
-                if wanted := dict.fromkeys(modules if is_added else (), _FAR) | near:
-                    distances[name] = wanted
+                if is_added:
+                    near = {module: min(near.get(module, _ADDED), _ADDED) for module in modules}
+                if near:
+                    distances[name] = near
         return distances
 
     def _is_traced(self, test_file: str) -> bool:

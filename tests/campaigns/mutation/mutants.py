@@ -84,11 +84,13 @@ def _statement_edits(statement: ast.stmt, lines: list[str]) -> Iterator[Edit]:
 
 
 def mutants_of(function: Function, source: str, expression_edits: ExpressionEdits) -> list[Mutant]:
-    """Return the mutants of a function's body, except those that change only the wording of a message."""
+    """Return the mutants of a function's body, except those that change only a message or an annotation."""
     lines = source.split("\n")
     statements = function.statements()
     spans = [_span(statement, lines) for statement in statements]
     wording = [_span(node, lines) for node in ast.walk(function.node) if _is_wording(node)]
+    annotations = (getattr(node, name, None) for node in ast.walk(function.node) for name in ("annotation", "returns"))
+    wording += [_span(node, lines) for node in annotations if node]
     edits = {edit for statement in statements for edit in _statement_edits(statement, lines)}
     edits.update(expression_edits(source, function.node.lineno, function.node.end_lineno))
     mutants = []
