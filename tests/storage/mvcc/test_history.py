@@ -5,24 +5,12 @@ from random import Random
 
 import pytest
 
-from dualmode.storage.failures import FailureLatch
+from dualmode.errors import CorruptionError
+from dualmode.storage.layout import LARGE_RECORD_BYTES
 from dualmode.storage.mvcc import history, keyvalue, rows
 from dualmode.storage.mvcc.store import Store
-from dualmode.storage.view import View
-
-
-class CountingSnapshot:
-    """A snapshot that counts its reads and their rows."""
-
-    def __init__(self, view: View) -> None:
-        self._view = view
-        self.reads = self.read_rows = 0
-
-    def rows(self, low: bytes, high: bytes, limit: int, limit_bytes: int) -> list[tuple[bytes, bytes]]:
-        found = self._view.rows(low, high, limit, limit_bytes)
-        self.reads += 1
-        self.read_rows += len(found)
-        return found
+from tests.storage.counted_reads import CountingSnapshot
+from tests.storage.engines.writing import delete_range
 
 
 def write(store: Store, keys: list[bytes], versions: int) -> None:
@@ -35,7 +23,7 @@ def write(store: Store, keys: list[bytes], versions: int) -> None:
 def walked(store: Store, revision: int, keys: int) -> CountingSnapshot:
     with closing(store.backend.view()) as view:
         snapshot = CountingSnapshot(view)
-        counted = View(snapshot, view.directory, FailureLatch(view.directory, persists=False))
+        counted = snapshot.as_view()
         assert len(set(history.versions_at(counted, b"", None, revision, 256)) - {history.PAUSE}) == keys
     return snapshot
 
@@ -78,3 +66,73 @@ def test_every_reader_finds_what_was_current_at_the_revision(store: Store, pause
         changed = store.changed_since(b"0", b"9", revision, 10**6, 10**6)
         assert changed is not None
         assert {key: kv for key, kv in (now | changed[0]).items() if kv} == then
+
+
+@pytest.mark.parametrize("versions", [1, 3, 60])
+@pytest.mark.parametrize("budget_rows", [1, 10, 200])
+def test_a_step_keeps_to_its_budget_and_names_only_its_own_changed_keys(store: Store, versions, budget_rows) -> None:
+    keys = [b"%03d" % number for number in range(150)]
+    write(store, keys, versions)
+    write(store, keys[::2], 1)
+    with closing(store.backend.view()) as view:
+        snapshot, changed = CountingSnapshot(view), []
+        walk = history.HistoryWalk(snapshot.as_view(), b"", None, versions + 1)
+        while not walk.is_done:
+            before = snapshot.read_rows
+            walk.step(budget_rows)
+            assert snapshot.read_rows - before <= budget_rows + 2
+            changed += map(rows.key_of_history, walk.changed)
+    assert changed == keys[::2]
+    assert snapshot.read_rows <= walk.cost_rows <= 3 * snapshot.read_rows
+
+
+def test_the_changes_since_a_revision_are_given_up_beyond_their_limits_or_on_a_cold_store(store: Store) -> None:
+    keys = [b"%d" % number for number in range(5)]
+    write(store, keys, 1)
+    old = {key: store.get(key) for key in keys}
+    write(store, keys, 1)
+    size_bytes = sum(map(len, old.values()))
+    was, cost_rows = store.changed_since(b"0", b"9", 2, 1000, size_bytes)
+    assert was == old
+    assert cost_rows > 4 * len(keys), "loading a record costs more than its two history rows"
+    assert store.changed_since(b"0", b"9", 2, cost_rows, size_bytes) == (old, cost_rows)
+    assert store.changed_since(b"0", b"9", 2, cost_rows - 1, size_bytes) is None
+    assert store.changed_since(b"0", b"9", 2, cost_rows, size_bytes - 1) is None
+    store.backend.cold_reads.is_cold = True
+    assert store.changed_since(b"0", b"9", 2, 1000, size_bytes) is None
+
+
+@pytest.mark.parametrize("is_cold", [False, True])
+def test_previous_records_are_the_same_on_a_cold_store(store: Store, is_cold: bool) -> None:
+    """A cold store takes them from the notes of replaced records. A revision may replace a key twice."""
+    rng, expected = Random(0), {}
+    store.begin_batch()
+    for _ in range(40):
+        key = rng.choice((b"a", b"b"))
+        expected[key, store.revision + 1] = store.get(key)
+        store.begin_transaction()
+        if rng.random() < 0.4:
+            store.delete_range(key)
+        store.put(key, rng.randbytes(rng.choice((1, LARGE_RECORD_BYTES))))
+        store.commit_transaction()
+    store.end_batch(1, 1)
+    store.backend.cold_reads.is_cold = is_cold
+    with store.previous_records() as before:
+        assert {change: before(*change) for change in expected} == expected
+
+
+@pytest.mark.parametrize(
+    "read",
+    [
+        lambda store: store.changed_since(b"a", b"z", 2, 1000, 1000),
+        lambda store: store.select(b"a", b"z", 2),
+        lambda store: store.select(b"key", b"", 2),
+        lambda store: store.previous_records().before(b"key", 3),
+    ],
+    ids=["changes", "list", "get", "previous"],
+)
+def test_a_missing_record_is_corruption_and_not_a_missing_key(store: Store, read) -> None:
+    write(store, [b"key"], 2)
+    delete_range(store.backend, rows.revision_row(2, 0), rows.revision_row(3, 0))
+    with pytest.raises(CorruptionError, match="revision 2 is missing"):
+        read(store)

@@ -12,8 +12,10 @@ from dualmode.storage.layout import LARGE_RECORD_BYTES
 from dualmode.storage.mvcc import rows
 from dualmode.storage.mvcc.budget import ApplyBudget
 from dualmode.storage.mvcc.compaction import CompactionBounds
+from dualmode.storage.mvcc.replaced_records import find
 from dualmode.storage.mvcc.store import Store
 from dualmode.storage.mvcc.verification import verify_rows
+from tests.storage.engines.writing import put_rows
 
 LARGE = bytes(LARGE_RECORD_BYTES)
 NOTES = (rows.REPLACED, rows.REVISION)
@@ -91,3 +93,44 @@ def test_interrupted_compactions_have_the_same_result_with_missing_and_leftover_
             delete_rows(store, *NOTES)
             results.append(list(backend.scan(b"", b"\xff")))
     assert results[0] == results[1]
+
+
+def test_a_compaction_removes_exactly_the_notes_up_to_its_revision(store):
+    """The keys sort before and after any text."""
+    store.begin_batch()
+    for _ in range(4):
+        store.put_all([(b"\0", LARGE), (b"\xff", LARGE)])
+    store.end_batch(1, 1)
+    compact(store, 4)
+    noted = [(main, key) for main in range(6) for key in (b"\0", b"\xff") if find(store.backend, main, key)]
+    assert noted == [(5, b"\0"), (5, b"\xff")]
+
+
+def test_a_reference_of_an_earlier_release_is_deleted_without_a_wrong_note(store):
+    """It lacks the size of its record, and a note of 0 bytes would leave the store's size too high."""
+    store.begin_batch()
+    store.put(b"key", LARGE)
+    store.put(b"other", b"")
+    store.end_batch(1, 1)
+    compact(store, 3)
+    head = store.backend.get(rows.HEAD + b"key")
+    put_rows(store.backend, {rows.HEAD + b"key": head[:20] + head[-20:]})
+    store = Store(store.backend)
+    staged = store.stage(ApplyBudget())
+    list(staged.delete_range(b"a", b"l"))
+    staged.flush()
+    store.publish(staged, 2, 1)
+    compact(store, store.revision)
+    verify_rows(store, lambda: None)
+
+
+def test_a_record_of_exactly_the_threshold_is_noted_like_any_large_one(store):
+    store.begin_batch()
+    for size_bytes in range(LARGE_RECORD_BYTES - 30, LARGE_RECORD_BYTES):
+        for replace in (store.delete_range, lambda key: store.put(key, b"")):
+            store.put(b"key", bytes(size_bytes))
+            is_large = len(store.get(b"key")) >= LARGE_RECORD_BYTES
+            replace(b"key")
+            store.end_batch(1, 1)
+            assert bool(find(store.backend, store.revision, b"key")) == is_large
+            store.begin_batch()
