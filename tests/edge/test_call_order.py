@@ -139,3 +139,21 @@ async def test_a_put_also_stays_behind_a_watch_whose_token_the_proxy_checks(engi
         # A put does not wait for a check that a busy machine has stalled.
         assert await count_overtaken_watches(proxy, shares_stream=False) <= 3
         assert await count_overtaken_watches(proxy, shares_stream=True) <= 3
+
+
+@pytest.mark.parametrize("iterations", [2, 6])
+@pytest.mark.parametrize("is_ended", [False, True])
+async def test_a_request_on_an_open_watch_stream_gets_its_whole_head_start(iterations, is_ended, nursery):
+    link, streams = FakeLink(nursery), Streams(Account(MemoryBudget(), "test"), lambda: None, {WATCH: iterations})
+    watch, put = RequestStarted(1, grpc_head(WATCH)), call(3)
+    watch.head.route, put.head.route = Mock(), Mock()
+    streams.handle(link, [watch])
+    if is_ended:
+        streams.end(1)
+        streams.sinks[1] = Mock()  # Another call that has this stream's number.
+    streams.handle(link, [DataReceived(1, b"x", 1), put])
+    waited = 0
+    while not put.head.route.serve.called and waited < 20:
+        await trio.lowlevel.checkpoint()
+        waited += 1
+    assert waited == 0 if is_ended else iterations <= waited <= iterations + 3

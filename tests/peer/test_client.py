@@ -317,3 +317,50 @@ async def test_alternating_tls_and_plaintext_calls_reuse_connections() -> None:
             await client.members(url)
         assert peer.accepted == 2
         await client.close()
+
+
+@asynccontextmanager
+async def serving_metrics(status: int, context: ssl.SSLContext | None = None) -> AsyncIterator[tuple[str, list[bool]]]:
+    """Yield the URL of a client port, and whether each connection to it completed its handshake."""
+    handshakes: list[bool] = []
+
+    async def respond(stream: trio.abc.Stream) -> None:
+        stream = trio.SSLStream(stream, context, server_side=True, https_compatible=True) if context else stream
+        try:
+            has_request = bool(await stream.receive_some())
+        except trio.BrokenResourceError:
+            has_request = False
+        handshakes.append(has_request)
+        if has_request:
+            await stream.send_all(b"HTTP/1.1 %d OK\r\ncontent-length: 4\r\nconnection: close\r\n\r\nup 1" % status)
+
+    async with trio.open_nursery() as nursery:
+        [listener] = await nursery.start(functools.partial(trio.serve_tcp, respond, 0, host="127.0.0.1"))
+        yield f"{'https' if context else 'http'}://127.0.0.1:{listener.socket.getsockname()[1]}", handshakes
+        nursery.cancel_scope.cancel()
+
+
+async def test_the_body_of_an_error_is_not_taken_for_metrics() -> None:
+    async with serving_metrics(200) as (url, _):
+        assert await PeerClient(None).metrics(url) == "up 1"
+    async with serving_metrics(503) as (url, _):
+        with pytest.raises(PeerError, match="503"):
+            await PeerClient(None).metrics(url)
+
+
+@pytest.mark.slow
+async def test_metrics_are_read_with_the_client_ports_certificate_once_that_has_worked() -> None:
+    """The peer port has another CA."""
+    authority, context = trustme.CA(), ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    authority.issue_cert("127.0.0.1").configure_cert(context)
+    async with serving_metrics(200, context) as (url, handshakes):
+        client = PeerClient(
+            ReloadableCredentials(trustme.CA()), load_client_port_tls=lambda: ReloadableCredentials(authority)
+        )
+        assert [await client.metrics(url) for _ in range(3)] == ["up 1"] * 3
+        assert sorted(handshakes) == [False, True, True, True]
+        client = PeerClient(
+            ReloadableCredentials(trustme.CA()), load_client_port_tls=lambda: ReloadableCredentials(trustme.CA())
+        )
+        with pytest.raises(PeerError, match=r"with the peer certificate, .*; with --cert-file, "):
+            await client.metrics(url)

@@ -9,7 +9,14 @@ from pathlib import Path
 import pytest
 
 from dualmode.errors import CorruptionError, InUseError, NoSpaceError, StorageError
-from dualmode.storage.failures import CORRUPTION_MARKER, FailureLatch, classify
+from dualmode.storage.failures import (
+    CORRUPTION_MARKER,
+    REPLACE_OR_RESTORE,
+    FailureLatch,
+    classify,
+    corruption,
+    naming_causes_at_start,
+)
 
 
 @pytest.mark.parametrize(
@@ -59,3 +66,12 @@ def test_the_first_corruption_is_raised_by_later_checks_and_written_to_the_marke
     with pytest.raises(CorruptionError, match="first"):
         latch.check()
     assert "first" in (tmp_path / CORRUPTION_MARKER).read_text()
+
+
+def test_at_a_start_only_a_corruption_without_advice_of_its_own_gets_the_possible_causes() -> None:
+    with pytest.raises(CorruptionError) as general, naming_causes_at_start():
+        raise corruption(Path("store"), "a row is missing")
+    assert "a row is missing; files were damaged or lost" in str(general.value)
+    assert str(general.value).count(REPLACE_OR_RESTORE) == 1
+    with pytest.raises(CorruptionError, match=r"a row is missing; its own advice$"), naming_causes_at_start():
+        raise corruption(Path("store"), "a row is missing", "its own advice")

@@ -146,3 +146,26 @@ def test_a_shorter_retention_is_advised_only_if_it_frees_enough(site, monkeypatc
         site.take(keep_changes_seconds=1)
     assert "--keep" not in str(raised.value)
     assert newest.exists()
+
+
+@pytest.mark.parametrize("excess_bytes", [0, 1])
+def test_expired_files_are_deleted_only_if_they_and_their_changes_cover_the_shortage(site, excess_bytes):
+    chain = site.begin_chain()
+    site.write("abc", chain)
+    site.take()
+    site.now += 200
+    files = [chain.backup, *chain.files]
+    missing_bytes = sum(file.stat().st_size for file in files) + excess_bytes
+    shortage = DiskFullError("full", site.directory.stat().st_dev, missing_bytes)
+    with pytest.raises(DiskFullError) if excess_bytes else nullcontext():
+        cleanup.make_space(Directory(site.directory), shortage, cleanup.KeylessVerifier(), KeepRule(1), 100, site.now)
+    assert {file.exists() for file in files} == {bool(excess_bytes)}
+
+
+def test_nothing_is_deleted_for_a_shortage_if_no_backup_can_be_verified(site):
+    files = [site.take(recipients=RECIPIENTS) for _ in range(2)]
+    site.now += 7200
+    shortage = DiskFullError("full", site.directory.stat().st_dev, 1)
+    with pytest.raises(DiskFullError, match=f"cannot verify the encrypted {files[-1].name}"):
+        cleanup.make_space(Directory(site.directory), shortage, cleanup.KeylessVerifier(), KeepRule(1), 100, site.now)
+    assert all(file.exists() for file in files)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 from pathlib import Path
 
 import pytest
@@ -179,3 +180,24 @@ def test_an_unrelated_directory_is_left_untouched(member_dir: Path, name: str) -
 def test_a_missing_store_cannot_be_installed(member_dir: Path) -> None:
     with pytest.raises(StorageError, match="cannot install the snapshot"):
         store_directories.take(member_dir, INDEX)
+
+
+def test_only_incoming_stores_above_the_accepted_one_are_dropped_and_never_half(tmp_path, monkeypatch) -> None:
+    """A directory with the name of an incoming store is taken for complete when its snapshot arrives again."""
+    stores = [store_directories.incoming(tmp_path, index) for index in (INDEX - 1, INDEX, INDEX + 1)]
+    for directory in (*stores, store_directories.loading(tmp_path)):
+        (directory / "file").mkdir(parents=True)
+
+    def fail(path, ignore_errors=False, rmtree=shutil.rmtree):
+        if not ignore_errors:
+            raise OSError
+        rmtree(path, ignore_errors)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(shutil, "rmtree", fail)
+        with pytest.raises(OSError):
+            store_directories.drop_newer(tmp_path, INDEX)
+    assert [directory.exists() for directory in stores] == [True, True, False]
+    stores[2].mkdir()
+    store_directories.drop_newer(tmp_path, INDEX)
+    assert sorted(tmp_path.iterdir()) == stores[:2]

@@ -16,11 +16,12 @@ from dualmode.member.state import requests
 from dualmode.member.state.alarms import CORRUPT
 from dualmode.member.state.auth.caller import ANONYMOUS, Caller
 from dualmode.member.state.cluster.conf_changes import add_change
-from dualmode.member.state.doubts import DATA, FROM_ETCD, REPLAYING, USERS
+from dualmode.member.state.doubts import DATA, FROM_ETCD, REPLAYING, USERS, Doubts
 from dualmode.member.state.missing_checks import PERMITTED_KEYS
 from dualmode.peer.interface import KvHash
 from dualmode.peer.member import Member
 from dualmode.rpc.local_calls import AwaitableReply
+from dualmode.runtime.conditions import Conditions
 from tests.harness.waiting import until
 from tests.member.auth.harness import READ, READWRITE, permission
 from tests.member.cluster.comparing import Cluster
@@ -463,3 +464,83 @@ async def test_the_log_loses_its_start_once_it_has_an_entry_that_depends_on_the_
     assert {member.opened.raft_storage.first_index() for member in group.members.values()} == {2}
     await group.stop(name)
     assert (await group.start(name)).opened.raft_storage.first_index() == 2
+
+
+# --- The order of the steps, and what they report ----------------------------------------------------------------
+
+
+def reporting(nursery, function):
+    """Start a task, and return a function that lists whether each of its problems is harmless."""
+    with (conditions := Conditions(float)).collecting():
+        nursery.start_soon(function)
+    return lambda: [one.is_harmless for one in conditions.current()]
+
+
+async def test_the_doubts_are_durably_resolved_before_a_member_serves(cluster, monkeypatch):
+    """After a crash, they would refuse the way back to etcd."""
+    had_doubts = []
+
+    async def flush():
+        had_doubts.append(Doubts(cluster.follower.store).has())
+
+    monkeypatch.setattr(cluster.follower.compactors.log, "take_now", flush)
+    cluster.doubt(JOINED)
+    await cluster.agreement().confirm()
+    assert had_doubts == [False]
+
+
+async def test_a_difference_that_is_gone_at_the_second_reading_raises_no_alarm(cluster, nursery, large_store):
+    """An etcd that installs a snapshot reports other revisions for a moment."""
+    read, wrong = cluster.peers.metrics, [True, False, True]
+
+    async def metrics(url):
+        text = await read(url)
+        is_wrong = cluster.group.name_of(cluster.third) in url and wrong and wrong.pop()
+        return text.replace("current_revision ", "current_revision 9") if is_wrong else text
+
+    cluster.peers.metrics = metrics
+    nursery.start_soon(cluster.agreement().run)
+    await cluster.rounds(6)
+    assert (wrong, cluster.alarmed, cluster.logged("data differs")) == ([], [], None)
+
+
+async def test_a_peer_that_cannot_be_compared_is_a_note_until_it_can(cluster, nursery, large_store):
+    cluster.peers.auth_metric = "other"
+    held_problems = reporting(nursery, cluster.agreement().run)
+    await until(held_problems)
+    assert cluster.readings >= 2 * 10, "a short outage is not reported"
+    await cluster.rounds(3)
+    assert held_problems() == [True]
+    assert sum("could go unnoticed" in entry["event"] for entry in cluster.logs) == 1
+    cluster.peers.auth_metric = "etcd_debugging_auth_revision"
+    await until(lambda: not held_problems())
+
+
+async def test_a_refusal_is_a_problem_and_hands_the_leadership_over_until_the_member_serves(cluster):
+    cluster.doubt(JOINED)
+    cluster.peers.unreachable = {cluster.leader, cluster.third}
+    with trio.fail_after(30):
+        async with trio.open_nursery() as nursery:
+            held_problems = reporting(nursery, cluster.agreement().confirm)
+            await until(lambda: cluster.hand_overs > 2)
+            assert held_problems() == [False]
+            assert Doubts(cluster.follower.store).is_unconfirmed
+            cluster.peers.unreachable = set()
+    assert not held_problems()
+
+
+@pytest.mark.plain
+async def test_an_interrupted_first_comparison_confirms_nothing(cluster, monkeypatch):
+    interruptions, pending = [errors.LEADER_CHANGED] * 2, cluster.follower.replica.pending
+    wait_until_readable = pending.wait_until_readable
+
+    async def wait():
+        if interruptions:
+            raise interruptions.pop()
+        await wait_until_readable()
+
+    cluster.doubt(JOINED)
+    await drop_grant(cluster, cluster.follower)
+    monkeypatch.setattr(pending, "wait_until_readable", wait)
+    assert "auth revisions" in (await cluster.refusal())["error"]
+    assert not interruptions

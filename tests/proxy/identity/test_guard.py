@@ -367,3 +367,13 @@ def test_a_call_that_is_answered_immediately_leaves_no_stream_handler_behind(is_
     )
     assert route.serve(link, 1, head_of(), b"request") is None
     assert link.response().is_ended
+
+
+@pytest.mark.parametrize("login", [Login("t1"), Login("", INVALID_TOKEN)], ids=["accepted", "refused"])
+@pytest.mark.parametrize(("method", "count"), [(b"Watch/Watch", 1), (b"KV/Put", 0)])
+def test_only_the_login_for_a_watch_holds_up_later_calls_and_only_until_it_ends(method, count, login) -> None:
+    case = Case(head=head_of(path=b"/etcdserverpb." + method))
+    assert case.link.peer.preparations.count == count
+    case.logins.complete(login)
+    assert case.link.peer.preparations.count == 0
+    assert len(case.inner.heads) == bool(login.token)
