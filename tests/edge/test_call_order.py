@@ -16,6 +16,7 @@ from dualmode.http.interface import (
     ErrorCode,
     RequestReceived,
     RequestStarted,
+    StreamEnded,
     StreamReset,
 )
 from dualmode.rpc.grpc.framing import frame, unframed
@@ -157,3 +158,28 @@ async def test_a_request_on_an_open_watch_stream_gets_its_whole_head_start(itera
         await trio.lowlevel.checkpoint()
         waited += 1
     assert waited == 0 if is_ended else iterations <= waited <= iterations + 3
+
+
+async def test_a_call_waits_until_all_preparations_have_ended(nursery, autojump_clock):
+    link, streams = FakeLink(nursery), Streams(Account(MemoryBudget(), "test"), lambda: None, {WATCH: 1})
+    watch, put = RequestStarted(1, grpc_head(WATCH)), call(3)
+    watch.head.route, put.head.route = Mock(), Mock()
+    for _ in range(2):
+        link.peer.preparations.begin()
+    streams.handle(link, [watch, DataReceived(1, b"x", 1), put])
+    for is_started in (False, False, True):
+        await trio.sleep(PREPARATION_SECONDS / 10)
+        assert put.head.route.serve.called == is_started
+        if not is_started:
+            link.peer.preparations.end()
+
+
+@pytest.mark.parametrize("event", [DataReceived(1, b"x", 1), StreamEnded(1, ())], ids=["data", "end"])
+def test_a_bug_in_a_call_resets_that_call_and_not_the_one_before(event):
+    link, streams = Mock(peer=FakeLink().peer), Streams(Account(MemoryBudget(), "test"), lambda: None, {})
+    broken, other = RequestStarted(1, grpc_head(PUT)), call(3)
+    sink = Mock(**{"on_data.side_effect": ValueError, "on_end.side_effect": ValueError})
+    broken.head.route, other.head.route = Mock(serve=lambda *_: sink), Mock()
+    streams.handle(link, [broken, other, event])
+    link.reset_stream.assert_called_once_with(1, ErrorCode.INTERNAL_ERROR)
+    assert list(streams.sinks) == [3]

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import socket
 
+import httpx
+import pytest
 import trio
 
+from dualmode.http import httpx_clients
 from dualmode.http.httpx_clients import new_client
 
 
@@ -24,3 +27,15 @@ async def test_a_connection_is_probed_while_it_waits() -> None:
         connection = response.extensions["network_stream"].get_extra_info("socket")
         assert connection.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
         nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize(("host", "expected"), [("[fe80::1%25lo]", "fe80::1%lo"), ("[::1]", "::1"), ("a", "a")])
+async def test_a_request_reaches_the_transport_with_its_zone_decoded_whatever_the_environment(
+    monkeypatch, host, expected
+):
+    """The transport is a mock, so nothing is sent."""
+    transport = httpx.MockTransport(lambda request: httpx.Response(200, text=request.url.host))
+    monkeypatch.setattr(httpx_clients, "new_transport", lambda *_, **__: transport)
+    async with httpx_clients.new_client(None, timeout=1) as client:
+        assert (await client.get(f"http://{host}:2380/")).text == expected
+        assert not client.trust_env

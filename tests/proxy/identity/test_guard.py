@@ -14,6 +14,7 @@ from dualmode.edge.mux import FixedRoute
 from dualmode.errors import Code, LimitReached, RpcError
 from dualmode.http.interface import STREAMED, Fields, Pairs, RequestHead
 from dualmode.http.routing import Link, PeerIdentity, Route, Sink
+from dualmode.proxy.forwarding.retry_rule import hold_time
 from dualmode.proxy.identity.guard import IdentityGuard
 from dualmode.proxy.identity.logins import Login, Logins
 from dualmode.proxy.limits import RETAINED_BYTES
@@ -377,3 +378,51 @@ def test_only_the_login_for_a_watch_holds_up_later_calls_and_only_until_it_ends(
     case.logins.complete(login)
     assert case.link.peer.preparations.count == 0
     assert len(case.inner.heads) == bool(login.token)
+
+
+class Outage:
+    """Upstreams without an endpoint, which record the calls that wait for one."""
+
+    def __init__(self) -> None:
+        self.ready = None
+        self.waiting: list[tuple[Callable[[object], None], Any]] = []
+
+    def when_ready(self, on_ready: Callable[[object], None], hold: Any) -> None:
+        self.waiting.append((on_ready, hold))
+
+    def no_endpoint(self, hold: Any = None) -> RpcError:
+        return RpcError(Code.UNAVAILABLE, "handed back" if hold and hold.hands_back else "no endpoint")
+
+
+UNSENT_LOGIN = Login(error=RpcError(Code.UNAVAILABLE, "the login was not sent"), is_unsent=True)
+GO = (b"client-api-version", b"3.6")
+
+
+@pytest.mark.plain
+@pytest.mark.parametrize(
+    ("fields", "login_seconds", "has_endpoint", "status"),
+    [
+        ((), 1, True, None),
+        ((), 1, False, "no endpoint"),
+        ((), 11, False, "no endpoint"),
+        ((GO,), 0.5, False, "handed back"),
+        ((GO,), 5, False, "handed back"),
+    ],
+)
+async def test_a_call_whose_login_finds_no_endpoint_is_held_for_the_rest_of_its_time(
+    autojump_clock, fields, login_seconds, has_endpoint, status
+) -> None:
+    logins, inner, link, outage = FakeLogins(), InnerRoute(), FakeLink(), Outage()
+    head = head_of((b"grpc-timeout", b"10S"), *fields)
+    IdentityGuard(logins, None, outage, lets_unknown_pass=False)(head, peer("alice"), inner).serve(link, 1, head, b"")
+    await trio.sleep(login_seconds)
+    logins.complete(UNSENT_LOGIN)
+    left_seconds = hold_time(head.path, 10, head.fields).seconds - login_seconds
+    assert [hold.seconds for _, hold in outage.waiting] == [pytest.approx(left_seconds)] * (left_seconds > 0)
+    for on_ready, _ in outage.waiting:
+        on_ready(object() if has_endpoint else None)
+    if has_endpoint:
+        logins.complete(Login("t1"))
+        assert inner.tokens == [b"t1"]
+    else:
+        assert (inner.heads, link.response().grpc_status[1]) == ([], status)
