@@ -7,7 +7,7 @@ import resource
 import socket
 import subprocess
 import sys
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, nullcontext
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -146,3 +146,17 @@ def test_help_needs_none_of_the_signals_that_windows_lacks(words):
     program += "from dualmode.main import console; console()"
     result = subprocess.run([sys.executable, "-c", program, *words.split()], capture_output=True, timeout=120)
     assert (result.returncode, result.stderr) == (0, b"")
+
+
+@pytest.mark.parametrize(
+    ("fixed", "wanted", "is_refused"), [(0o600, 0o600, False), (0o777, 0o644, False), (0o640, 0o600, True)]
+)
+def test_a_share_with_fixed_modes_is_refused_only_for_a_secret(tmp_path, monkeypatch, fixed, wanted, is_refused):
+    def refuse(*_):
+        raise PermissionError(errno.EPERM, "Operation not permitted")
+
+    with open(tmp_path / "file", "wb") as file:
+        os.fchmod(file.fileno(), fixed)
+        monkeypatch.setattr(os, "fchmod", refuse)
+        with pytest.raises(PermissionError) if is_refused else nullcontext():
+            platform.set_mode(file.fileno(), wanted)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+import os
 import sys
 from pathlib import Path
 
@@ -59,3 +61,13 @@ def test_a_link_to_a_missing_backup_is_named(tmp_path):
     (tmp_path / "20270105T093000Z-r8.db").symlink_to("unmounted")
     with pytest.raises(LocationError, match=r"r8\.db is a link to a missing file"):
         open_location(str(tmp_path)).sizes()
+
+
+def test_a_directory_that_refuses_chmod_gets_private_files(tmp_path, monkeypatch):
+    def refuse(*_):
+        raise PermissionError(errno.EPERM, "Operation not permitted")
+
+    monkeypatch.setattr(os, "fchmod", refuse)
+    open_location(str(tmp_path)).write("changes/one", b"secret")
+    path = tmp_path / "changes/one"
+    assert (path.read_bytes(), path.stat().st_mode & 0o777) == (b"secret", 0o600)
