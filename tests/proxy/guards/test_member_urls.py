@@ -20,9 +20,10 @@ from dualmode.http.routing import PeerIdentity
 from dualmode.main import main
 from dualmode.proxy.guards.member_urls import GRPC_RESPONSES, MemberUrlGuard, url_used
 from dualmode.urls import parse_url
+from tests.harness.cluster import Cluster
 from tests.harness.grpc_client import Client, connect, error_of
 from tests.harness.processes import free_port
-from tests.harness.servers import ETCDCTL, start_dualmode, start_etcd, start_proxy
+from tests.harness.servers import DUALMODE, ETCDCTL, start_dualmode, start_etcd, start_proxy
 from tests.harness.websocket import WebSocketClient
 from tests.rpc.fake_link import FakeLink
 
@@ -158,3 +159,18 @@ def test_ctl_warns_that_a_cluster_command_does_not_reach_each_member(tmp_path, c
         for url in (cluster.members[0].url, proxy.url):
             assert main(["ctl", "--endpoints", url, "endpoint", "status", "--cluster"], {}) == 0
             assert ("does not reach each" in capsys.readouterr().err) == (url == proxy.url)
+
+
+@pytest.mark.slow
+def test_ctl_does_not_warn_about_a_shared_url_beside_each_members_own(tmp_path, capsys):
+    with Cluster(tmp_path, has_relays=False) as cluster:
+        members = [cluster.prepare(name, (*DUALMODE, "member")) for name in ("m1", "m2")]
+        service = members[0].url.replace("127.0.0.1", "localhost")
+        for member in members:
+            member.flags = (f"--advertise-client-urls={member.url},{service}",)
+            cluster.launch(member, cluster.initial_cluster(), "new")
+        for member in members:
+            member.running.wait_ready()
+        assert main(["ctl", "--endpoints", service, "endpoint", "status", "--cluster"], {}) == 0
+        printed = capsys.readouterr()
+        assert (printed.out.count(service), printed.err) == (2, "")
