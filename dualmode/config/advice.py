@@ -133,8 +133,9 @@ def _without_tls(values: Values, listeners: tuple[str, ...], names: tuple[str, .
 
 def _member_warnings(values: Values) -> Iterator[str]:
     source = values.source
-    if source("advertise-client-urls").kind == "packaged" != source("listen-client-urls").kind:
-        urls = values.as_given("advertise-client-urls")
+    is_default = not values.is_given("advertise-client-urls") or source("advertise-client-urls").kind == "packaged"
+    if is_default and values.is_given("listen-client-urls") and source("listen-client-urls").kind != "packaged":
+        urls = ",".join(map(str, values["advertise-client-urls"]))
         yield f"{source('listen-client-urls')} is set, but --advertise-client-urls is not; advertising {urls}"
     for name in ("advertise-client-urls", "initial-advertise-peer-urls"):
         for url in values[name]:

@@ -17,7 +17,7 @@ from dualmode.config.environment import read_environment
 from dualmode.config.flags import join_repeated, parse_flags
 from dualmode.config.given import RawValue, ReadResult
 from dualmode.config.option import Mode, Option
-from dualmode.config.options import BY_NAME
+from dualmode.config.options import BY_NAME, UNSET_IF_EMPTY
 from dualmode.config.overrides import OverriddenOption, find_overrides, hidden_settings, is_etcd_variable
 from dualmode.config.proxy_commands import ETCD_COMMANDS, REPEATABLE, addresses_with_scheme, without_member_variables
 from dualmode.config.resolve import PEER_TLS_OF_PROXIES, member_settings, proxy_settings, uses_peer_tls
@@ -30,8 +30,6 @@ from dualmode.runtime.ownership import permission_advice
 #: Maximum size of a configuration file.
 CONFIG_FILE_BYTES: Final = 1024 * 1024
 _MEMBER_SOURCES: Final = ("initial-cluster", "discovery", "discovery-srv", "discovery-endpoints")
-#: Flags that need a value, and that an etcd member treats as omitted if they are empty.
-_UNSET_IF_EMPTY: Final = ("listen-client-urls", "initial-advertise-peer-urls", "log-format")
 
 
 @dataclass(slots=True)
@@ -161,7 +159,7 @@ def _read_flags(command: str, arguments: Sequence[str], extra: Mapping[str, Opti
     """Read the flags, with etcd's rules for empty and repeated ones. etcd's proxy commands imply some."""
     flags = parse_flags([*ETCD_COMMANDS.get(command, ()), *arguments], {**BY_NAME, **extra})
     if _own_name(command) != Mode.PROXY:
-        given = [raw for raw in flags.given if raw.text or raw.option.name not in _UNSET_IF_EMPTY]
+        given = [raw for raw in flags.given if raw.text or raw.option.name not in UNSET_IF_EMPTY]
         flags.given = join_repeated(given, ["feature-gates"])
     if command in ETCD_COMMANDS:
         flags.given = join_repeated(flags.given, REPEATABLE)

@@ -6,6 +6,7 @@ import pytest
 
 from dualmode.config.check import check
 from dualmode.config.flags import parse_flags
+from dualmode.config.kinds import DURATION
 from dualmode.config.option import Mode
 from dualmode.config.options import BY_NAME
 from dualmode.config.values import Values
@@ -203,3 +204,12 @@ def test_an_unparsable_value_causes_no_further_errors_in_cross_option_checks() -
 def test_each_error_of_an_option_is_reported() -> None:
     """Listen URLs need IP addresses, so each of the two host names is an error."""
     assert len(check(_values("--listen-peer-urls=http://a:1,http://b:1"), Mode.MEMBER)) == 2
+
+
+@pytest.mark.parametrize(
+    "option", [one for one in BY_NAME.values() if one.kind is DURATION and not one.ignored], ids=lambda one: one.name
+)
+def test_every_duration_that_has_an_effect_must_not_be_negative(option) -> None:
+    for mode in option.modes:
+        errors = check(_values(f"--{option.name}=-1s"), mode)
+        assert f"--{option.name}: --{option.name} must not be negative" in errors

@@ -184,3 +184,11 @@ def test_an_address_without_a_scheme_is_https_with_a_certificate(flags: list[str
 def test_an_invalid_value_that_loading_itself_needs_is_one_error(flag: str) -> None:
     [error] = load("member", [flag], {}).errors
     assert error.startswith(flag.partition("=")[0])
+
+
+def test_a_file_may_leave_out_the_advertised_client_url_as_in_etcd(tmp_path) -> None:
+    (path := tmp_path / "etcd.yml").write_text("listen-client-urls: http://0.0.0.0:12379")
+    loaded = load("member", [f"--config-file={path}"], {})
+    assert list(map(str, loaded.settings(Mode.MEMBER).cluster.advertise_client_urls)) == ["http://localhost:2379"]
+    warning = "is set, but --advertise-client-urls is not; advertising http://localhost:2379"
+    assert any(notice.endswith(warning) for notice in loaded.notices_for(Mode.MEMBER))

@@ -37,7 +37,7 @@ def tcp_mode_errors(*flags: str, command: str = "proxy", environ: dict[str, str]
         ("--listen-client-http-urls=http://127.0.0.1:1", "--listen-client-http-urls cannot be used with --mode tcp"),
         ("--initial-cluster=a=http://b:1", "--mode tcp needs --endpoints or --discovery-srv"),
         ("--retry-delay=0", "--retry-delay must be greater than 0"),
-        ("--retry-delay=-1s", "--retry-delay must be greater than 0"),
+        ("--retry-delay=-1s", "--retry-delay must not be negative"),
     ],
 )
 def test_unenforceable_options_are_refused(flag: str, expected: str) -> None:

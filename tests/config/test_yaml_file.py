@@ -198,7 +198,7 @@ def test_sources_include_line_numbers() -> None:
             "f.yml: invalid YAML: line 2 begins with a tab: YAML is indented with spaces",
         ),
         ("name: *x", "f.yml: invalid YAML: line 1: found undefined alias 'x'"),
-        ("a: b\n--- \nc: d", "f.yml: invalid YAML: line 2: but found another document"),
+        ("a: b\n--- \nc: d", "f.yml: line 3 begins another document; keep only one"),
         ("[" * 1000, "f.yml: nested too deeply"),
         ("name: \x01", "f.yml: invalid YAML: unacceptable character #x0001: special characters are not allowed"),
     ],
@@ -221,3 +221,46 @@ def test_a_recursive_document_is_refused() -> None:
 def test_any_text_is_parsed_or_reported(text: str) -> None:
     reading = parse_file(text, "f.yml")
     assert all(error.startswith("f.yml") for error in reading.errors)
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("name: a\n---\n# Helm leaves empty documents.\n---\n", {"name": "a"}),
+        ("null", {}),
+        ("name: &x a\ndata-dir: &x b\nwal-dir: *x", {"name": "a", "data-dir": "b", "wal-dir": "b"}),
+        ("<<: {name: a, data-dir: d}\nname: b", {"name": "b", "data-dir": "d"}),
+        ("<<: [{name: a}, {name: b, data-dir: d}]", {"name": "a", "data-dir": "d"}),
+        (
+            "client-transport-security: &tls {cert-file: a, key-file: b}\n"
+            "peer-transport-security: {<<: *tls, key-file: c}",
+            {"cert-file": "a", "key-file": "b", "peer-cert-file": "a", "peer-key-file": "c"},
+        ),
+        ("listen-client-urls: ''\ninitial-advertise-peer-urls: ''\ninitial-cluster-state: ''\nlog-format: ''", {}),
+        ("listen-peer-urls: ''\ntls-max-version: ''", {"listen-peer-urls": "", "tls-max-version": ""}),
+    ],
+)
+def test_yaml_that_etcd_starts_with_means_the_same(text: str, expected: dict[str, str]) -> None:
+    assert _given(text) == expected
+
+
+@pytest.mark.parametrize(
+    ("text", "error"),
+    [
+        ("---\n---\nname: b", "f.yml: line 3 begins another document; keep only one"),
+        ("name: a\n<<: {name: b}", "f.yml line 2, <<: it sets name again, which line 1 has set; put it first"),
+        ("<<: text", "f.yml line 1, <<: expected a group of keys"),
+        ("<<: {nome: a}", "f.yml line 1, nome: unknown key"),
+        ("&all {name: a, <<: *all}", "f.yml: nested too deeply"),
+    ],
+)
+def test_ambiguous_yaml_is_refused(text: str, error: str) -> None:
+    [found] = parse_file(text, "f.yml").errors
+    assert found.startswith(error)
+
+
+def test_merges_that_double_at_each_level_take_no_time() -> None:
+    text = "&m0 {name: a}"
+    for level in range(1, 60):
+        text = f"&m{level} {{<<: [{text}, *m{level - 1}]}}"
+    assert _given(text) == {"name": "a"}
