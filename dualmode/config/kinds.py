@@ -86,6 +86,18 @@ def check_is_encodable(path: str) -> None:
         raise ValueError(f"{cause}; set PYTHONUTF8=1, or choose another path") from None
 
 
+def _parse_text(text: str) -> str:
+    """Read the bytes that the locale could not decode as UTF-8, as etcd does. Raises ValueError if they are not."""
+    try:
+        return text.encode(errors="surrogateescape").decode()
+    except UnicodeError:
+        raise ValueError("the value is neither UTF-8 nor in the locale's encoding; write it in UTF-8") from None
+
+
+def _parse_cluster(text: str) -> dict[str, tuple[Url, ...]]:
+    return {_parse_text(name): urls for name, urls in parse_initial_cluster(text).items()}
+
+
 def _parse_path(text: str) -> str:
     """Return the path unchanged. Raises ValueError if it is a private key, cannot be encoded or starts with `~`."""
     check_is_no_key(text)
@@ -145,7 +157,9 @@ def choice(*values: str, aliases: Mapping[str, str] | None = None) -> ValueKind:
     return ValueKind("choice", "|".join(values), parse)
 
 
-TEXT: Final = ValueKind("text", "TEXT", str)
+TEXT: Final = ValueKind("text", "TEXT", _parse_text)
+#: Text that is or contains a path or a key, and so may have any bytes.
+RAW_TEXT: Final = ValueKind("text", "TEXT", str)
 FILE: Final = ValueKind("file", "FILE", _parse_path)
 DIRECTORY: Final = ValueKind("directory", "DIR", _parse_path)
 BOOL: Final = ValueKind("boolean", "true|false", _parse_bool, lambda value: "true" if value else "false")
@@ -170,4 +184,4 @@ COUNTS_BY_PREFIX: Final = ValueKind(
     _parse_counts_by_prefix,
     lambda counts: _join(f"{prefix}={count}" for prefix, count in counts.items()),
 )
-CLUSTER: Final = ValueKind("cluster", "NAME=URL,...", parse_initial_cluster, _show_cluster)
+CLUSTER: Final = ValueKind("cluster", "NAME=URL,...", _parse_cluster, _show_cluster)

@@ -85,3 +85,12 @@ def test_bare_durations_in_the_file_are_nanoseconds() -> None:
 def test_an_initial_cluster_round_trips_through_its_text(ports_by_name: dict[str, set[int]]) -> None:
     members = {name: tuple(Url("http", "h", port) for port in sorted(ports)) for name, ports in ports_by_name.items()}
     assert kinds.CLUSTER.parse(kinds.CLUSTER.show(members)) == members
+
+
+def test_text_that_the_locale_could_not_decode_is_read_as_utf_8() -> None:
+    undecoded = "Zoë".encode().decode("ascii", "surrogateescape")
+    assert kinds.TEXT.parse(undecoded) == "Zoë"
+    assert list(kinds.CLUSTER.parse(f"{undecoded}=http://a:1")) == ["Zoë"]
+    assert kinds.RAW_TEXT.parse(undecoded) == undecoded
+    with pytest.raises(ValueError, match="write it in UTF-8"):
+        kinds.TEXT.parse(b"Zo\xeb".decode("ascii", "surrogateescape"))

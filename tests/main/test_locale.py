@@ -1,10 +1,12 @@
-"""A configuration file can hold a path that the locale cannot encode."""
+"""An option can hold text that the locale cannot encode or decode."""
 
 import os
 import subprocess
 import sys
 
 import pytest
+
+from tests.harness.namespaces import run_in_namespaces
 
 
 @pytest.mark.slow
@@ -34,3 +36,11 @@ def test_the_error_names_the_path_and_a_remedy_that_works(tmp_path, lines):
     assert rb"Zo\xeb" in error
     assert b"PYTHONUTF8=1" in error
     assert run("1").returncode == 0
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@pytest.mark.parametrize("source", ["flag", "file"])
+def test_no_option_gives_a_traceback(tmp_path, source):
+    output = run_in_namespaces("tests.main.locale_sweep", source, directory=tmp_path, timeout_seconds=900)
+    assert output == "done\n"
