@@ -5,12 +5,15 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+import dualmode
 from dualmode.ctl.commands import diagnose
 from dualmode.ctl.diagnosis.local_listeners import exhaustion
 from dualmode.ctl.program import main
 from dualmode.diagnosis.findings import Diagnosis, ListedMember, finding
 from dualmode.peer.failures import Failure, FailureKind
 from dualmode.runtime.problems import Problem
+from tests.harness.processes import free_port
+from tests.harness.servers import start_etcd
 
 
 @pytest.mark.parametrize(("urls", "asks"), [((), False), (("http://m1:1",), True)])
@@ -119,3 +122,32 @@ def test_a_failed_endpoint_is_critical_if_no_other_responds(monkeypatch, capsys,
     monkeypatch.setattr(diagnose, "_inspect_failures", AsyncMock(return_value={}))
     assert main(["diagnose", "-w", "json"], lambda: None, "ctl") == status
     assert [found["severity"] for found in json.loads(capsys.readouterr().out)["findings"]] == [severity]
+
+
+@pytest.mark.parametrize("unreached", [{}, {"http://m2:1": Failure("no such host")}])
+def test_a_member_that_was_not_asked_is_not_vouched_for(monkeypatch, capsys, unreached):
+    members = (ListedMember("a", ("http://m1:1",)), ListedMember("b", ("http://m2:1",)))
+    outcomes = {"http://forwarded:1": Diagnosis("", "leader", (), "m1", "a", members=members), **unreached}
+    monkeypatch.setattr(diagnose, "diagnose_members", AsyncMock(return_value=outcomes))
+    assert main(["diagnose", "--endpoints=http://forwarded:1"], lambda: None, "ctl") == 0
+    assert capsys.readouterr().out.endswith("Not everything could be checked.\n")
+
+
+@pytest.mark.slow
+def test_a_member_whose_port_serves_only_grpc_is_not_taken_for_etcd(capsys):
+    http_url = f"http://127.0.0.1:{free_port()}"
+    with dualmode.Member(listen_client_http_urls=http_url) as member:
+        assert main(["diagnose", f"--endpoints={member.url}"], lambda: None, "ctl") == 0
+        printed = capsys.readouterr().out
+        assert printed.splitlines()[1].split()[2] == "dualmode"
+        assert ("--listen-client-http-urls" in printed, "No problems" in printed) == (True, False)
+        assert main(["diagnose", f"--endpoints={http_url}"], lambda: None, "ctl") == 0
+        assert capsys.readouterr().out.endswith("No problems found.\n")
+
+
+@pytest.mark.slow
+def test_etcd_is_shown_as_etcd(tmp_path, capsys):
+    with start_etcd(tmp_path) as member:
+        assert main(["diagnose", f"--endpoints={member.url}"], lambda: None, "ctl") == 0
+    printed = capsys.readouterr().out
+    assert (printed.splitlines()[1].split()[2], printed.splitlines()[-1]) == ("etcd", "No problems found.")

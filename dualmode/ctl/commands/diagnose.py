@@ -24,7 +24,7 @@ from dualmode.diagnosis.findings import Diagnosis, Finding, causes, urgency
 from dualmode.diagnosis.observation import ObservedCertificate
 from dualmode.edge.tls import ClientTlsOptions
 from dualmode.peer.failures import Failure, FailureKind
-from dualmode.runtime.problems import CRITICAL
+from dualmode.runtime.problems import CRITICAL, Problem
 
 _WIDTH: Final = 100
 
@@ -48,17 +48,18 @@ async def diagnose(session: ConcurrentSession, words: tuple[str, ...]) -> int:
     findings = causes([*findings, *_expiring_certificates(session)])
     status = max(map(urgency, findings), default=0)
     members = sorted((_row(*pair) for pair in outcomes.items()), key=lambda row: (not row["name"], row["name"]))
+    # A member that has never started has no client URL, and so no endpoint that could be given.
+    size = max((sum(bool(listed.client_urls) for listed in one.members) for one in diagnoses), default=0)
     if session.options.form == "json":
         text = json.dumps({"members": members, "findings": [asdict(found) for found in findings]})
     else:
         text = "\n\n".join([_table(members), *_paragraphs(findings)])
         if not status:
-            text += "\n\nNo problems found."
+            is_partial = len(outcomes) < size or any(found.problem == Problem.ENDPOINT_DOWN for found in findings)
+            text += "\n\nNot everything could be checked." if is_partial else "\n\nNo problems found."
     session.write(text.encode() + b"\n")
     if withheld := {url: one for url, one in outcomes.items() if isinstance(one, Diagnosis) and not one.has_details}:
         session.warn(_how_to_get_details(withheld))
-    # A member that has never started has no client URL, and so no endpoint that could be given.
-    size = max((sum(bool(listed.client_urls) for listed in one.members) for one in diagnoses), default=0)
     if len(outcomes) < size:
         session.warn(f"Only {len(outcomes)} of {size} members were checked. Give an endpoint for each member.")
     elif not (size or withheld) and any(one.state in ("leader", "follower") for one in diagnoses):
