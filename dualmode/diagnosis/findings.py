@@ -19,6 +19,12 @@ RELEASE: Final = f"dualmode {__version__}"
 #: Values of `Diagnosis.state`, which other releases read: a member does not serve clients yet, or knows no leader.
 WAITING: Final = "waiting to start"
 LEADERLESS: Final = "no leader"
+#: The way out of a CORRUPT alarm beside etcd. In another order, a new member could copy the data that is given up.
+CHOOSING_A_SIDE: Final = (
+    "Choose the members whose data you keep; a majority can be wrong if it runs another program than the rest. Through "
+    "a kept member, run `dualmode ctl member remove ID` for all others while they still run, and then "
+    "`dualmode ctl alarm disarm`. Only then use `dualmode ctl member add` for empty members that run the kept program."
+)
 
 #: Release 0.4.0 sends no `remedy_kind`. It has this in each `REPLACE_CLUSTER` remedy, and its `ctl` recognises one by
 #: that, so the remedies keep the phrase.
