@@ -7,6 +7,7 @@ import pytest
 from dualmode.diagnosis.comparison import combine
 from dualmode.diagnosis.findings import Diagnosis, ListedMember, RemedyKind
 from dualmode.diagnosis.observation import Explanation, ObservedCertificate, ObservedPeer
+from dualmode.diagnosis.waits import WaitKind
 from dualmode.peer.failures import FailureKind
 from tests.diagnosis.observations import ALSO_DOWN, DOWN, LEARNER, UP, findings, member
 
@@ -264,3 +265,11 @@ def test_a_store_beyond_the_size_for_sqlite_is_sent_to_rocksdb_instead_of_a_larg
     found = findings(uses_sqlite=True, size_bytes=2 * 10**9, quota_bytes=2**31)
     assert {one.problem for one in found} == {"store-too-large", "quota-nearly-full"}
     assert all("Move to RocksDB" in one.remedy and "--quota" not in one.remedy for one in found)
+
+
+@pytest.mark.parametrize(
+    ("kind", "remedy"), [(WaitKind.STARTING, "Wait. It reports: catching up."), (WaitKind.NO_SPACE, "catching up.")]
+)
+def test_a_step_that_needs_no_operator_is_not_given_as_a_remedy(kind, remedy):
+    [found] = findings(is_serving=False, unattended=Explanation("catching up", wait_kind=kind))
+    assert found.remedy == remedy
