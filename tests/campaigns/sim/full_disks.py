@@ -18,7 +18,7 @@ from tests.campaigns.sim.world import World
 
 _VALUE: Final = bytes(40_000)
 #: The free space beyond the reserve with which a disk begins. The last is more than a run ever writes.
-_MARGINS_BYTES: Final = (300_000, 400_000, 600_000, 50_000_000)
+_MARGINS_BYTES: Final = (500_000, 600_000, 800_000, 50_000_000)
 #: Long enough for a link heartbeat, and for the deletion of log segments that ends the first refusals.
 _SETTLING_SECONDS: Final = 2.0
 _PATIENCE_SECONDS: Final = 60.0
@@ -35,6 +35,8 @@ async def fill_and_free(world: World, voters: list[MemberProcess]) -> None:
     quorum = rng.sample(voters, len(voters) // 2 + 1)
     margins = {one: rng.choice(_MARGINS_BYTES) for one in quorum}
     margins[quorum[0]] = rng.choice(_MARGINS_BYTES[:-1])
+    # No deletion frees the newest segments of the log, so they must not be what fills a disk.
+    margins = {one: margin_bytes + 3 * world.plan.segment_bytes for one, margin_bytes in margins.items()}
     # The other voters have less, and may fill up completely.
     margins |= {one: rng.choice((0, 100_000 - reserve_bytes)) for one in voters if one not in quorum}
     for process, margin_bytes in margins.items():

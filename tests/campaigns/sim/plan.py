@@ -81,7 +81,7 @@ _SINGLE_MEMBER_SHARES = {
 #: The share of those that have a large store, unless their focus is elsewhere.
 _LARGE_STORE_SHARE = 0.25
 #: The share of runs that end by filling their disks, and the reserve of those disks.
-_FULL_DISKS_SHARE = 0.15
+_FULL_DISKS_SHARE = 0.35
 _RESERVE_BYTES = 3_000_000
 #: A run with a focus leaves out the other clients, and the delays that keep its own from making progress.
 _BARE = {

@@ -70,7 +70,8 @@ def test_no_burst_is_refused_during_an_upgrade_with_a_member_down_or_during_a_ro
         cluster.move_leader("a")
         cluster.kill("c")
         burst(cluster, "b")
-        cluster.restart("c")
+        cluster.launch(cluster.members["c"])
+        cluster.members["c"].running.wait_ready(120)  # After a snapshot, that release waits for a request's timeout.
         restart_as(cluster, "b", earlier)
         burst(cluster, "a")
         cluster.wait_until_equal()
