@@ -258,10 +258,10 @@ class Oracle:
             raise Violation(f"no fault explains the refusal of {call}")
         if error in _TRANSIENT_REFUSALS:
             return True
-        if error == errors.NO_SPACE:  # A full disk refuses every writing transaction.
+        if error == errors.NO_SPACE:
             may_be_full = self.has_had_full_disk and not self._is_healthy(call)
             has_cause = may_be_full or any(state.alarms for state in self.states_since(call.local_index))
-            return has_cause and (adds_data(call.request) or (call.method == "Txn" and _is_logged(call)))
+            return has_cause and adds_data(call.request)
         if error == errors.CORRUPT and _is_logged(call):
             return any(is_stopped_by_corruption(one, call.request) for one in self.states_since(call.applied_index))
         if call.method == "RoleGrantPermission" and "revoke-permission" in error.message:

@@ -132,3 +132,11 @@ def test_permissions_must_cover_a_whole_range(kind: int, key: bytes, range_end: 
     granted = (Permission(b"a", b"c", READ), Permission(b"c", b"e", 2), Permission(b"f", b"\0", READ))
     accounts = Accounts(True, users={"alice": User(None, frozenset({"r"}))}, roles={"r": granted})
     assert accounts.may("alice", kind, key, range_end) == is_allowed
+
+
+def test_a_full_disk_does_not_excuse_the_refusal_of_a_transaction_that_only_deletes(oracle: Oracle) -> None:
+    oracle.has_had_full_disk = True
+    oracle.failed(oracle.begin("Txn", pb.TxnRequest(success=[{"request_put": PUT}]), NOBODY), errors.NO_SPACE())
+    deletion = oracle.begin("Txn", pb.TxnRequest(success=[{"request_delete_range": {"key": b"k"}}]), NOBODY)
+    with pytest.raises(Violation):
+        oracle.failed(deletion, errors.NO_SPACE())
