@@ -544,3 +544,17 @@ async def test_an_interrupted_first_comparison_confirms_nothing(cluster, monkeyp
     monkeypatch.setattr(pending, "wait_until_readable", wait)
     assert "auth revisions" in (await cluster.refusal())["error"]
     assert not interruptions
+
+
+async def test_an_alarm_for_space_does_not_suspend_the_comparisons(cluster, nursery, large_store):
+    await drop_write(cluster, cluster.third)
+    await cluster.submit(pb.AlarmRequest(action="ACTIVATE", memberID=cluster.leader.replica.node.id, alarm="NOSPACE"))
+    nursery.start_soon(cluster.agreement().run)
+    await until(lambda: cluster.third in cluster.alarmed, 20)
+
+
+async def test_under_writes_members_that_agree_cause_no_suspicion(cluster, nursery, large_store):
+    keep_writing(cluster)
+    nursery.start_soon(cluster.agreement().run)
+    await cluster.rounds(6)
+    assert (cluster.alarmed, cluster.hashes) == ([], 0)

@@ -299,3 +299,22 @@ async def test_a_store_that_raft_ignores_is_deleted(tmp_path, monkeypatch, is_fo
         assert extra_files(tmp_path / "member") == {store_directories.incoming(tmp_path, 1000).name}
         await until(lambda: not extra_files(tmp_path / "member"))
         assert member.store.applied_index < 1000
+
+
+@pytest.mark.plain
+async def test_a_store_is_kept_for_as_long_as_raft_has_not_seen_its_snapshot(tmp_path, monkeypatch) -> None:
+    """Raft may still accept it. Only the regular check notices that it has not."""
+    monkeypatch.setattr(receiver, "REPLACED_STORE_CHECK_SECONDS", 0.001)
+    async with running_member(tmp_path) as member:
+        message, checks = with_index(await make_snapshot(member, tmp_path / "db"), 1000), [True] * 5
+
+        def has_snapshot(_: object) -> bool:
+            assert extra_files(tmp_path / "member") == {store_directories.incoming(tmp_path, 1000).name}
+            return bool(checks) and checks.pop()
+
+        monkeypatch.setattr(member.replica.peer_messages, "receive", lambda message: None)
+        monkeypatch.setattr(type(member.replica.peer_messages), "has_snapshot", property(has_snapshot))
+        await member.snapshots.receiver.receive(message, tmp_path / "db")
+        await until(lambda: not extra_files(tmp_path / "member"), 20)
+        assert not checks
+        await trio.sleep(0.01)  # A further check would fail the assertion above.

@@ -173,3 +173,11 @@ def test_a_member_that_gets_a_snapshot_from_etcd_is_compared_but_needs_no_majori
     in_batch(store, lambda: store.bucket_delete(b"dualmode", b"doubts"))
     doubts.load()
     assert (doubts.has(FROM_ETCD), doubts.is_unconfirmed) == (True, False)
+
+
+def test_the_grants_of_0_9_0_add_to_its_other_doubts(harness):
+    store = harness.store
+    in_batch(store, lambda: store.bucket_put(b"dualmode", b"doubts", b"%d" % USERS))
+    in_batch(store, lambda: store.bucket_put(b"dualmode", b"ambiguousGrants", b'[["team", "2f", ""]]'))
+    assert Doubts(store).has(USERS)
+    assert Doubts(store).has(DATA)
