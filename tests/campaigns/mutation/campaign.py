@@ -22,7 +22,8 @@ from tests.campaigns.mutation.selection import (
     is_selected,
 )
 
-#: The most that the distance of a test file can be if it has changed or was asked for, and that of any other.
+#: A test file that has changed or was asked for counts as a module's own if it is within the first distance, and
+#: otherwise has that distance. The second is that of a file that only other modules have selected.
 _ADDED, _FAR = 2, 4
 #: Roughly what pytest itself needs for a test.
 _OVERHEAD_SECONDS = 0.005
@@ -121,7 +122,7 @@ class Campaign:
                 source = self.source(name)
                 near = {module: found for module in modules if (found := distance(module, name, source)) is not None}
                 if is_added:
-                    near = {module: min(near.get(module, _ADDED), _ADDED) for module in modules}
+                    near = {module: 0 if near.get(module, _FAR) <= _ADDED else _ADDED for module in modules}
                 if near:
                     distances[name] = near
         return distances
