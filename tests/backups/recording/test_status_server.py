@@ -61,3 +61,16 @@ def test_systemd_receives_the_status(tmp_path, monkeypatch):
         systemd.settimeout(60)
         with publishing(JobStatus(3600, print), []):
             assert systemd.recv(4096) == b"STATUS=the first backup has not been stored yet"
+
+
+@pytest.mark.skipif(not socket.has_dualstack_ipv6(), reason="this machine has no IPv6")
+def test_a_url_with_a_zone_is_served():
+    """The zone 1 is the loopback interface."""
+    with socket.socket(socket.AF_INET6) as probe:
+        try:
+            probe.bind(("::1", 0))
+        except OSError:
+            pytest.skip("this machine has no IPv6 loopback address")
+        port = probe.getsockname()[1]
+    with publishing(JobStatus(60, print), [Url("http", "::1%251", port)]):
+        assert get(Url("http", "::1", port), "/metrics")[0] == 200

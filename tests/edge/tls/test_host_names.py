@@ -8,7 +8,7 @@ import pytest
 import trustme
 
 from dualmode.edge.tls import ClientTls, ClientTlsOptions, ServerTls, TlsOptions
-from dualmode.edge.tls.host_names import check_host
+from dualmode.edge.tls.host_names import ClientContext, check_host
 from dualmode.edge.tls.peer_address import names_in_hosts_file
 from dualmode.edge.tls.session import TlsSession
 from dualmode.errors import PeerError
@@ -132,3 +132,9 @@ def test_a_server_with_the_wrong_name_receives_an_alert_and_no_client_certificat
 def test_every_matching_line_of_a_hosts_file_is_used():
     text = "10.0.0.1 a b # c\r\n\n# 10.0.0.1 d\n10.0.0.2 e\n\t10.0.0.1\tf\n"
     assert names_in_hosts_file(text, "10.0.0.1") == ["a", "b", "f"]
+
+
+@pytest.mark.parametrize(("host", "name"), [("fe80::1%eth0", "fe80::1"), ("::1", "::1"), ("a.test.", "a.test")])
+def test_the_server_name_has_neither_a_zone_nor_a_final_dot(host, name):
+    connection = ClientContext(ssl.PROTOCOL_TLS_CLIENT).wrap_bio(ssl.MemoryBIO(), ssl.MemoryBIO(), False, host)
+    assert connection.server_hostname == name

@@ -17,12 +17,13 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.member.concurrency.local_client import LocalWatch
 from dualmode.member.server import MemberServer
 from dualmode.member.state import requests
+from dualmode.member.watch.catchup import WATCH_PREFETCH_BYTES
 from dualmode.member.watch.watcher import WatchBounds
 from dualmode.storage.backend import Backend
 from dualmode.storage.cold_reads import STEP_SECONDS
 from dualmode.storage.layout import LARGE_RECORD_BYTES
 from dualmode.storage.mvcc.store import Store
-from tests.member.harness import running_member
+from tests.member.harness import running_member, submit
 from tests.member.kv.incremental_reads import RANGE_OPTIONS
 from tests.member.state.harness import ApplierHarness
 from tests.rpc.calling import call_unary
@@ -155,3 +156,31 @@ async def test_a_watch_of_the_past_gets_each_event_once_with_its_previous_record
         while len(events) < len(expected):
             events += (await watch.next()).events
     assert [(event.kv.key, event.kv.value, event.prev_kv.value) for event in events] == expected
+
+
+@pytest.mark.plain
+@pytest.mark.rocksdb
+@pytest.mark.parametrize(("value_bytes", "window"), [(LARGE_RECORD_BYTES, 5), (WATCH_PREFETCH_BYTES // 3, 3)])
+async def test_a_watch_of_the_past_prefetches_its_previous_records_in_small_windows(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, value_bytes: int, window: int
+) -> None:
+    bounds = WatchBounds(slice_changes=5, large_revision_bytes=WATCH_PREFETCH_BYTES)
+    async with running_member(tmp_path, watch_bounds=bounds) as member:
+        for _ in range(20):
+            await submit(member, pb.PutRequest(key=b"k", value=bytes(value_bytes)))
+        make_cold(member)
+        windows, targets_before, events = [], member.store.targets_before, 0
+
+        def note_window(changes: list[tuple[bytes, int]]) -> list[bytes]:
+            windows.append([revision for _, revision in changes])
+            return targets_before(changes)
+
+        monkeypatch.setattr(member.store, "targets_before", note_window)
+        monkeypatch.setattr(time, "perf_counter", lambda: 100.0)
+        request = pb.WatchCreateRequest(key=b"k", start_revision=2, prev_kv=True)
+        with LocalWatch(member.watch_hub, request) as watch, trio.fail_after(30):
+            while events < 20:
+                events += len((await watch.next()).events)
+    assert (max(map(len, windows)), set(itertools.chain(*windows))) == (window, set(range(2, 22)))
+    # Large events pause the watcher, which begins a new window when it continues.
+    assert len(windows) == 20 // window or value_bytes > LARGE_RECORD_BYTES

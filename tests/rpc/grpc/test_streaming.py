@@ -12,13 +12,14 @@ import trio.testing
 from dualmode import errors, limits
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import Code, RpcError
-from dualmode.http.interface import STREAMED
+from dualmode.http.interface import STREAMED, ErrorCode
 from dualmode.rpc.calls import Kind, Method, ServerStream
 from dualmode.rpc.grpc.framing import frame
 from dualmode.rpc.grpc.routes import grpc_routes
 from dualmode.rpc.grpc.streaming import GrpcStreamRoute
 from dualmode.rpc.inbox import MESSAGES_PER_TURN
 from dualmode.rpc.method_table import MethodTable, Shared
+from dualmode.rpc.retry_hints import UnstartedStreamError
 from tests.rpc.fake_link import FakeLink, grpc_head, present
 
 PATH = b"/etcdserverpb.Watch/Watch"
@@ -372,3 +373,24 @@ async def test_a_flood_of_messages_does_not_starve_other_tasks(nursery: trio.Nur
         await trio.lowlevel.checkpoint()
         iterations += 1
     assert iterations >= 3
+
+
+@pytest.mark.parametrize(
+    ("error_type", "has_responded", "is_refused"),
+    [(UnstartedStreamError, False, True), (UnstartedStreamError, True, False), (RpcError, False, False)],
+)
+async def test_only_a_stream_without_any_effect_is_refused_so_that_grpc_repeats_it(
+    nursery: trio.Nursery, error_type: type[RpcError], has_responded: bool, is_refused: bool
+) -> None:
+    async def fail(stream: ServerStream) -> None:
+        if has_responded:
+            stream.send_now(b"response")
+            await trio.lowlevel.checkpoint()
+        raise error_type(Code.UNAVAILABLE, "no endpoint")
+
+    link, resets = FakeLink(nursery), []
+    link.reset_stream = lambda *reset: resets.append(reset)
+    route_of(fail).serve(link, 1, grpc_head(PATH), b"")
+    await settle()
+    assert resets == [(1, ErrorCode.REFUSED_STREAM)] * is_refused
+    assert is_refused or link.response().grpc_status == (Code.UNAVAILABLE, "no endpoint")
