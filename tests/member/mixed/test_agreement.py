@@ -476,6 +476,7 @@ def reporting(nursery, function):
     return lambda: [one.is_harmless for one in conditions.current()]
 
 
+@pytest.mark.plain
 async def test_the_doubts_are_durably_resolved_before_a_member_serves(cluster, monkeypatch):
     """After a crash, they would refuse the way back to etcd."""
     had_doubts = []
