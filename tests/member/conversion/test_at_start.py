@@ -12,6 +12,7 @@ from dualmode.member.conversion.at_start import learn_from_peers, with_kept_vers
 from dualmode.member.directory.kept_version import KeptVersion, write_kept_version
 from dualmode.member.directory.open_member import Bootstrap, open_member
 from dualmode.member.offline.importing import import_data_dir
+from dualmode.member.state.cluster.conf_changes import add_change
 from dualmode.member.state.doubts import DATA, FROM_ETCD, REPLAYING, USERS, Doubts
 from dualmode.peer.member import Member
 from dualmode.peer.member_state import DUALMODE_FIELD
@@ -61,3 +62,15 @@ async def test_a_joining_member_doubts_what_its_peers_can_confirm(tmp_path, rele
         data = SimpleNamespace(remotes=remotes, member=SimpleNamespace(store=Store(backend)))
         await learn_from_peers(settings, data, SimpleNamespace(version=version))
         assert set(filter(Doubts(Store(backend)).has, (REPLAYING, FROM_ETCD, USERS, DATA))) == expected
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("others", [(), (Member(7, ("http://other:2380",), "other"),)], ids=["alone", "with a peer"])
+def test_a_converted_member_is_compared_before_it_serves_unless_it_is_alone(tmp_path, others):
+    etcd = EtcdDir(tmp_path / "etcd", [add_change(1, one) for one in others], others)
+    etcd.write(10, 10, 10)
+    member_dir = tmp_path / "data" / "member"
+    import_data_dir(etcd.path, member_dir.parent)
+    with closing(open_member(member_dir, member_dir / "wal", Bootstrap("", {}, ""))) as opened:
+        doubts = Doubts(opened.store)
+        assert (doubts.has(FROM_ETCD), doubts.has(), doubts.is_unconfirmed) == (bool(others), bool(others), False)

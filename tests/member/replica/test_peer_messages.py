@@ -6,6 +6,7 @@ from typing import Any, cast
 import pytest
 
 from dualmode.errors import OtherHistoryError
+from dualmode.member.directory import term_starts
 from dualmode.member.replica.peer_messages import UNAPPLIED_ENTRIES, PeerMessages
 from dualmode.member.replica.peers import NoPeers
 from dualmode.peer.data_dir_identity import REPLACE
@@ -275,3 +276,15 @@ def test_proposals_wait_until_the_release_of_their_sender_is_recorded() -> None:
     unrecorded.clear()
     peers.take_in()
     assert node.received == [other, held]
+
+
+def test_a_snapshot_counts_as_unseen_from_its_arrival_until_raft_has_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Its store must not be deleted meanwhile."""
+    monkeypatch.setattr(term_starts, "lacks_committed_entry", lambda message, node: False)
+    messages, _, _ = make_peer_messages()
+    messages.receive(message())
+    assert not messages.has_snapshot
+    messages.receive(message(MessageType.SNAPSHOT))
+    assert messages.has_snapshot
+    messages.take_in()
+    assert not messages.has_snapshot
