@@ -22,6 +22,8 @@ UNWANTED: Final = b"old/"
 _KEPT_INTERVAL: Final = 4
 _LEASES: Final = 200
 _SMALL_PUTS: Final = 100
+#: With more, a busy machine lets every write time out in the queue.
+_PUTS_IN_FLIGHT: Final = 4000
 #: The first refusals end by themselves, because the members delete WAL files.
 _REFUSED_SECONDS: Final = 4.0
 #: A busy machine causes timeouts too, but not for this long without any accepted write.
@@ -30,7 +32,7 @@ _STUCK_SECONDS: Final = 60.0
 
 def _request(plan: Plan, rng: Random, number: int) -> tuple[pb.TxnRequest, int]:
     """Return the write with this number, and how many of its keys are kept."""
-    count = 1 if plan.kind in ("pods", "large values") else _SMALL_PUTS
+    count = 1 if plan.kind in ("pods", "large values") else min(_SMALL_PUTS, _PUTS_IN_FLIGHT // plan.writers)
     request, kept = pb.TxnRequest(), 0
     for position in range(number * count, (number + 1) * count):
         is_kept = position % _KEPT_INTERVAL == 0

@@ -8,9 +8,11 @@ import shutil
 import time
 from collections.abc import Callable
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from typing import Final
 
+from dualmode.api import etcdserverpb as pb
 from dualmode.api.key_range import prefix_end
 from tests.campaigns.full_disks.filling import KEPT, UNWANTED, fill
 from tests.campaigns.full_disks.plan import Plan
@@ -18,12 +20,13 @@ from tests.campaigns.linearizability.volume import Volume
 from tests.campaigns.runbooks.operator import Operator
 from tests.campaigns.runbooks.page import operators_environment, runbooks
 from tests.harness.cluster import Cluster, Program
-from tests.harness.grpc_client import try_put
+from tests.harness.grpc_client import Client, error_of, try_put
 from tests.harness.waiting import eventually
 
 _MIB: Final = 1 << 20
 _STEP: Final = "3. Otherwise, make the store smaller"
 _MAX_ROUNDS: Final = 30
+_SETTLING_SECONDS: Final = 120.0
 #: The quota is not what is tested, and a busy machine should cause no election.
 _FLAGS: Final = (f"--quota-backend-bytes={8 << 30}", "--election-timeout=3000")
 
@@ -52,6 +55,8 @@ def run_plan(plan: Plan, directory: Path, report: Callable[[str], None], program
             report(f"{text}; MiB free: {[shutil.disk_usage(directory / name).free // _MIB for name in sizes]}")
 
         kept = fill(plan, [clients[name] for name in ([roomiest] if plan.uses_roomiest else needed)])
+        for name, client in clients.items():
+            eventually(partial(_has_settled, client, name in needed), f"{name} has settled", _SETTLING_SECONDS)
         note(f"writes are refused, with {kept} keys to keep")
         environment = operators_environment(directory) | {"ETCDCTL_ENDPOINTS": cluster.endpoints()}
         with Operator(directory, environment) as operator:
@@ -69,6 +74,13 @@ def run_plan(plan: Plan, directory: Path, report: Callable[[str], None], program
             assert counts[1] == 0, f"{name} still has {counts[1]} deleted keys"
         assert len(cluster.pids()) == len(sizes), "a member has exited"
         note(f"writes resume after {rounds} rounds")
+
+
+def _has_settled(client: Client, is_needed: bool) -> bool:
+    """Return whether a member has applied all writes, or has told its clients to leave. An operator takes that long."""
+    if not is_needed and not client.Status().leader:
+        return True
+    return error_of(client.call, method="Range", request=pb.RangeRequest(key=KEPT), timeout_seconds=2) is None
 
 
 def _take_space(directory: Path, sizes: dict[str, int], plan: Plan) -> None:

@@ -15,34 +15,17 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.errors import NoSpaceError, StorageError
 from dualmode.member.directory import store_directories
 from dualmode.member.replica.environment import Environment, run_in_thread
-from dualmode.member.server import MemberServer
 from dualmode.member.snapshots import receiver
 from dualmode.member.snapshots.receiver import make_incoming
 from dualmode.member.state.cluster.membership import Membership
-from dualmode.raft import ConfState, Message, MessageType, Ready, Snapshot, SnapshotMetadata
+from dualmode.raft import ConfState, Message, Ready, Snapshot, SnapshotMetadata
 from dualmode.storage.backend import Backend
 from dualmode.storage.layout import BLOB_BYTES
 from dualmode.storage.mvcc import rows
 from dualmode.storage.mvcc.store import Store
 from tests.harness.waiting import until
 from tests.member.harness import running_member, submit
-from tests.member.snapshots.sending import PEER, running_sender
-
-
-async def make_snapshot(member: MemberServer, file: Path) -> Message:
-    """Create a snapshot of the member's current state, as for a peer."""
-    async with running_sender(member) as sending:
-        index, wanted = member.store.applied_index, sending.wanted
-        message, source = await sending.request()
-        assert wanted.needed_index(lambda member_id: 0) == index
-        wanted.end(PEER, True)
-        still_needed = wanted.needed_index(lambda member_id: 0)
-        assert still_needed == index, "the entries are kept until the peer acknowledges the snapshot"
-        content = b"".join([chunk async for chunk in source.chunks()])
-    # blocking is harmless in a test
-    file.write_bytes(content)  # noqa: ASYNC240
-    source.close()
-    return message
+from tests.member.snapshots.sending import PEER, make_snapshot, running_sender, with_index
 
 
 async def test_the_file_of_a_sent_snapshot_is_deleted_outside_the_event_loop(tmp_path: Path) -> None:
@@ -59,13 +42,6 @@ async def test_the_file_of_a_sent_snapshot_is_deleted_outside_the_event_loop(tmp
         assert not file.closed
         may_run.set()
         await until(lambda: file.closed)
-
-
-def with_index(message: Message, index: int) -> Message:
-    """Return the same snapshot with a later index."""
-    assert message.snapshot is not None
-    metadata = SnapshotMetadata(message.snapshot.metadata.conf_state, index, message.snapshot.metadata.term)
-    return Message(MessageType.SNAPSHOT, to=1, sender=PEER, term=2, snapshot=Snapshot(message.snapshot.data, metadata))
 
 
 def extra_files(member_dir: Path) -> set[str]:

@@ -18,7 +18,7 @@ from dualmode.member.state.replicated import ReplicatedState
 from dualmode.raft import HardState, Ready
 from dualmode.storage.mvcc.store import Store
 from tests.member.harness import running_member, submit
-from tests.member.snapshots.test_receiver import make_snapshot, with_index
+from tests.member.snapshots.sending import make_snapshot, with_index
 
 pytestmark = pytest.mark.plain  # Compiled classes hide their attributes.
 
