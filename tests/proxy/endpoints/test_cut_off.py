@@ -16,7 +16,7 @@ from dualmode.proxy.endpoints.connecting import ProbedConnection
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.endpoints.health_checks import HealthChecker
 from dualmode.urls import parse_url
-from tests.proxy.endpoints.test_failover import FakeConnection
+from tests.proxy.endpoints.fake_connection import FakeConnection
 
 FROZEN, KILLED, SLOW = "frozen", "killed", "slow"
 #: The fault follows a health check immediately, so that the next one is furthest away.
