@@ -85,7 +85,8 @@ class Application:
         """Raise Violation if a stream that has had a response failed, although the proxy had to resume it."""
         if what == "a watch" and error.code is errors.Code.UNAVAILABLE and claim_interrupted_relay(self.world.trace):
             return
-        is_token_rejected = self.world.has_auth and errors.INVALID_AUTH_TOKEN.message in error.message
+        may_have_lost_token = self.world.plan.has_short_tokens or any(one.stopped_at for one in self.world.members)
+        is_token_rejected = may_have_lost_token and errors.INVALID_AUTH_TOKEN.message in error.message
         # The applications' keep-alives may end early, so that they could turn to another proxy. Their watches wait.
         is_cut_off = what == "a keep-alive" and error.code is errors.Code.UNAVAILABLE and self.shared.cut_offs.is_recent
         if self.world.plan.spares_proxy and not is_token_rejected and not is_cut_off:
