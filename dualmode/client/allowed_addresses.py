@@ -47,8 +47,9 @@ class EndpointInfo(NamedTuple):
     is_leader: bool = False
     #: Whether requests sent to the endpoint come back to this proxy.
     is_loop: bool = False
-    #: The Raft term; 0 if the endpoint did not report it.
+    #: The Raft term and the member's ID; 0 if the endpoint did not report them.
     term: int = 0
+    member_id: int = 0
 
 
 class EndpointRule:

@@ -60,6 +60,12 @@ class ReceivedCall:
         self.sink.on_reset(8, may_have_left, "connection reset")
 
 
+class FakeCutOffDetector(Signal):
+    """A detector whose `set` reports that a search has found no healthy endpoint."""
+
+    is_more_than_pause = True
+
+
 class FakeUpstreams:
     """Acts as both `Upstreams` and its connection. `received` holds the received calls, oldest first."""
 
@@ -79,8 +85,7 @@ class FakeUpstreams:
         self.reserved_for: object = None
         self.acknowledged_bytes = 0
         self.leaving = trio.Event()
-        #: Its `set` reports that a search has found no healthy endpoint.
-        self.cut_off_detector = Signal()
+        self.cut_off_detector = FakeCutOffDetector()
         self.elections = Signal()
         self.received: list[ReceivedCall] = []
         #: The attempt number of each call that was sent.

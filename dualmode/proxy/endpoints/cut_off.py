@@ -31,6 +31,8 @@ from dualmode.urls import Url
 _OVERDUE_SECONDS: Final = PROXY_HEALTH_SECONDS + 0.5
 #: How long no endpoint must have proved healthy.
 _SEARCH_SECONDS: Final = 1.5
+#: How much longer members may take to elect a leader, which allows for a split vote.
+_ELECTION_SECONDS: Final = 3.0
 #: The interval between a search's probes of one endpoint, and between its results.
 _INTERVAL_SECONDS: Final = 0.5
 
@@ -48,9 +50,14 @@ class CutOffDetector:
         self._probe = probe
         self._current = current
         self._cut_off = Signal()
-        self._lost_at = self._healthy_at = -math.inf
-        #: When each endpoint has last responded to this search that it has no leader.
-        self._leaderless_at: dict[Url, float] = {}
+        self._lost_at = self._responded_at = self._healthy_at = self._began_at = -math.inf
+        #: When each member has last responded to this search that it has no leader, by its ID.
+        self._leaderless_at: dict[int, float] = {}
+
+    @property
+    def is_more_than_pause(self) -> bool:
+        """Whether the connection has broken, or has been silent for longer than a health check tolerates."""
+        return self._current() is None or trio.current_time() - self._began_at >= 2 * _SEARCH_SECONDS
 
     async def wait(self) -> None:
         """Wait until the search next finds the proxy cut off. It does so repeatedly for as long as that lasts."""
@@ -59,6 +66,10 @@ class CutOffDetector:
     def note_loss(self) -> None:
         """Record that the current connection has just ended."""
         self._lost_at = trio.current_time()
+
+    def note_response(self) -> None:
+        """Record that the current endpoint has responded, perhaps on another connection because its own is full."""
+        self._responded_at = trio.current_time()
 
     async def run(self) -> None:
         """Search whenever that is necessary, until cancelled."""
@@ -72,32 +83,37 @@ class CutOffDetector:
     def _due_at(self) -> float:
         """Return when a search must begin if nothing changes."""
         if (connection := self._current()) is not None:
-            return connection.received_at + _OVERDUE_SECONDS
+            return max(connection.received_at, self._responded_at) + _OVERDUE_SECONDS
         # Without a connection no stream can begin, and the rounds do the dialling.
         return self._lost_at + CUT_OFF_SECONDS - _SEARCH_SECONDS if self._cut_off.is_awaited else math.inf
 
     async def _search(self) -> None:
-        began = trio.current_time()
+        began = self._began_at = trio.current_time()
+        targets = for_load_balancers(self._targets())
         self._leaderless_at.clear()
         async with trio.open_nursery() as nursery:
             while self._due_at() <= began:
                 since = trio.current_time() - _SEARCH_SECONDS
                 if max(began, self._healthy_at) <= since and not self._may_be_electing(since):
                     self._cut_off.set()
-                for target in for_load_balancers(self._targets()):
+                for target in targets:
                     nursery.start_soon(self._check, target)
                 await trio.sleep(_INTERVAL_SECONDS)
+                targets = self._targets()
             nursery.cancel_scope.cancel()
 
     async def _check(self, target: Url) -> None:
         with trio.move_on_after(CALL_TIMEOUT_SECONDS):  # Dials can have a much longer timeout, and would pile up.
-            problem = (await self._probe(target)).problem
-            if not problem:
+            info = await self._probe(target)
+            if not info.problem:
                 self._healthy_at = trio.current_time()
-            elif problem == NO_LEADER:
-                self._leaderless_at[target] = trio.current_time()
+            elif info.problem == NO_LEADER:
+                self._leaderless_at[info.member_id] = trio.current_time()
 
     def _may_be_electing(self, since: float) -> bool:
-        """Return whether half of the endpoints lack only a leader. Fewer are cut off together with the proxy."""
+        """Return whether enough members lack only a leader. A minority is cut off together with the proxy.
+
+        Several endpoints can lead to one member, and one to many, so their number only hints at the cluster's size.
+        """
         leaderless = sum(moment > since for moment in self._leaderless_at.values())
-        return leaderless > 0 and 2 * leaderless >= len(self._targets())
+        return leaderless >= max(2, len(self._targets()) / 2) and since < self._began_at + _ELECTION_SECONDS

@@ -46,8 +46,6 @@ async def dial_in_turn(
             nursery.start_soon(dial, position, target, is_done := trio.Event())
             with trio.move_on_at(patient_until):
                 await is_done.wait()
-            if nursery.cancel_scope.cancel_called:
-                break
     ordered = [results[position] for position in sorted(results)]
     usable = [one for one in ordered if isinstance(one, ProbedConnection) and one.connection.is_open]
     best = min(usable, key=lambda opened: bool(opened.info.problem), default=None)

@@ -87,6 +87,8 @@ class HealthChecker:
         current = upstreams.ready
         if connection is current:
             upstreams.degradation = info.problem
+            if not info.is_silent:
+                upstreams.cut_off_detector.note_response()
             if info.problem:
                 await upstreams.fail_over(connection, info.problem, is_silent=is_silent)
             elif info.term not in (0, self._term):

@@ -69,7 +69,11 @@ async def probe_endpoint(connection: UpstreamConnection, mark: bytes) -> Endpoin
         return EndpointInfo(problem="its response is malformed")
     problem = A_LEARNER if status.isLearner else "" if status.leader else NO_LEADER
     is_leader = bool(status.leader) and status.leader == status.header.member_id
-    return EndpointInfo(status.header.cluster_id, problem, is_leader=is_leader, term=status.header.raft_term)
+    return _info(status.header, problem)._replace(is_leader=is_leader)
+
+
+def _info(header: etcdserverpb.ResponseHeader, problem: str) -> EndpointInfo:
+    return EndpointInfo(header.cluster_id, problem, term=header.raft_term, member_id=header.member_id)
 
 
 def info_from_json(body: bytes) -> EndpointInfo:
@@ -113,7 +117,7 @@ async def _by_watch(connection: UpstreamConnection) -> EndpointInfo:
         except ValueError:
             problem = "its response is malformed"
         break
-    return EndpointInfo(header.cluster_id, problem, term=header.raft_term)
+    return _info(header, problem)
 
 
 async def _header(connection: UpstreamConnection, head: Fields) -> etcdserverpb.ResponseHeader:

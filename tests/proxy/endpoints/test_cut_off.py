@@ -60,7 +60,7 @@ class Site:
     async def probe(self, connection):
         if await within(3, lambda: self.states.get(connection.member) != FROZEN):
             connection.received_at, state = trio.current_time(), self.states.get(connection.member, "")
-            return EndpointInfo(1, "" if state == SLOW else state)
+            return EndpointInfo(1, "" if state == SLOW else state, member_id=ord(connection.member))
         return EndpointInfo(problem="no response", is_silent=True)
 
     async def stream(self):
@@ -133,6 +133,11 @@ async def test_a_proxy_that_can_reach_a_healthy_member_moves_there_and_is_never_
         ("abc", {"a": KILLED, "b": FROZEN, "c": FROZEN}, 3),
         ("abc", {"a": FROZEN, "b": FROZEN, "c": NO_LEADER}, 4),
         ("ab", {"a": FROZEN, "b": A_LEARNER}, 4),
+        ("ab", {"a": FROZEN, "b": NO_LEADER}, 4),
+        (["abc"], {"a": FROZEN, "b": FROZEN, "c": NO_LEADER}, 4),
+        (["abc", "a", "b", "c"], {"a": FROZEN, "b": FROZEN, "c": NO_LEADER}, 4),
+        ("abcde", dict.fromkeys("abc", FROZEN) | dict.fromkeys("de", NO_LEADER), 4),
+        ("abc", {"a": FROZEN, "b": NO_LEADER, "c": NO_LEADER}, 7),
     ],
 )
 async def test_a_proxy_without_a_healthy_member_is_cut_off_until_one_returns(
@@ -147,6 +152,15 @@ async def test_a_proxy_without_a_healthy_member_is_cut_off_until_one_returns(
         assert len(site.cut_offs) == 3
 
 
+@pytest.mark.parametrize("delay_seconds", [0.3, 0.7, 1.2, 1.6, 1.9])
+async def test_a_broken_connection_is_waited_for_equally_long_at_any_moment(delay_seconds, autojump_clock):
+    async with running("a") as site:
+        await trio.sleep(delay_seconds)
+        site.fail(a=KILLED)
+        await trio.sleep(3.1)
+        assert site.cut_offs == pytest.approx([delay_seconds + 3], abs=0.02)
+
+
 @pytest.mark.parametrize(("state", "seconds"), [(FROZEN, 3.9), (KILLED, 2.4)])
 async def test_a_short_outage_of_the_only_member_goes_unnoticed(state, seconds, autojump_clock):
     async with running("a") as site:
@@ -157,15 +171,18 @@ async def test_a_short_outage_of_the_only_member_goes_unnoticed(state, seconds, 
         assert site.cut_offs == []
 
 
-@pytest.mark.parametrize("others", ["b", "bc"])
+@pytest.mark.parametrize("others", ["bc", "bcde"])
 async def test_a_long_election_is_no_cut_off_and_is_followed_by_a_failover(others, autojump_clock):
     """The health check looks for another member during the election, and would next do so after 10 s."""
     async with running("a" + others) as site:
+        frozen = site.upstreams.ready
         site.fail(a=FROZEN, **dict.fromkeys(others, NO_LEADER))
         await trio.sleep(5.6)
         site.states = {"a": FROZEN}
         assert await site.seconds_until_moved() < 6.1
-        assert site.cut_offs == []
+        await trio.sleep(10)  # The health check's own dial of the frozen member has then timed out.
+        assert (site.cut_offs, frozen.is_aborted) == ([], True)
+        assert [one for one in site.connections if one.is_open] == [site.upstreams.ready]
 
 
 async def test_an_election_excuses_nothing_once_its_members_have_fallen_silent(autojump_clock):
@@ -177,14 +194,60 @@ async def test_an_election_excuses_nothing_once_its_members_have_fallen_silent(a
         assert site.cut_offs[0] == pytest.approx(6, abs=0.02)
 
 
-async def test_the_search_aborts_no_calls_at_a_member_that_wakes_up(autojump_clock):
-    async with running("a") as site:
+@pytest.mark.parametrize(("endpoints", "frozen_seconds"), [("a", 4.5), ("abc", 4.5), ("abc", 5.7)])
+async def test_the_search_aborts_no_calls_at_a_member_that_wakes_up(endpoints, frozen_seconds, autojump_clock):
+    """After 5 s, the health check has failed, and has found no other member. Those recover at the same moment."""
+    async with running(endpoints) as site:
         connection = site.upstreams.ready
-        site.fail(a=FROZEN)
-        await trio.sleep(4.5)
+        site.fail(a=FROZEN, **dict.fromkeys("bc", "" if frozen_seconds < 5 else NO_LEADER))
+        await trio.sleep(frozen_seconds)
+        site.states = {"a": SLOW}
+        connection.received_at = trio.current_time()
+        await trio.sleep(0.9)
+        assert (connection.is_aborted, site.upstreams.ready.member) == (False, "a")
+        assert [one for one in site.connections if one.is_open and one.member != "a"] == []
+
+
+async def test_only_a_probe_that_finds_a_healthy_member_counts_as_one(autojump_clock):
+    async with running("a") as site:
+        upstreams, began = site.upstreams, trio.current_time()
+        assert began - 2 < upstreams.healthy_at < began
+        checked_at = upstreams.healthy_at
+        site.fail(a=NO_LEADER)
+        await trio.sleep(3)
+        assert upstreams.healthy_at == checked_at
         site.states.clear()
-        await trio.sleep(30)
-        assert site.upstreams.ready is connection
+        await upstreams.probe(upstreams.ready.target)
+        assert upstreams.healthy_at == began + 3
+        assert [one for one in site.connections if one.is_open] == [upstreams.ready]
+
+
+async def test_the_first_round_keeps_to_the_order_because_it_chooses_the_cluster(autojump_clock):
+    site = Site("ab")
+    site.states["a"] = SLOW
+    with trio.move_on_after(2):
+        await site.upstreams.run()
+    assert [one.member for one in site.connections] == ["a"]
+
+
+@pytest.mark.parametrize(("state", "seconds"), [(FROZEN, 5.5), (KILLED, 3)])
+async def test_a_silence_counts_as_a_pause_until_a_health_check_would_have_failed(state, seconds, autojump_clock):
+    async with running("a") as site:
+        site.fail(a=state)
+        while True:
+            await site.upstreams.cut_off_detector.wait()
+            if site.upstreams.cut_off_detector.is_more_than_pause:
+                break
+        await wait_all_tasks_blocked()
+        assert site.cut_offs[-1] == pytest.approx(seconds, abs=0.02)
+
+
+async def test_a_connection_without_a_free_stream_causes_no_search(autojump_clock):
+    """Its health checks use another connection, so it is silent."""
+    async with running("a") as site:
+        site.upstreams.ready.can_open_stream = False
+        await trio.sleep(20)
+        assert site.dials <= 11
 
 
 async def test_a_thousand_streams_cause_no_more_dials_than_one(autojump_clock):

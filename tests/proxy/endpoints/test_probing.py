@@ -56,7 +56,7 @@ async def test_a_probe_reads_the_leader_and_learner_state_from_the_status_respon
     fields: dict[str, Any], expected: EndpointInfo
 ) -> None:
     """The probed endpoint is member 1 of cluster 7."""
-    assert await probe(status(**fields)) == expected
+    assert await probe(status(**fields)) == expected._replace(member_id=1)
 
 
 def no_token(call: ReceivedCall) -> None:
@@ -87,8 +87,8 @@ async def test_a_watch_serves_as_the_probe_when_authentication_is_enabled() -> N
     A watch that requires a leader still reveals its state. The arguments of `probe` answer its successive calls. Even a
     refused watch carries the cluster ID, 7.
     """
-    assert await probe(no_token, refused_watch) == EndpointInfo(7)
-    assert await probe(no_token, no_leader, refused_watch) == EndpointInfo(7, NO_LEADER)
+    assert await probe(no_token, refused_watch) == EndpointInfo(7, member_id=1)
+    assert await probe(no_token, no_leader, refused_watch) == EndpointInfo(7, NO_LEADER, member_id=1)
     learner = await probe(no_token, lambda call: call.fail(9, b"etcdserver: rpc not supported for learner"))
     assert learner == EndpointInfo(problem=A_LEARNER)
 

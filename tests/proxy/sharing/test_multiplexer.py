@@ -682,6 +682,22 @@ def test_progress_does_not_go_backwards_at_a_member_that_lags(last, is_requested
     assert [response.header.revision for response in client.received] == [12]
 
 
+def test_a_client_that_is_ahead_of_the_member_does_not_hold_back_the_progress_of_another() -> None:
+    sim = Simulation()
+    (ahead, first), (other, second) = sim.client(), sim.client()
+    sim.shared.create(first, create(b"a"))
+    sim.shared.create(second, create(b"b"))
+    sim.member.put(b"a")
+    sim.deliver()
+    sim.lose_member(lag=1)
+    sim.deliver()
+    for stream in (first, second):
+        sim.shared.request_progress(stream)
+        sim.member.events.append(sim.member._response(-1))
+    sim.deliver()
+    assert [client.received[-1].watch_id for client in (ahead, other)] == [0, -1]
+
+
 def test_dropped_progress_requests_do_not_block_later_ones() -> None:
     """The member drops the first client's requests. A response with watch ID -1 answers the second client's."""
     sim = Simulation()
