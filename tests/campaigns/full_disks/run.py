@@ -95,7 +95,7 @@ def _take_space(directory: Path, sizes: dict[str, int], plan: Plan) -> None:
 def _follow_step(plan: Plan, operator: Operator, spare: list[str], note: Callable[[str], None]) -> bool:
     """Run the page's commands once, and return whether its own deletion was accepted.
 
-    Only the defragmentation of the endpoints in `spare` may fail.
+    Only commands at the endpoints in `spare` may fail.
     """
     is_complete = True
     for command in runbooks(["recover/disk-full"], heading_levels=3)[_STEP].splitlines():
@@ -107,6 +107,10 @@ def _follow_step(plan: Plan, operator: Operator, spare: list[str], note: Callabl
             if smaller and plan.is_impatient and not has_failed:
                 output, has_failed = _run(operator, command)
                 is_complete = not has_failed
+        if has_failed and "timed out" in output and spare and spare[0] in operator.run("echo $ETCDCTL_ENDPOINTS"):
+            note(f"`{command}` has timed out, so the fullest member is left out")
+            operator.run(f"ETCDCTL_ENDPOINTS=$(tr , '\\n' <<<$ETCDCTL_ENDPOINTS | grep -vxF {spare[0]} | paste -sd ,)")
+            return False
         failed_at = re.findall(r"Failed to defragment etcd member\[(.*?)\]", output)
         is_excused = failed_at and set(failed_at) <= set(spare)
         if "ctl" in command and "=" not in command:
