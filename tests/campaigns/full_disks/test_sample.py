@@ -31,6 +31,6 @@ def test_the_page_frees_a_full_cluster(tmp_path, engine, volumes_mib, kind, writ
 
 def test_the_page_frees_a_cluster_whose_first_endpoint_is_completely_full(tmp_path):
     lines = []
-    plan = Plan(1, (256, 1024, 1024), ENGINES[0], "large values", 4, True, 40, False, False, usable_mib=200)
+    plan = Plan(1, (256, 1024, 1024), "sqlite", "large values", 4, True, 40, False, False, usable_mib=200)
     run_plan(plan, tmp_path, lambda line: print(line) or lines.append(line))
     assert re.search(r"MiB free: \[\d, ", lines[0])
