@@ -9,6 +9,7 @@ import pytest
 
 from tests.campaigns.comparison.days import SLOW_DISK_DAYS, Day, draw
 from tests.campaigns.comparison.growth import check_growth
+from tests.campaigns.comparison.fleet import FLEET_EVENTS
 from tests.campaigns.comparison.loads import LOADS
 from tests.campaigns.comparison.outcomes import CallError, Outcome, Usage
 from tests.campaigns.comparison.programs import LAST_RELEASE
@@ -37,7 +38,8 @@ def compare(here: Outcome, etcd: Outcome, release: Outcome, day: str = "; locks"
 def test_seeds_draw_every_step_and_their_text_replays_them() -> None:
     days = [draw(seed) for seed in range(100)]
     assert [Day.parse(str(draw(seed))) for seed in range(100)] == days
-    assert {step.name for day in days for step in day.steps} == STEPS.keys() - LOADS.keys() - {"soak"}
+    only_by_text = {*LOADS, *FLEET_EVENTS, "soak"}
+    assert {step.name for day in days for step in day.steps} == STEPS.keys() - only_by_text
     for day in (*days, *map(Day.parse, SLOW_DISK_DAYS)):
         for step in day.steps:
             inspect.signature(STEPS[step.name]).bind(None, **step.arguments)
