@@ -104,6 +104,8 @@ async def use_whole_api(world: World, oracle: Oracle, faults: Faults) -> None:
             await workloads[-1].disable_auth(router.send)
             await workloads[-1].disarm_alarms(router.send)
             if not oracle.state.accounts.is_enabled:
+                for _ in range(3):  # The random requests may include none whose response a namespace filters.
+                    await router.send("LeaseTimeToLive", pb.LeaseTimeToLiveRequest(ID=1, keys=True), Identity())
                 await run_healthy_phase(world, [ServerClient(world.members[0].name, member, oracle=oracle)])
 
     world.applications = [process := spawn("app1", world.add_host("app1"), run_clients)]
