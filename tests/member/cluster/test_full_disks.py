@@ -4,6 +4,7 @@ import os
 import re
 from contextlib import asynccontextmanager
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -12,8 +13,9 @@ from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
 from dualmode.http.routing import PeerIdentity
+from dualmode.member.cluster.unreported_space import ask_unreported_space
 from dualmode.raft import MessageType
-from dualmode.rpc.local_calls import LocalCall
+from dualmode.rpc.local_calls import LOCAL, LocalCall
 from tests.harness.waiting import until
 from tests.member.cluster.group import NAMES, outcome, running_group
 from tests.member.harness import QUICK_DISK
@@ -69,8 +71,8 @@ async def cluster(directory, keys=()):
         yield disks, leader, *[one for one in group.members.values() if one is not leader]
 
 
-def start(member, request):
-    started = LocalCall()
+def start(member, request, peer=LOCAL):
+    started = LocalCall(peer=peer)
     method = next(one for one in member.methods() if one.request is type(request))
     try:
         method.handler(started, request.SerializeToString())
@@ -205,6 +207,72 @@ async def test_following_the_errors_deletes_everything(tmp_path):
             )
             await call(member, pb.CompactionRequest(revision=member.store.revision))
         assert (deleted, count(member)) == ([375, 375], 0)
+
+
+@pytest.mark.parametrize(("margin", "is_deleted"), [(2_010_000, True), (1_500_000, False)])
+async def test_later_writes_of_a_connection_wait_for_the_check_of_its_deletion(tmp_path, margin, is_deleted):
+    async with cluster(tmp_path, KEYS) as (disks, *members):
+        disks.set(dict.fromkeys(members, margin))
+        member, before = members[1], members[1].store.revision
+        deletion = start(member, pb.DeleteRangeRequest(**OLD))
+        first = start(member, pb.PutRequest(key=b"old/first"))
+        short = start(member, pb.DeleteRangeRequest(key=b"old/f", range_end=b"old/g"))
+        second = start(member, pb.PutRequest(key=b"old/fresh"))
+        other = start(member, pb.PutRequest(key=b"other"), PeerIdentity("other", is_tls=False))
+        assert is_refused(await outcome(deletion)) != is_deleted
+        responses = [pb.PutResponse.FromString(await outcome(one)) for one in (other, first, short, second)]
+        revisions = [one.header.revision - before for one in responses]
+        assert revisions == [1, *range(2 + is_deleted, 5 + is_deleted)]
+        assert count(member) == (1 if is_deleted else 1001)
+
+
+async def test_writes_keep_their_place_when_space_becomes_ample(tmp_path):
+    async with cluster(tmp_path, KEYS) as (disks, *members):
+        disks.set(dict.fromkeys(members, 2_010_000))
+        deletion = start(members[1], pb.DeleteRangeRequest(**OLD))
+        disks.set(dict.fromkeys(members, AMPLE))
+        put = start(members[1], pb.PutRequest(key=b"old/new"))
+        assert [type(await outcome(one)) for one in (deletion, put)] == [bytes, bytes]
+        assert count(members[1]) == 1
+
+
+async def test_a_deletion_that_is_given_up_releases_the_writes_behind_it(tmp_path):
+    async with cluster(tmp_path, KEYS) as (disks, *members):
+        disks.set(dict.fromkeys(members, 2_010_000))
+        deletion, put = start(members[1], pb.DeleteRangeRequest(**OLD)), start(members[1], PUT)
+        deletion.is_awaited = False
+        assert (await outcome(deletion), type(await outcome(put))) == (errors.REQUEST_CANCELED, bytes)
+        assert count(members[1]) == 1000
+
+
+async def test_deletions_that_delete_nothing_leave_the_space_to_others(tmp_path):
+    async with cluster(tmp_path, KEYS) as (disks, *members):
+        disks.set(dict.fromkeys(members, 0))
+        part = {"key": b"old/", "range_end": b"old/0300"}
+        unmet = deleting(part)
+        unmet.compare.add(key=b"missing", target="VERSION", version=5)
+        for _ in range(3):
+            assert not pb.TxnResponse.FromString(await call(members[1], unmet)).succeeded
+        assert isinstance(await call(members[1], pb.DeleteRangeRequest(**part)), bytes)
+        assert count(members[1]) == 700
+
+
+@pytest.mark.parametrize(("answers", "expected"), [((True, True), bytes), ((True, False), type(errors.NO_SPACE()))])
+async def test_a_short_member_asks_peers_of_earlier_releases_for_their_space(tmp_path, answers, expected):
+    async with cluster(tmp_path) as (disks, short, *others):
+        states = {one.replica.node.id: SimpleNamespace(has_space=has) for one, has in zip(others, answers, strict=True)}
+        peers = short.resources.peers
+        peers.space_of = lambda member_id: None
+
+        async def state_of(member_id):
+            return states[member_id]
+
+        peers.state_of = state_of
+        disks.set({short: 0})
+        assert await call(short, PUT) == errors.NO_SPACE
+        await ask_unreported_space(short.replica, peers)
+        disks.set({})
+        assert type(await call(short, PUT)) is expected
 
 
 async def test_simultaneous_deletions_share_the_margin(tmp_path):
