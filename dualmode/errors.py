@@ -316,3 +316,11 @@ DOWNGRADE_IN_PROCESS = _etcd(Code.FAILED_PRECONDITION, "cluster has a downgrade 
 NO_INFLIGHT_DOWNGRADE = _etcd(Code.FAILED_PRECONDITION, "no inflight downgrade job")
 REQUEST_CANCELED = _etcd(Code.CANCELLED, "request canceled")
 DEADLINE_EXCEEDED = _etcd(Code.DEADLINE_EXCEEDED, "context deadline exceeded")
+
+#: How every refusal of a deletion for lack of space begins, and what frees the space of deleted keys.
+DELETION_REFUSED: Final = "etcdserver: the disk is too full for this deletion"
+FREE_DELETED: Final = "compact and defragment (`dualmode help disk-full`)"
+#: The refusal that names no keys.
+DELETION_TOO_LARGE = fixed_error(
+    Code.RESOURCE_EXHAUSTED, f"{DELETION_REFUSED}; delete a smaller range, {FREE_DELETED}, and repeat that"
+)

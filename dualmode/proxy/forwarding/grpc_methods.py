@@ -13,6 +13,7 @@ from dualmode.api.descriptors import POOL
 from dualmode.api.protobuf_versions import class_of
 from dualmode.client.status import CallError
 from dualmode.client.upstream.calls import ClientStream
+from dualmode.errors import RpcError
 from dualmode.proxy.forwarding.grpc_messages import GatheredResponse, MessageForward
 from dualmode.rpc.calls import Kind, Method, ServerStream, UnaryCall
 from dualmode.rpc.departed_clients import DepartedClients
@@ -65,6 +66,8 @@ class ForwardedMethod:
     large: Callable[[bytes | bytearray], LargeRewrite] | None = None
     #: Set for methods that wait for a lock or for leadership.
     departed_clients: DepartedClients | None = None
+    #: Rewrites the error of a unary call; None if errors pass unchanged.
+    on_error: Callable[[RpcError], RpcError] | None = None
 
     def method(self) -> Method:
         """Return the entry for a method table."""
@@ -83,7 +86,12 @@ class ForwardedMethod:
 
     async def _respond(self, call: UnaryCall, message: bytes) -> None:
         with closing(GatheredResponse(call)) as gathered:
-            response = await self.forward.unary(self.path, call.metadata, message, gathered)
+            try:
+                response = await self.forward.unary(self.path, call.metadata, message, gathered)
+            except RpcError as error:
+                if self.on_error is None:
+                    raise
+                raise self.on_error(error) from None
             if self.large is None or len(response) < LARGE_MESSAGE_BYTES:
                 call.reply(self.outward(bytes(response)))
                 return

@@ -11,7 +11,7 @@ from google.protobuf.message import DecodeError
 
 from dualmode.api import etcdserverpb, v3electionpb
 from dualmode.edge.mux import MuxBuilder
-from dualmode.errors import Code, FixedError, RpcError
+from dualmode.errors import DELETION_REFUSED, DELETION_TOO_LARGE, Code, FixedError, RpcError
 from dualmode.http.routing import Route
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.forwarding.buffered_body import check_operations, most_operations
@@ -78,7 +78,7 @@ class NamespaceService:
         shape = _LARGE.get(full_name)
         large = None if shape is None else partial(PrefixedResponse, self._space, shape)
         departed_clients = self._departed_clients if waits_for_lock(path) else None
-        return ForwardedMethod(self._forward, path, inward, outward, large, departed_clients)
+        return ForwardedMethod(self._forward, path, inward, outward, large, departed_clients, _without_keys)
 
     def _decode_request(self, message_class: Any, data: bytes) -> Any:
         if message_class is etcdserverpb.TxnRequest:
@@ -117,6 +117,12 @@ def _rewriter(space: KeySpace, rewrite: Rewrite, parse: Callable[[bytes], Any]) 
         return bytes(message.SerializeToString())
 
     return rewritten
+
+
+def _without_keys(error: RpcError) -> RpcError:
+    """Replace the command that a member suggests: through this proxy, its keys would get the prefix a second time."""
+    has_command = error.message.startswith(DELETION_REFUSED) and "`dualmode ctl del " in error.message
+    return DELETION_TOO_LARGE() if has_command else error
 
 
 def _decode_response(message_class: Any, data: bytes) -> Any:

@@ -17,6 +17,7 @@ from dualmode.api import v3lockpb
 from dualmode.edge.mux import MuxBuilder, text_route
 from dualmode.http.interface import ErrorCode, RequestHead
 from dualmode.http.routing import Mux, PeerIdentity
+from dualmode.member.kv.deletion_advice import refusal
 from dualmode.proxy.forwarding import grpc_methods
 from dualmode.proxy.namespace.key_space import KeySpace
 from dualmode.proxy.namespace.large_responses import STEP_FIELDS
@@ -179,6 +180,16 @@ async def test_errors_of_members_pass_unchanged() -> None:
         await wait_all_tasks_blocked()
         assert over_grpc.grpc_status == (8, "etcdserver: mvcc: database space exceeded")
         assert json.loads(over_json.body)["message"] == "etcdserver: mvcc: database space exceeded"
+
+
+async def test_the_refusal_of_a_deletion_shows_no_command_with_a_members_keys() -> None:
+    """Run through this proxy, the command would get the prefix twice, and delete other keys."""
+    part = (b"ns/a", b"ns/b", b"ns/c")
+    async with namespaced_proxy() as proxy:
+        response = await proxy.grpc("/etcdserverpb.KV/DeleteRange", pb.DeleteRangeRequest(key=b"a", range_end=b"z"))
+        proxy.upstreams.received[0].fail(8, refusal(part, is_hidden=False, is_transaction=False).message.encode())
+        await wait_all_tasks_blocked()
+        assert response.grpc_status == (8, refusal(part, is_hidden=True, is_transaction=False).message)
 
 
 async def test_unknown_fields_are_dropped() -> None:
