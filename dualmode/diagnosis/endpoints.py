@@ -98,7 +98,7 @@ def unchecked_members(failures: Mapping[str, Failure]) -> Finding:
 
 def without_own_findings(name: str) -> Finding:
     """Return the note for a dualmode member of which only etcd's API could be asked."""
-    remedy = "To check those too, give each member's --listen-client-http-urls to --endpoints."
+    remedy = "To check those too, give each dualmode member's --listen-client-http-urls to --endpoints."
     found = finding(Problem.ENDPOINT_DOWN, name, f"The client URL of {name} serves only gRPC.", remedy)
     return replace(found, severity=NOTE, summary="a member's own findings cannot be read, and were not checked")
 

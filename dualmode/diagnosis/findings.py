@@ -22,8 +22,9 @@ LEADERLESS: Final = "no leader"
 #: The way out of a CORRUPT alarm beside etcd. In another order, a new member could copy the data that is given up.
 CHOOSING_A_SIDE: Final = (
     "Choose the members whose data you keep; a majority can be wrong if it runs another program than the rest. Through "
-    "a kept member, run `dualmode ctl member remove ID` for all others while they still run, and then "
-    "`dualmode ctl alarm disarm`. Only then use `dualmode ctl member add` for empty members that run the kept program."
+    "a kept member, run `dualmode ctl member remove ID` for all others while they still run, until `member list` shows "
+    "only kept members, and then `dualmode ctl alarm disarm`. Only then add empty members that run the kept program, "
+    "one at a time: run `dualmode ctl member add NAME --learner --peer-urls URL`, start it, and promote it."
 )
 
 #: Release 0.4.0 sends no `remedy_kind`. It has this in each `REPLACE_CLUSTER` remedy, and its `ctl` recognises one by

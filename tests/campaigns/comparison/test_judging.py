@@ -8,8 +8,8 @@ import inspect
 import pytest
 
 from tests.campaigns.comparison.days import SLOW_DISK_DAYS, Day, draw
-from tests.campaigns.comparison.growth import check_growth
 from tests.campaigns.comparison.fleet import FLEET_EVENTS
+from tests.campaigns.comparison.growth import check_growth
 from tests.campaigns.comparison.loads import LOADS
 from tests.campaigns.comparison.outcomes import CallError, Outcome, Usage
 from tests.campaigns.comparison.programs import LAST_RELEASE
