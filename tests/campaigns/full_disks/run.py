@@ -55,8 +55,8 @@ def run_plan(plan: Plan, directory: Path, report: Callable[[str], None], program
             report(f"{text}; MiB free: {[shutil.disk_usage(directory / name).free // _MIB for name in sizes]}")
 
         kept = fill(plan, [clients[name] for name in ([roomiest] if plan.uses_roomiest else needed)])
-        for name, client in clients.items():
-            eventually(partial(_has_settled, client, name in needed), f"{name} has settled", _SETTLING_SECONDS)
+        for name in needed:
+            eventually(partial(_has_settled, clients[name]), f"{name} has settled", _SETTLING_SECONDS)
         note(f"writes are refused, with {kept} keys to keep")
         environment = operators_environment(directory) | {"ETCDCTL_ENDPOINTS": cluster.endpoints()}
         with Operator(directory, environment) as operator:
@@ -76,10 +76,8 @@ def run_plan(plan: Plan, directory: Path, report: Callable[[str], None], program
         note(f"writes resume after {rounds} rounds")
 
 
-def _has_settled(client: Client, is_needed: bool) -> bool:
-    """Return whether a member has applied all writes, or has told its clients to leave. An operator takes that long."""
-    if not is_needed and not client.Status().leader:
-        return True
+def _has_settled(client: Client) -> bool:
+    """Return whether a member has applied all writes. An operator takes that long."""
     return error_of(client.call, method="Range", request=pb.RangeRequest(key=KEPT), timeout_seconds=2) is None
 
 
