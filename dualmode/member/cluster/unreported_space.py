@@ -17,7 +17,7 @@ from dualmode.runtime.waking import next_multiple
 _CHECK_SECONDS: Final = 0.5
 
 
-async def ask_unreported_space(replica: Replica, peers: Peers) -> None:
+async def _ask_peers(replica: Replica, peers: Peers) -> None:
     """Update `QuorumSpace.peers_with_space`. The peers are asked only while this member lacks space."""
     with_space: set[int] = set()
 
@@ -38,4 +38,4 @@ async def follow_unreported_space(replica: Replica, peers: Peers) -> None:
     """Keep `QuorumSpace.peers_with_space` current until cancelled."""
     while True:
         await trio.sleep_until(next_multiple(_CHECK_SECONDS))
-        await ask_unreported_space(replica, peers)
+        await _ask_peers(replica, peers)

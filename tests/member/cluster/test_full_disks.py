@@ -13,7 +13,7 @@ from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
 from dualmode.http.routing import PeerIdentity
-from dualmode.member.cluster.unreported_space import ask_unreported_space
+from dualmode.member.cluster.unreported_space import follow_unreported_space
 from dualmode.raft import MessageType
 from dualmode.rpc.local_calls import LOCAL, LocalCall
 from tests.harness.waiting import until
@@ -236,6 +236,14 @@ async def test_writes_keep_their_place_when_space_becomes_ample(tmp_path):
         assert count(members[1]) == 1
 
 
+async def test_a_write_that_is_refused_behind_a_deletion_releases_the_next(tmp_path):
+    async with cluster(tmp_path, KEYS[:200]) as (disks, *members):
+        disks.set(dict.fromkeys(members, 0))
+        requests = pb.DeleteRangeRequest(key=b"old/", range_end=b"old/0150"), PUT, pb.DeleteRangeRequest(key=KEYS[199])
+        deletion, put, single = [await outcome(one) for one in [start(members[1], one) for one in requests]]
+        assert (type(deletion), put, type(single), count(members[1])) == (bytes, errors.NO_SPACE, bytes, 49)
+
+
 async def test_a_deletion_that_is_given_up_releases_the_writes_behind_it(tmp_path):
     async with cluster(tmp_path, KEYS) as (disks, *members):
         disks.set(dict.fromkeys(members, 2_010_000))
@@ -270,7 +278,10 @@ async def test_a_short_member_asks_peers_of_earlier_releases_for_their_space(tmp
         peers.state_of = state_of
         disks.set({short: 0})
         assert await call(short, PUT) == errors.NO_SPACE
-        await ask_unreported_space(short.replica, peers)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(follow_unreported_space, short.replica, peers)
+            await until(lambda: short.replica.quorum_space.peers_with_space)
+            nursery.cancel_scope.cancel()
         disks.set({})
         assert type(await call(short, PUT)) is expected
 

@@ -155,3 +155,8 @@ def test_deletions_from_the_margin_count_only_while_they_are_in_flight():
         budget.take(120 * MB)
         assert budget.available_bytes(5, 10) == 50 * MB
         budget.release(120 * MB)
+
+
+def test_deletions_in_flight_add_up_and_then_take_from_the_reserve():
+    budget = DeletionBudget(space_of(100 * MB))
+    assert [budget.take(40 * MB) for _ in range(3)] == [0, 0, 40 * MB]
