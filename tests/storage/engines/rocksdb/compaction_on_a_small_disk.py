@@ -15,8 +15,10 @@ import pytest
 
 from dualmode.errors import FilesInUseError
 from dualmode.storage.backend import Backend
+from tests.harness.waiting import eventually
 
 RESERVE_BYTES = 10 << 20
+COMPACTING = ("rocksdb.compaction-pending", "rocksdb.num-running-compactions")
 
 
 def main(disk: Path, value_bytes: int) -> None:
@@ -29,6 +31,10 @@ def main(disk: Path, value_bytes: int) -> None:
             batch.put(keys[-1], os.urandom(value_bytes))
         backend.write(batch)
         backend.flush()
+    # RocksDB's own compactions do not pause for a view, so the free space would depend on their timing.
+    records = backend._engine._database.records
+    eventually(lambda: not any(map(records.property_int_value, COMPACTING)), "RocksDB is idle")
+    records.set_options({"disable_auto_compactions": "true"})
     batch = backend.new_batch()
     for key in keys[::2]:
         batch.delete(key)
