@@ -110,6 +110,8 @@ def _errors(failures: Mapping[str, Failure]) -> str:
 def _reaching(failures: Mapping[str, Failure], diagnoses: Sequence[Diagnosis]) -> str:
     if all(errors.PERMISSION_DENIED.message in failure.text for failure in failures.values()):
         return "The member is running, but shows its status only to root."
+    if all(errors.NOT_SUPPORTED_FOR_LEARNER.message in failure.text for failure in failures.values()):
+        return "The member is running, but is a learner, which cannot log a user in. Add a voter's URL to --endpoints."
     # A member that is down explains this finding, so wherever it is shown, the listed members are running.
     serving = [one for one in diagnoses if one.state != WAITING]
     running_urls = {url for one in serving for listed in one.members for url in listed.client_urls}

@@ -1,6 +1,8 @@
 """What `ctl diagnose` adds to the members' own findings."""
 
 import json
+import re
+from functools import partial
 from unittest.mock import AsyncMock
 
 import pytest
@@ -9,11 +11,14 @@ import dualmode
 from dualmode.ctl.commands import diagnose
 from dualmode.ctl.diagnosis.local_listeners import exhaustion
 from dualmode.ctl.program import main
-from dualmode.diagnosis.findings import Diagnosis, ListedMember, finding
+from dualmode.diagnosis.findings import RELEASE, Diagnosis, ListedMember, finding
 from dualmode.peer.failures import Failure, FailureKind
 from dualmode.runtime.problems import Problem
-from tests.harness.processes import free_port
-from tests.harness.servers import start_etcd
+from tests.harness.cluster import ROOT_PASSWORD, Cluster
+from tests.harness.processes import ServerProcess, free_port, is_http_ok
+from tests.harness.servers import ETCD, start_etcd
+
+PARTIAL = "Not everything could be checked."
 
 
 @pytest.mark.parametrize(("urls", "asks"), [((), False), (("http://m1:1",), True)])
@@ -151,3 +156,85 @@ def test_etcd_is_shown_as_etcd(tmp_path, capsys):
         assert main(["diagnose", f"--endpoints={member.url}"], lambda: None, "ctl") == 0
     printed = capsys.readouterr().out
     assert (printed.splitlines()[1].split()[2], printed.splitlines()[-1]) == ("etcd", "No problems found.")
+
+
+def diagnosed(capsys, *arguments):
+    """Return the exit status, the release and state by URL, the last line, and the warnings."""
+    status = main(["diagnose", *arguments], lambda: None, "ctl")
+    printed = capsys.readouterr()
+    rows = [re.split(r"  +", line) for line in printed.out.split("\n\n")[0].splitlines()[1:]]
+    return status, {row[1]: (row[2], row[3]) for row in rows}, printed.out.splitlines()[-1], printed.err
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    with Cluster(tmp_path, ("--bcrypt-cost=4",), has_relays=False) as cluster:
+        yield cluster
+
+
+@pytest.mark.parametrize("has_details", [False, True])
+def test_an_unknown_member_list_is_not_vouched_for(monkeypatch, capsys, has_details):
+    outcomes = {"http://m1:1": Diagnosis(RELEASE, "leader", has_details=has_details)}
+    monkeypatch.setattr(diagnose, "diagnose_members", AsyncMock(return_value=outcomes))
+    assert diagnosed(capsys)[::2] == (0, PARTIAL)
+
+
+def test_a_member_that_responds_in_two_ways_counts_once(monkeypatch, capsys):
+    members = (ListedMember("a", ("http://m1:1",)), ListedMember("b", ("http://m2:1",)))
+    own = Diagnosis(RELEASE, "leader", (), "m1", "a", members=members, run_id="1")
+    outcomes = {"http://proxy:1": Diagnosis("unknown", "leader", (), "a", "a"), "http://m1:1": own}
+    monkeypatch.setattr(diagnose, "diagnose_members", AsyncMock(return_value=outcomes))
+    assert diagnosed(capsys)[:3] == (0, {"http://m1:1": (RELEASE, "leader")}, PARTIAL)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("hides_members", [True, False])
+def test_a_member_behind_etcds_proxy_is_not_taken_for_etcd(tmp_path, capsys, hides_members):
+    port = free_port()
+    url = f"http://127.0.0.1:{port}"
+    with dualmode.Member() as member:
+        command = [str(ETCD), "grpc-proxy", "start", f"--endpoints={member.url}", f"--listen-addr=127.0.0.1:{port}"]
+        command.append(f"--advertise-client-url={url if hides_members else ''}")
+        proxy = ServerProcess("proxy", command, tmp_path, partial(is_http_ok, "127.0.0.1", port, "/health", None))
+        proxy.launch()
+        try:
+            proxy.wait_ready()
+            complete = (0, {member.url: (RELEASE, "leader")}, "No problems found.")
+            hidden = (0, {url: ("unknown", "leader")}, PARTIAL)
+            assert diagnosed(capsys, f"--endpoints={url}")[:3] == (hidden if hides_members else complete)
+            assert diagnosed(capsys, f"--endpoints={url},{member.url}")[:3] == complete
+        finally:
+            proxy.kill()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("program", ["dualmode", "etcd"])
+def test_a_learner_is_asked_with_a_token_from_a_voter(cluster, capsys, program):
+    cluster.start_new({"voter": program})
+    learner, user = cluster.add("learner", program, learner=True), f"--user=root:{ROOT_PASSWORD}"
+    cluster.enable_authentication()
+    _, rows, last_line, warnings = diagnosed(capsys, f"--endpoints={cluster.members['voter'].url}", user)
+    assert (rows[learner.url][1], warnings) == ("learner", "")
+    assert last_line == "No problems found."
+    _, rows, last_line, warnings = diagnosed(capsys, f"--endpoints={learner.url}", user)
+    assert (rows[learner.url][1], last_line) == ("learner", PARTIAL)
+    assert ("a voter's URL" in warnings, "--user" in warnings) == (True, False)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_gateway", [True, False])
+def test_a_user_is_accepted_at_a_url_that_serves_only_http(capsys, has_gateway):
+    url = f"http://127.0.0.1:{free_port()}"
+    with dualmode.Member(listen_client_http_urls=url, enable_grpc_gateway=has_gateway, bcrypt_cost=4) as member:
+        for command in ("user add root:secret", "user grant-role root root", "auth enable"):
+            assert main([*command.split(), f"--endpoints={member.url}"], lambda: None, "ctl") == 0
+        capsys.readouterr()
+        complete = (0, {url: (RELEASE, "leader")}, "No problems found.", "")
+        assert diagnosed(capsys, f"--endpoints={member.url},{url}", "--user=root:secret") == complete
+        alone = diagnosed(capsys, f"--endpoints={url}", "--user=root:secret")
+        if has_gateway:
+            assert alone == complete
+            assert main(["diagnose", f"--endpoints={url}", "--user=root:wrong"], lambda: None, "ctl")
+            assert "authentication failed" in capsys.readouterr().err
+        else:
+            assert (alone[2], "a voter's URL" in alone[3]) == (PARTIAL, True)

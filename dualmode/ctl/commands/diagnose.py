@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.diagnosis.local_listeners import exhausted_descriptors
-from dualmode.ctl.diagnosis.queries import diagnose_members, usable_credentials
+from dualmode.ctl.diagnosis.queries import UNKNOWN_PROGRAM, diagnose_members, usable_credentials
 from dualmode.ctl.diagnosis.recent_writes import describe_recent_writes
 from dualmode.ctl.errors import CommandError, Exit, bad_arguments, check_count
 from dualmode.ctl.invocation.concurrent_session import ConcurrentSession, concurrent_command
@@ -27,6 +27,7 @@ from dualmode.peer.failures import Failure, FailureKind
 from dualmode.runtime.problems import CRITICAL, Problem
 
 _WIDTH: Final = 100
+_ADD_VOTER: Final = "Add a voter's URL from --advertise-client-urls to --endpoints."
 
 
 @concurrent_command
@@ -47,23 +48,32 @@ async def diagnose(session: ConcurrentSession, words: tuple[str, ...]) -> int:
         findings = tuple(replace(found, severity=CRITICAL) for found in findings)
     findings = causes([*findings, *_expiring_certificates(session)])
     status = max(map(urgency, findings), default=0)
+    outcomes = _without_second_hand(outcomes)
     members = sorted((_row(*pair) for pair in outcomes.items()), key=lambda row: (not row["name"], row["name"]))
     # A member that has never started has no client URL, and so no endpoint that could be given.
     size = max((sum(bool(listed.client_urls) for listed in one.members) for one in diagnoses), default=0)
+    withheld = {url: one for url, one in outcomes.items() if isinstance(one, Diagnosis) and not one.has_details}
     if session.options.form == "json":
         text = json.dumps({"members": members, "findings": [asdict(found) for found in findings]})
     else:
         text = "\n\n".join([_table(members), *_paragraphs(findings)])
         if not status:
-            is_partial = len(outcomes) < size or any(found.problem == Problem.ENDPOINT_DOWN for found in findings)
+            is_partial = (
+                not 0 < size <= len(outcomes)
+                or bool(withheld)
+                or any(member["release"] == UNKNOWN_PROGRAM for member in members)
+                or any(found.problem == Problem.ENDPOINT_DOWN for found in findings)
+            )
             text += "\n\nNot everything could be checked." if is_partial else "\n\nNo problems found."
     session.write(text.encode() + b"\n")
-    if withheld := {url: one for url, one in outcomes.items() if isinstance(one, Diagnosis) and not one.has_details}:
-        session.warn(_how_to_get_details(withheld))
+    if withheld:
+        session.warn(_how_to_get_details(withheld, bool(session.options.user)))
     if len(outcomes) < size:
         session.warn(f"Only {len(outcomes)} of {size} members were checked. Give an endpoint for each member.")
     elif not (size or withheld) and any(one.state in ("leader", "follower") for one in diagnoses):
         session.warn("No endpoint lists the members, as with some proxies. To check all, give the members' own URLs.")
+    elif not (size or withheld) and any(one.state == "learner" for one in diagnoses):
+        session.warn(f"An etcd learner does not list the members. {_ADD_VOTER}")
     return status
 
 
@@ -96,23 +106,35 @@ async def _recent_writes(outcomes: Outcomes, session: ConcurrentSession) -> str:
     return ""
 
 
-def _how_to_get_details(withheld: Mapping[str, Diagnosis]) -> str:
+def _how_to_get_details(withheld: Mapping[str, Diagnosis], has_user: bool) -> str:
     usable = sorted({flags for url, one in withheld.items() for flags in usable_credentials(url, one)})
     how = f"Pass a user's {', or '.join(usable)}." if usable else "Their logs have them."
+    if has_user and "--user" in usable:
+        how = f"No login was possible there, as at a learner. {_ADD_VOTER}"
     return f"Some members withheld the details and the member list. {how}"
 
 
 def _once_per_member(outcomes: Outcomes) -> dict[str, Diagnosis | Failure]:
-    """Keep only the first URL of a member that responded at several."""
+    """Keep only the first URL of a member that responded at several, preferring one that lists the members."""
     first: dict[object, str] = {}
-    for url, one in outcomes.items():
+    for url, one in sorted(outcomes.items(), key=lambda pair: not (isinstance(pair[1], Diagnosis) and pair[1].members)):
         key = (
             (one.cluster_id, one.member_id, one.run_id)
             if isinstance(one, Diagnosis) and (one.member_id or one.run_id)
             else url
         )
         first.setdefault(key, url)
-    return {url: outcomes[url] for url in first.values()}
+    return {url: one for url, one in outcomes.items() if url in first.values()}
+
+
+def _without_second_hand(outcomes: Outcomes) -> dict[str, Diagnosis | Failure]:
+    """Drop what etcd's API has shown of a member that has also sent its own diagnosis, which has a run ID."""
+    own = {(one.cluster_id, one.member_id) for one in outcomes.values() if isinstance(one, Diagnosis) and one.run_id}
+    return {
+        url: one
+        for url, one in outcomes.items()
+        if isinstance(one, Failure) or one.run_id or not one.member_id or (one.cluster_id, one.member_id) not in own
+    }
 
 
 def _row(url: str, outcome: Diagnosis | Failure) -> dict[str, Any]:

@@ -5,6 +5,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 import trio
+from trio.testing import MockClock
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.client.status import CallError
@@ -12,8 +13,10 @@ from dualmode.ctl.diagnosis import queries
 from dualmode.ctl.invocation.concurrent_session import ConcurrentSession
 from dualmode.ctl.invocation.global_flags import GlobalOptions
 from dualmode.diagnosis.comparison import compare
-from dualmode.errors import USER_EMPTY, Code
+from dualmode.diagnosis.findings import CHOOSING_A_SIDE, Diagnosis
+from dualmode.errors import NOT_SUPPORTED_FOR_LEARNER, USER_EMPTY, Code
 from dualmode.peer.failures import Failure
+from dualmode.version import ETCD_VERSION
 
 FIRST, SECOND, STOPPED = "http://proxy-1:1", "http://proxy-2:1", "http://proxy-3:1"
 
@@ -60,3 +63,39 @@ def test_an_unhealthy_proxy_is_blamed_only_if_no_member_has_responded(monkeypatc
     session = ConcurrentSession(GlobalOptions({"endpoints": FIRST}))
     [found] = compare(trio.run(queries.diagnose_members, session), {})
     assert advice in found.remedy
+
+
+@pytest.mark.parametrize(("release", "is_beside_etcd"), [("etcd 3.5.30", True), ("unknown", True), ("dualmode", False)])
+def test_a_port_that_serves_only_grpc_gets_the_remedy_for_its_peers(release, is_beside_etcd):
+    members = [pb.Member(ID=number, name=f"m{number}", clientURLs=[url]) for number, url in ((1, FIRST), (2, SECOND))]
+
+    def facts(member_id, release):
+        header = pb.ResponseHeader(cluster_id=7, member_id=member_id)
+        status = pb.StatusResponse(header=header, leader=1, errors=["memberID:2 alarm:CORRUPT"])
+        return queries._ApiFacts(release, status, members, "", False)
+
+    diagnosis = queries._completed(FIRST, {FIRST: facts(1, "dualmode"), SECOND: facts(2, release)})
+    [remedy] = [found.remedy for found in diagnosis.findings if found.problem == "corrupt"]
+    assert (CHOOSING_A_SIDE in remedy) == is_beside_etcd
+
+
+@pytest.mark.parametrize(("version", "release"), [("3.5.30", "etcd 3.5.30"), (ETCD_VERSION, "unknown")])
+def test_behind_etcds_proxy_only_an_older_version_proves_etcd(version, release):
+    etcd = SimpleNamespace(call=AsyncMock(side_effect=CallError(Code.UNIMPLEMENTED, "unknown service")))
+    facts = queries._ApiFacts(f"etcd {version}", pb.StatusResponse(version=version), [], "", False)
+    assert trio.run(queries._release_of, None, FIRST, etcd, facts) == release
+
+
+def test_a_learner_that_has_yet_to_apply_the_login_is_asked_again(monkeypatch):
+    withheld, shown = Diagnosis("", "learner", has_details=False), Diagnosis("", "learner")
+    outcomes = {FIRST: Diagnosis("", "leader"), SECOND: withheld}
+    monkeypatch.setattr(queries, "_log_in", AsyncMock(return_value="token"))
+    monkeypatch.setattr(queries, "_query", AsyncMock(side_effect=[withheld, shown]))
+    session = ConcurrentSession(GlobalOptions({"endpoints": FIRST, "user": "root:secret"}))
+    trio.run(queries._query_with_shared_token, session, outcomes, clock=MockClock(autojump_threshold=0))
+    assert outcomes[SECOND] == shown
+
+
+def test_a_learner_that_refuses_the_login_is_not_called_stopped():
+    [found] = compare({FIRST: Failure(NOT_SUPPORTED_FOR_LEARNER.message)}, {})
+    assert "Add a voter's URL" in found.remedy
