@@ -87,11 +87,11 @@ def check_is_encodable(path: str) -> None:
 
 
 def _parse_text(text: str) -> str:
-    """Read the bytes that the locale could not decode as UTF-8, as etcd does. Raises ValueError if they are not."""
+    """Read the bytes that the locale could not decode as UTF-8, as etcd does. Other bytes stay as they are."""
     try:
         return text.encode(errors="surrogateescape").decode()
     except UnicodeError:
-        raise ValueError("the value is neither UTF-8 nor in the locale's encoding; write it in UTF-8") from None
+        return text
 
 
 def _parse_cluster(text: str) -> dict[str, tuple[Url, ...]]:

@@ -32,6 +32,7 @@ from dualmode.config.settings import (
     UpstreamTls,
 )
 from dualmode.config.values import Values
+from dualmode.config.wrapping import unwrap
 from dualmode.runtime.log_rotation import parse_rotation
 from dualmode.urls import Url
 
@@ -50,7 +51,8 @@ def data_dir(values: Values, command: str) -> Path:
     """
     given = values["data-dir"]
     suffix = "proxy" if command == Mode.PROXY else "etcd"
-    return Path(given or f"{values['name']}.{suffix}")
+    # The name has been read as UTF-8, which the locale may be unable to encode again.
+    return Path(given or f"{unwrap(values.as_given('name')) or values['name']}.{suffix}")
 
 
 def retention(mode: str, text: str) -> tuple[int, int]:

@@ -92,5 +92,3 @@ def test_text_that_the_locale_could_not_decode_is_read_as_utf_8() -> None:
     assert kinds.TEXT.parse(undecoded) == "Zoë"
     assert list(kinds.CLUSTER.parse(f"{undecoded}=http://a:1")) == ["Zoë"]
     assert kinds.RAW_TEXT.parse(undecoded) == undecoded
-    with pytest.raises(ValueError, match="write it in UTF-8"):
-        kinds.TEXT.parse(b"Zo\xeb".decode("ascii", "surrogateescape"))

@@ -1,6 +1,7 @@
 """Start a member or a proxy with an accent in each option in turn, in an ASCII locale, and print the tracebacks.
 
-`test_locale.py` runs this in a network namespace, because some of the values are names of hosts.
+`test_locale.py` runs this in a network namespace, because some of the values are names of hosts. The argument is the
+source of the values: `file`, `flag`, or `latin-1` for flags that are not UTF-8.
 """
 
 import json
@@ -51,8 +52,10 @@ _WAIT_SECONDS = 6
 def output_of(mode, values, source, directory):
     """Return what the program has printed until it has served, exited or waited for a while."""
     (directory / "file.yml").write_text(json.dumps(values, ensure_ascii=False), encoding="utf-8")
-    flags = [f"--{name}={value}".encode() for name, value in values.items()]
-    command = [sys.executable, "-m", "dualmode", mode, *(flags if source == "flag" else ["--config-file=file.yml"])]
+    flags = [
+        f"--{name}={value}".encode("latin-1" if source == "latin-1" else "utf-8") for name, value in values.items()
+    ]
+    command = [sys.executable, "-m", "dualmode", mode, *(["--config-file=file.yml"] if source == "file" else flags)]
     variables = environment() | {"LC_ALL": "C", "PYTHONUTF8": "0", "PYTHONCOERCECLOCALE": "0"}
     log, deadline = directory / "log", time.monotonic() + _WAIT_SECONDS
     with (

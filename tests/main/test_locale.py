@@ -40,7 +40,19 @@ def test_the_error_names_the_path_and_a_remedy_that_works(tmp_path, lines):
 
 @pytest.mark.slow
 @pytest.mark.full
-@pytest.mark.parametrize("source", ["flag", "file"])
+@pytest.mark.parametrize("source", ["flag", "file", "latin-1"])
 def test_no_option_gives_a_traceback(tmp_path, source):
     output = run_in_namespaces("tests.main.locale_sweep", source, directory=tmp_path, timeout_seconds=900)
     assert output == "done\n"
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(sys.platform != "linux", reason="other systems always encode paths as UTF-8")
+def test_the_default_data_directory_has_the_bytes_of_the_name_flag():
+    script = (
+        "import os, sys; from dualmode.config import load, resolve; "
+        "print(os.fsencode(resolve.data_dir(load.load('proxy', sys.argv[1:], {}).values, 'proxy')))"
+    )
+    environ = os.environ | {"LC_ALL": "C", "PYTHONUTF8": "0", "PYTHONCOERCECLOCALE": "0"}
+    result = subprocess.run([sys.executable, "-c", script, "--name=Zoë".encode()], env=environ, capture_output=True)
+    assert result.stdout.decode() == f"{'Zoë.proxy'.encode()!r}\n"
