@@ -9,7 +9,9 @@ import httpx
 import pytest
 
 import dualmode
+from tests.harness.processes import free_port
 from tests.harness.servers import start_etcd, start_proxy
+from tests.harness.waiting import eventually
 from tests.status.browser.screen import Screen, needs_browser
 
 pytestmark = needs_browser
@@ -67,6 +69,15 @@ def test_a_standby_proxy_endpoint_is_not_shown_as_failed(
         assert "unavailable" not in browser.wait_for_text("#endpoints", "in use", "standby")
         browser.wait_for_text("#health", "healthy")
         assert not browser.driver.find_elements("css selector", "#endpoints .bad")
+
+
+def test_a_proxy_lists_two_names_of_the_loopback_address_once(browser: Screen, tmp_path: Path) -> None:
+    port = free_port()
+    urls = {"listen_client_urls": f"http://127.0.0.1:{port}", "advertise_client_urls": f"http://localhost:{port}"}
+    with dualmode.Member(**urls), start_proxy(tmp_path, urls["listen_client_urls"]) as proxy:
+        eventually(lambda: "localhost" in httpx.get(f"{proxy.url}/proxy/endpoints").text, "the member list is read")
+        browser.open(proxy.url)
+        assert "localhost" not in browser.wait_for_text("#endpoints", "127.0.0.1", "in use")
 
 
 def test_a_proxy_that_has_lost_all_members_shows_them_as_unavailable(browser: Screen, tmp_path: Path) -> None:

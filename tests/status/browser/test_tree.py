@@ -21,7 +21,9 @@ def test_new_keys_appear_automatically_and_are_rendered_as_text(
 ) -> None:
     screen.open(member.url)
     screen.wait_for_text("#empty", "There are no keys yet")
+    assert screen.run("return byId('tree').offsetHeight") == 0, "an empty tree has no box"
     screen.wait_for_text("#health", "healthy")
+    screen.wait_for_text("#charts", "including this page's")
     client.put(b"a/<b>", b"<script>document.title = 'taken over'</script>")
     screen.press("a/", "#tree")
     screen.press("<b>", "#tree")

@@ -42,7 +42,7 @@ const short = value => value >= 100 ? Math.round(value).toLocaleString("en") : S
 
 // Rates are computed from two consecutive samples of the counters {calls, syncs, sync_seconds}.
 const charts = {
-  requests: new Chart("Requests", "/s"),
+  requests: new Chart("Requests, including this page's", "/s"),
   latency: new Chart("Key refresh in this browser", "ms"),
   sync: new Chart("Disk sync", "ms"),
   before: null,
