@@ -24,7 +24,8 @@ CHOOSING_A_SIDE: Final = (
     "Choose the members whose data you keep; a majority can be wrong if it runs another program than the rest. Through "
     "a kept member, run `dualmode ctl member remove ID` for all others while they still run, until `member list` shows "
     "only kept members, and then `dualmode ctl alarm disarm`. Only then add empty members that run the kept program, "
-    "one at a time: run `dualmode ctl member add NAME --learner --peer-urls URL`, start it, and promote it."
+    "one at a time: run `dualmode ctl member add NAME --learner --peer-urls URL`, start it, and promote it "
+    "through the leader."
 )
 
 #: Release 0.4.0 sends no `remedy_kind`. It has this in each `REPLACE_CLUSTER` remedy, and its `ctl` recognises one by
