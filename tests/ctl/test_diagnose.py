@@ -218,7 +218,7 @@ def test_a_learner_is_asked_with_a_token_from_a_voter(cluster, capsys, program):
     assert last_line == "No problems found."
     _, rows, last_line, warnings = diagnosed(capsys, f"--endpoints={learner.url}", user)
     assert (rows[learner.url][1], last_line) == ("learner", PARTIAL)
-    assert ("a voter's URL" in warnings, "--user" in warnings) == (True, False)
+    assert ("a voter's" in warnings, "--user" in warnings) == (True, False)
 
 
 @pytest.mark.slow
@@ -237,4 +237,4 @@ def test_a_user_is_accepted_at_a_url_that_serves_only_http(capsys, has_gateway):
             assert main(["diagnose", f"--endpoints={url}", "--user=root:wrong"], lambda: None, "ctl")
             assert "authentication failed" in capsys.readouterr().err
         else:
-            assert (alone[2], "a voter's URL" in alone[3]) == (PARTIAL, True)
+            assert (alone[2], "a voter's" in alone[3]) == (PARTIAL, True)

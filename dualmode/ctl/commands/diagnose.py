@@ -27,7 +27,7 @@ from dualmode.peer.failures import Failure, FailureKind
 from dualmode.runtime.problems import CRITICAL, Problem
 
 _WIDTH: Final = 100
-_ADD_VOTER: Final = "Add a voter's URL from --advertise-client-urls to --endpoints."
+_ADD_VOTER: Final = "Add a voter's advertised client URL to --endpoints."
 
 
 @concurrent_command
