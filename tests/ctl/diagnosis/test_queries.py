@@ -13,7 +13,7 @@ from dualmode.ctl.diagnosis import queries
 from dualmode.ctl.invocation.concurrent_session import ConcurrentSession
 from dualmode.ctl.invocation.global_flags import GlobalOptions
 from dualmode.diagnosis.comparison import compare
-from dualmode.diagnosis.findings import CHOOSING_A_SIDE, Diagnosis
+from dualmode.diagnosis.findings import CHOOSING_A_SIDE, Diagnosis, ListedMember
 from dualmode.errors import NOT_SUPPORTED_FOR_LEARNER, USER_EMPTY, Code
 from dualmode.peer.failures import Failure
 from dualmode.version import ETCD_VERSION
@@ -99,3 +99,10 @@ def test_a_learner_that_has_yet_to_apply_the_login_is_asked_again(monkeypatch):
 def test_a_learner_that_refuses_the_login_is_not_called_stopped():
     [found] = compare({FIRST: Failure(NOT_SUPPORTED_FOR_LEARNER.message)}, {})
     assert "Add a voter's URL" in found.remedy
+
+
+def test_a_learner_gets_its_name_from_a_voter():
+    status = pb.StatusResponse(header=pb.ResponseHeader(member_id=26), leader=1, isLearner=True)
+    voter = Diagnosis("", "leader", members=(ListedMember("1a", (SECOND,), False, "m2"),))
+    outcomes = {FIRST: voter, SECOND: queries._ApiFacts("etcd 3.5.30", status, [], "", False)}
+    assert queries._completed(SECOND, outcomes).name == "m2"
