@@ -238,3 +238,11 @@ def test_a_user_is_accepted_at_a_url_that_serves_only_http(capsys, has_gateway):
             assert "authentication failed" in capsys.readouterr().err
         else:
             assert (alone[2], "a voter's" in alone[3]) == (PARTIAL, True)
+
+
+@pytest.mark.parametrize("other", [Diagnosis(RELEASE, "follower", has_details=False), Diagnosis("unknown", "follower")])
+def test_a_listed_member_that_showed_too_little_is_not_vouched_for(monkeypatch, capsys, other):
+    outcomes = {"http://m1:1": lone("http://m1:1"), "http://m2:1": other}
+    monkeypatch.setattr(diagnose, "diagnose_members", AsyncMock(return_value=outcomes))
+    _, _, last_line, warnings = diagnosed(capsys)
+    assert (last_line, "--user" in warnings) == (PARTIAL, not other.has_details)

@@ -88,12 +88,13 @@ def test_behind_etcds_proxy_only_an_older_version_proves_etcd(version, release):
 
 def test_a_learner_that_has_yet_to_apply_the_login_is_asked_again(monkeypatch):
     withheld, shown = Diagnosis("", "learner", has_details=False), Diagnosis("", "learner")
-    outcomes = {FIRST: Diagnosis("", "leader"), SECOND: withheld}
+    outcomes = {SECOND: withheld, FIRST: Diagnosis("", "follower")}
     monkeypatch.setattr(queries, "_log_in", AsyncMock(return_value="token"))
     monkeypatch.setattr(queries, "_query", AsyncMock(side_effect=[withheld, shown]))
     session = ConcurrentSession(GlobalOptions({"endpoints": FIRST, "user": "root:secret"}))
     trio.run(queries._query_with_shared_token, session, outcomes, clock=MockClock(autojump_threshold=0))
     assert outcomes[SECOND] == shown
+    queries._log_in.assert_awaited_once_with(session, FIRST)
 
 
 def test_a_learner_that_refuses_the_login_is_not_called_stopped():
@@ -106,3 +107,21 @@ def test_a_learner_gets_its_name_from_a_voter():
     voter = Diagnosis("", "leader", members=(ListedMember("1a", (SECOND,), False, "m2"),))
     outcomes = {FIRST: voter, SECOND: queries._ApiFacts("etcd 3.5.30", status, [], "", False)}
     assert queries._completed(SECOND, outcomes).name == "m2"
+
+
+@pytest.mark.parametrize(
+    ("pages", "release"),
+    [
+        ({"/version": {"etcdserver": ETCD_VERSION}}, "etcd"),
+        ({"/version": {"etcdserver": ETCD_VERSION}, "/proxy/health": {"health": "true"}}, "etcd"),
+        ({"/proxy/health": {"health": "true"}}, "unknown"),
+        (None, "etcd"),
+    ],
+    ids=["member", "dualmode's proxy", "etcd's proxy", "only gRPC"],
+)
+def test_a_recent_etcd_is_shown_as_etcd_unless_its_proxy_hides_it(monkeypatch, pages, release):
+    responses = OSError() if pages is None else lambda session, url, path: pages.get(path)
+    monkeypatch.setattr(queries, "_get_json", AsyncMock(side_effect=responses))
+    etcd = SimpleNamespace(call=AsyncMock(side_effect=CallError(Code.UNIMPLEMENTED, "unknown service")))
+    facts = queries._ApiFacts("etcd", pb.StatusResponse(version=ETCD_VERSION), [pb.Member(ID=1)], "", False)
+    assert trio.run(queries._release_of, None, FIRST, etcd, facts) == release
