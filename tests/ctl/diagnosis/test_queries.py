@@ -97,6 +97,21 @@ def test_a_learner_that_has_yet_to_apply_the_login_is_asked_again(monkeypatch):
     queries._log_in.assert_awaited_once_with(session, FIRST)
 
 
+def test_all_members_are_found_through_a_balancer_that_first_leads_to_a_learner(monkeypatch):
+    members = (ListedMember("1", (), False, "m1"), ListedMember("2", (SECOND,), False, "m2"))
+
+    async def query(session, url):
+        if url == FIRST and session.options.auth_jwt_token != "token":
+            return Diagnosis("", "learner", has_details=False)
+        return Diagnosis("", "follower", member_id="1" if url == FIRST else "2", members=members)
+
+    monkeypatch.setattr(queries, "_log_in", AsyncMock(return_value="token"))
+    monkeypatch.setattr(queries, "_query", query)
+    session = ConcurrentSession(GlobalOptions({"endpoints": FIRST, "user": "root:secret"}))
+    outcomes = trio.run(queries.diagnose_members, session, clock=MockClock(autojump_threshold=0))
+    assert {url: one.member_id for url, one in outcomes.items()} == {FIRST: "1", SECOND: "2"}
+
+
 def test_a_learner_that_refuses_the_login_is_not_called_stopped():
     [found] = compare({FIRST: Failure(NOT_SUPPORTED_FOR_LEARNER.message)}, {})
     assert "Add a voter's URL" in found.remedy
