@@ -91,6 +91,8 @@ def classify(operation: str, path: Path, error: BaseException) -> StorageError:
         # If the error names a file, the code that reports it adds the advice for that file.
         advice = owner_advice(path) if "Permission denied" in text and not getattr(error, "filename", None) else ""
         return StorageError(f"{failure}; the data directory must be writable by the user that runs dualmode{advice}")
+    if isinstance(error, UnicodeEncodeError):  # RocksDB takes only paths that Python has decoded completely.
+        return StorageError(f"{failure}; choose a path in ASCII, or one in UTF-8 and set PYTHONUTF8=1")
     if "Too many open files" in text:
         return StorageError(f"{failure}; raise the limit on open files (ulimit -n, LimitNOFILE=)")
     if _DEVICE_ERROR_TEXT in text:

@@ -56,3 +56,18 @@ def test_the_default_data_directory_has_the_bytes_of_the_name_flag():
     environ = os.environ | {"LC_ALL": "C", "PYTHONUTF8": "0", "PYTHONCOERCECLOCALE": "0"}
     result = subprocess.run([sys.executable, "-c", script, "--name=Zoë".encode()], env=environ, capture_output=True)
     assert result.stdout.decode() == f"{'Zoë.proxy'.encode()!r}\n"
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(sys.platform != "linux", reason="other systems always encode paths as UTF-8")
+def test_a_path_that_rocksdb_cannot_take_gets_a_remedy_that_works(tmp_path):
+    pytest.importorskip("rocksdict")
+    script = "import dualmode, sys; dualmode.Member(data_dir=sys.argv[1], storage_engine='rocksdb').start().stop()"
+
+    def run(uses_utf_8):
+        variables = os.environ | {"LC_ALL": "C", "PYTHONUTF8": uses_utf_8, "PYTHONCOERCECLOCALE": "0"}
+        command = [sys.executable, "-c", script, "Zoë".encode()]
+        return subprocess.run(command, cwd=tmp_path, env=variables, capture_output=True, timeout=60)
+
+    assert b"set PYTHONUTF8=1" in run("0").stderr
+    assert run("1").returncode == 0
