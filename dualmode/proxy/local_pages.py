@@ -16,14 +16,14 @@ from collections.abc import Callable
 from dualmode.http.routing import Route
 from dualmode.proxy.cache.ranges import ResponseCache
 from dualmode.proxy.endpoints.failover import Upstreams
-from dualmode.proxy.endpoints.health_checks import health
+from dualmode.proxy.endpoints.health_checks import health_after_reconnecting
 from dualmode.proxy.registration.service import RegistrationService
 from dualmode.proxy.sharing.watch_service import SharedWatchService
 from dualmode.proxy.workers.worker import Worker, metrics_route
 from dualmode.status.metrics import Bindings, process_page
 from dualmode.status.prometheus_text import Labels
 from dualmode.status.responses import JSON, HttpResponse
-from dualmode.status.routes import PageRoute
+from dualmode.status.routes import AwaitedPageRoute, PageRoute
 
 
 def local_pages(
@@ -71,7 +71,7 @@ def local_pages(
             }
         )
     return {
-        b"/proxy/health": PageRoute(lambda: health(upstreams)),
+        b"/proxy/health": AwaitedPageRoute(lambda _: health_after_reconnecting(upstreams)),
         b"/proxy/metrics": metrics_route(metrics, worker),
         b"/proxy/endpoints": PageRoute(lambda: endpoints(upstreams)),
     }

@@ -15,19 +15,24 @@ from __future__ import annotations
 
 import json
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Final
 
 import trio
 
 from dualmode.client.allowed_addresses import EndpointInfo
+from dualmode.client.status import CallError
 from dualmode.client.upstream.connection import UpstreamConnection
 from dualmode.errors import PeerError
 from dualmode.proxy.endpoints.failover import Upstreams
+from dualmode.proxy.endpoints.internal_calls import ready_connection
 from dualmode.proxy.limits import CALL_TIMEOUT_SECONDS, PROXY_HEALTH_SECONDS, SILENCE_SECONDS
 from dualmode.status.responses import TEXT, HttpResponse
 
 #: Data counts as recent for this long. An endpoint that froze as a probe began must still count as silent.
 _RECENT_SECONDS: Final = CALL_TIMEOUT_SECONDS / 2
+#: Half of the default timeout of a Kubernetes probe.
+_RECONNECT_SECONDS: Final = 0.5
 
 #: Probes a connection. Raises PeerError if the endpoint must not be used.
 Probe = Callable[[UpstreamConnection], Awaitable[EndpointInfo]]
@@ -41,6 +46,14 @@ def health(upstreams: Upstreams) -> HttpResponse:
         reason = upstreams.degradation and f"endpoint {upstreams.ready.target} cannot serve: {upstreams.degradation}"
     body = json.dumps({"health": "false" if reason else "true", "reason": reason}, separators=(",", ":"))
     return HttpResponse(503 if reason else 200, body.encode(), TEXT)
+
+
+async def health_after_reconnecting(upstreams: Upstreams) -> HttpResponse:
+    """Report as `health` does, but wait briefly if a connection is being replaced, as healthy members can demand."""
+    if upstreams.is_reconnecting:
+        with trio.move_on_after(_RECONNECT_SECONDS), suppress(CallError):
+            await ready_connection(upstreams)
+    return health(upstreams)
 
 
 class HealthChecker:

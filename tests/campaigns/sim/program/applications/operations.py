@@ -44,9 +44,7 @@ async def monitor(app: Application) -> None:
             except httpx.TransportError as error:
                 status = repr(error)
             world.trace.note("page", f"{url} {status}")
-            # The proxy has no endpoint for a few round trips whenever a member retires its connection.
-            may_reconnect = url.endswith("/proxy/health") and status == 503 and not world.plan.keeps_connections
-            if status == 500 or (status != 200 and app.history.is_settled(began_at) and not may_reconnect):
+            if status == 500 or (status != 200 and app.history.is_settled(began_at)):
                 raise Violation(f"{url} returned {status}")
             await trio.sleep(app.rng.expovariate(1))
 
