@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from itertools import groupby
 from typing import Any, Final
 
@@ -32,6 +31,8 @@ WATCH: Final = "/etcdserverpb.Watch/Watch"
 #: After this long without a fault, every request must succeed.
 SETTLING_SECONDS: Final = 20.0
 _REREAD_REVISIONS: Final = 3
+#: The default of --max-connection-age-grace, before which that flag ends no stream.
+_AGE_GRACE_SECONDS: Final = 30.0
 _REFUSALS: Final = (Code.NOT_FOUND, Code.INVALID_ARGUMENT, Code.OUT_OF_RANGE, Code.RESOURCE_EXHAUSTED)
 #: The errors that a request with a revision can get from a healthy cluster. The checker decides whether they are right.
 _ORDINARY: Final = (errors.COMPACTED.message, errors.FUTURE_REVISION.message)
@@ -119,12 +120,16 @@ class History:
         """Record the revisions that one member reports, across its restarts, and compare them with the others'."""
         while True:
             await until(lambda: machine.is_ready)
-            with suppress(CallError):
-                async with self._world.client(machine.url) as client, trio.open_nursery() as nursery:
-                    nursery.start_soon(self._reread, machine, client, self.store.revision + 1)
-                    with suppress(CallError):
-                        await self._follow(await client.cluster.stream(WATCH))
-                    nursery.cancel_scope.cancel()
+            what, began_at = f"the watch of all keys at {machine.name}", KERNEL.now
+            async with self._world.client(machine.url) as client, trio.open_nursery() as nursery:
+                nursery.start_soon(self._reread, machine, client, self.store.revision + 1)
+                try:
+                    await self._follow(what, await client.cluster.stream(WATCH))
+                except CallError as error:
+                    is_aged = not self._world.plan.keeps_connections and KERNEL.now - began_at >= _AGE_GRACE_SECONDS
+                    if not is_aged:
+                        self.check_error(error, KERNEL.now, what)
+                nursery.cancel_scope.cancel()
             await trio.sleep(0.5)
 
     async def _reread(self, machine: Machine, client: AsyncClient, first: int) -> None:
@@ -135,20 +140,31 @@ class History:
         for revision in range(first, first + _REREAD_REVISIONS):
             await self.reach(revision + 1)
             request = pb.RangeRequest(key=b"\0", range_end=b"\0", revision=revision, serializable=True)
-            with suppress(CallError):  # The member may lag, or have compacted the revision.
+            what, began_at = f"the list of {machine.name}", KERNEL.now
+            try:
                 response = await client.call("/etcdserverpb.KV/Range", request, pb.RangeResponse)
-                self.check_list(f"the list of {machine.name}", response.kvs, b"", b"\xff", revision)
+            except CallError as error:
+                if error.message != errors.FUTURE_REVISION.message:  # The member may lag.
+                    self.check_error(error, began_at, what)
+            else:
+                self.check_list(what, response.kvs, b"", b"\xff", revision)
 
-    async def _follow(self, stream: Any) -> None:
+    async def _follow(self, what: str, stream: Any) -> None:
+        """Record a watch's events until a fault or a compaction ends it. Raises CallError or Violation."""
         create = pb.WatchCreateRequest(key=b"\0", range_end=b"\0", start_revision=self.store.revision + 1)
         stream.send(pb.WatchRequest(create_request=create).SerializeToString())
         while (message := await stream.receive()) is not None:
             response = pb.WatchResponse.FromString(message)
-            if response.canceled:
+            if response.compact_revision:
+                self.check_compacted(what)
                 return
+            if response.canceled:
+                break
             for revision, events in groupby(response.events, lambda event: event.kv.mod_revision):
                 self.check_header(response.header)
                 self._record(revision, tuple(map(self._change_of, events)))
+        if self.is_settled(KERNEL.now):
+            raise Violation(f"{what} was ended in a healthy cluster")
 
     def _change_of(self, event: Any) -> tuple[bytes, bool, bytes]:
         event.kv.key = event.kv.key.removeprefix(self._world.plan.namespace)

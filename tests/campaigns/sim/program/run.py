@@ -70,12 +70,9 @@ async def _run(world: World) -> None:
         trio.fail_after(_LONGEST_RUN_SECONDS),
         with_certificates(world),
         connections.observed(),
-        checking_synced_writes(),
         budgets.observed(),
-        checking_synced_writes(),
         servers.observed(),
-        checking_synced_writes(),
-        noting_interrupted_relays(world.trace),
+        noting_interrupted_relays(world),
     ):
         operator, faults = Operator(world), Faults(world)
         if world.plan.uses_whole_api:
