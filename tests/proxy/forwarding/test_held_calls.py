@@ -1,0 +1,112 @@
+"""For how long each way of forwarding keeps a call through an outage, and what it tells the client afterwards."""
+
+from __future__ import annotations
+
+import pytest
+import trio
+from trio.testing import wait_all_tasks_blocked
+
+from dualmode.client.allowed_addresses import EndpointInfo
+from dualmode.client.status import UNSENT
+from dualmode.edge.flusher import Flusher
+from dualmode.errors import Code, PeerError, RpcError
+from dualmode.http.interface import RequestHead
+from dualmode.proxy.endpoints.connecting import ProbedConnection
+from dualmode.proxy.endpoints.failover import Upstreams
+from dualmode.proxy.forwarding.grpc_messages import MessageForward
+from dualmode.proxy.forwarding.grpc_route import GrpcForwardRoute
+from dualmode.rpc.grpc.framing import frame
+from dualmode.rpc.metadata import CallMetadata
+from dualmode.rpc.timeouts import Deadlines
+from tests.harness.waiting import until
+from tests.proxy.fake_upstreams import FakeUpstreams
+from tests.rpc.fake_link import FakeLink
+
+#: Compiled code rejects `Connection`.
+pytestmark = pytest.mark.plain
+
+RANGE, PUT, STATUS = b"/etcdserverpb.KV/Range", b"/etcdserverpb.KV/Put", b"/etcdserverpb.Maintenance/Status"
+GO = ((b"client-api-version", b"3.6"),)
+REQUEST = frame(b"question")
+NO_ENDPOINT = "no endpoint is available"
+
+
+class Connection(FakeUpstreams):
+    """A connection that real `Upstreams` can own."""
+
+    def __init__(self):
+        super().__init__()
+        self.ended = self.leaving
+        self.open_streams = 0
+
+    def abort(self, reason=""):
+        self.leaving.set()
+
+    def at_flush(self, call):
+        call()
+
+
+async def forward_in_messages(upstreams, path, fields):
+    with pytest.raises(RpcError) as raised:
+        await MessageForward(upstreams, holds_calls=True).unary(path, CallMetadata(fields), b"question")
+    return raised.value.code, raised.value.message
+
+
+async def forward_in_one_read(upstreams, path, fields, body=REQUEST):
+    link = FakeLink()
+    head = RequestHead(b"POST", b"http", b"here", path, ((b"content-type", b"application/grpc"), *fields))
+    sink = GrpcForwardRoute(upstreams, Deadlines()).serve(link, 1, head, body)
+    if not body:
+        sink.on_data(REQUEST, len(REQUEST))
+        sink.on_end(())
+    await until(lambda: link.response().is_ended, 100, 0.1)
+    return link.response().grpc_status
+
+
+async def forward_in_several_reads(upstreams, path, fields):
+    return await forward_in_one_read(upstreams, path, fields, b"")
+
+
+@pytest.mark.parametrize("forward", [forward_in_one_read, forward_in_several_reads, forward_in_messages])
+@pytest.mark.parametrize(
+    ("path", "fields", "attempt", "seconds", "message"),
+    [
+        (PUT, (), "none", 60, NO_ENDPOINT),
+        (PUT, GO, "none", 1, UNSENT),
+        (STATUS, GO, "none", 0, NO_ENDPOINT),
+        (PUT, (), "unsent", 60, NO_ENDPOINT),
+        (PUT, GO, "unsent", 1, UNSENT),
+        (PUT, GO, "sent", 0, "the endpoint was lost"),
+        (RANGE, GO, "unsent", 1, UNSENT),
+        (RANGE, GO, "sent", 0, NO_ENDPOINT),
+        (RANGE, (), "sent", 0, NO_ENDPOINT),
+    ],
+)
+async def test_only_a_call_that_no_member_can_have_seen_is_held_or_handed_back(
+    forward, path, fields, attempt, seconds, message, autojump_clock
+):
+    connection = Connection()
+
+    async def connect(target, start_task):
+        await trio.lowlevel.checkpoint()
+        if attempt == "none" or not connection.is_open:
+            raise PeerError(f"{target}: refused")
+        return ProbedConnection(connection, EndpointInfo(1))
+
+    async def lose_member():
+        await wait_all_tasks_blocked()
+        connection.abort()
+        for call in connection.received:
+            call.lose(may_have_left=attempt == "sent")
+
+    upstreams = Upstreams([connection.target], connect, Flusher())
+    with trio.fail_after(100):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(upstreams.run)
+            await wait_all_tasks_blocked()
+            nursery.start_soon(lose_member)
+            code, text = await forward(upstreams, path, fields)
+            nursery.cancel_scope.cancel()
+    assert (code, text.partition(":")[0]) == (Code.UNAVAILABLE, message)
+    assert trio.current_time() == pytest.approx(seconds, abs=0.3)
+    assert len(connection.received) == (attempt != "none")
