@@ -1,0 +1,254 @@
+"""A member's options, and the changes of its state, reach the parts that act on them."""
+
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+from trio.testing import wait_all_tasks_blocked
+
+from dualmode import errors
+from dualmode.api import etcdserverpb as pb
+from dualmode.config.settings import PrefixLimit
+from dualmode.member.replica.replica import Replica
+from dualmode.member.state.cluster.conf_changes import add_change, remove_change, update_change
+from dualmode.member.state.doubts import Doubts
+from dualmode.peer.member import Member
+from dualmode.rpc.local_calls import AwaitableReply
+from dualmode.rpc.metadata import CallMetadata
+from tests.harness.waiting import until
+from tests.member.cluster.group import InMemoryPeers, outcome, running_group
+from tests.member.concurrency.client import MemberClient
+from tests.member.harness import QUICK_DISK, running_member, submit
+from tests.member.watch.fakes import FakeStream
+
+#: Few ticks, so that minutes pass quickly.
+SLOW_TICKS = {"heartbeat_seconds": 2.0, "election_seconds": 4.0}
+
+
+class IdleStream(FakeStream):
+    """A stream whose client requires a leader, sends `requests` and then stays silent."""
+
+    def __init__(self, *requests):
+        super().__init__()
+        self.metadata = CallMetadata(((b"hasleader", b"true"),))
+        self._requests = [request.SerializeToString() for request in requests]
+
+    async def receive(self):
+        return self._requests.pop(0) if self._requests else await trio.sleep_forever()
+
+
+@asynccontextmanager
+async def member_client(directory, **options):
+    options = {"environment": QUICK_DISK, "segment_bytes": 1 << 20, "fsync": False} | SLOW_TICKS | options
+    async with running_member(directory, **options) as member, trio.open_nursery() as nursery:
+        yield MemberClient(member, nursery)
+        nursery.cancel_scope.cancel()
+
+
+async def advance_to(clock, seconds, step_seconds=1.0):
+    while trio.current_time() < seconds:
+        await wait_all_tasks_blocked()
+        clock.jump(step_seconds)
+    await wait_all_tasks_blocked()
+
+
+async def change(member, conf_change):
+    reply = AwaitableReply()
+    member.replica.pending.propose_change(conf_change, reply)
+    return await outcome(reply)
+
+
+def learner(member_id, host="learner"):
+    return Member(member_id, (f"http://{host}{member_id}:2380",), is_learner=True)
+
+
+# --- Options -----------------------------------------------------------------------------------------------------
+
+
+def gets(count):
+    return "Txn", {"success": [{"request_range": {"key": b"a"}}] * count}
+
+
+def put(key, size_bytes):
+    return "Put", {"key": key, "value": bytes(size_bytes)}
+
+
+BOTH_QUOTAS = {"quota_bytes": 20_000, "prefix_limits": (PrefixLimit(b"a", max_bytes=5000),)}
+
+
+@pytest.mark.parametrize(
+    ("options", "accepted", "refused", "message"),
+    [
+        ({"max_txn_operations": 3}, gets(3), gets(4), errors.TOO_MANY_OPERATIONS.message),
+        ({"max_request_bytes": 1000}, put(b"a", 900), put(b"a", 1000), errors.REQUEST_TOO_LARGE.message),
+        ({"quota_bytes": 20_000}, put(b"a", 4000), put(b"b", 17_000), errors.NO_SPACE.message),
+        (BOTH_QUOTAS, put(b"a", 4000), put(b"b", 17_000), errors.NO_SPACE.message),
+        (BOTH_QUOTAS, put(b"a", 4000), put(b"ab", 2000), "prefix"),
+    ],
+)
+async def test_a_limit_refuses_only_what_exceeds_it(tmp_path, options, accepted, refused, message):
+    async with member_client(tmp_path, **options) as client:
+        revision = (await client.call(accepted[0], **accepted[1])).header.revision
+        assert message in (await client.expect_error(refused[0], **refused[1])).message
+        assert client.member.store.revision == revision
+
+
+async def test_the_log_adds_only_as_many_learners_as_are_allowed(tmp_path):
+    async with member_client(tmp_path, max_learners=3) as client:
+        for member_id in range(1, 5):
+            await change(client.member, add_change(member_id, learner(member_id)))
+        assert client.member.replica.conf_state.learners == (1, 2, 3)
+
+
+@pytest.mark.parametrize(("interval_seconds", "expiry_seconds"), [(1, 7), (20, 20)])
+async def test_a_lease_outlasts_an_election_and_expires_at_the_next_check(
+    tmp_path, interval_seconds, expiry_seconds, mock_clock
+):
+    async with member_client(tmp_path, lease_expiry_interval_seconds=interval_seconds) as client:
+        await advance_to(mock_clock, 0.5, 0.5)
+        lease = await client.call("LeaseGrant", TTL=1)
+        assert lease.TTL == 6
+        await client.call("Put", key=b"a", lease=lease.ID)
+        await advance_to(mock_clock, expiry_seconds - 0.5, 0.5)
+        assert await client.keys() == [b"a"]
+        await advance_to(mock_clock, expiry_seconds + 0.5, 0.5)
+        assert await client.keys() == []
+
+
+async def test_a_restart_extends_a_lease_by_an_election_timeout(tmp_path, mock_clock):
+    async with member_client(tmp_path) as client:
+        await client.call("LeaseGrant", ID=1, TTL=100)
+    async with member_client(tmp_path) as client:
+        assert (await client.call("LeaseTimeToLive", ID=1)).TTL == 104
+
+
+async def test_a_quiet_watch_gets_its_progress_at_most_a_fifth_late(tmp_path, mock_clock):
+    async with member_client(tmp_path, watch_progress_seconds=20.0) as client:
+        stream = IdleStream(pb.WatchRequest(create_request={"key": b"a", "progress_notify": True}))
+        client.nursery.start_soon(client.method("Watch").handler, stream)
+        await advance_to(mock_clock, 19)
+        assert [response.created for response in stream.take_responses()] == [True]
+        await advance_to(mock_clock, 25)
+        assert [response.created for response in stream.take_responses()] == [False]
+
+
+@pytest.mark.parametrize(
+    ("options", "seconds", "compacted"),
+    [
+        ({"auto_compaction_mode": "revision", "auto_compaction_revisions": 2, "auto_compaction_seconds": 50.0}, 300, 4),
+        ({"auto_compaction_mode": "periodic", "auto_compaction_revisions": 2, "auto_compaction_seconds": 50.0}, 100, 6),
+    ],
+    ids=["revision", "periodic"],
+)
+async def test_automatic_compaction_keeps_the_retention_of_its_mode(tmp_path, options, seconds, compacted, mock_clock):
+    async with member_client(tmp_path, **options) as client:
+        for _ in range(5):
+            await client.call("Put", key=b"a")
+        await advance_to(mock_clock, seconds - 5, 5)
+        await client.call("Range", key=b"a", revision=2)
+        await advance_to(mock_clock, seconds + 5, 5)
+        await client.call("Range", key=b"a", revision=compacted)
+        assert await client.expect_error("Range", key=b"a", revision=compacted - 1) == errors.COMPACTED
+
+
+@pytest.mark.parametrize(("scale", "is_shortened"), [(1.0, False), (0.0001, True)])
+async def test_a_memory_limit_shortens_the_log_in_memory(tmp_path, scale, is_shortened):
+    async with member_client(tmp_path) as client:
+        client.member.scale_caches(scale)
+        await client.call("Put", key=b"a", value=bytes(100_000))
+        await client.member.compactors.log.wait_until_taken()
+        assert (client.member.opened.raft_storage.first_index() > 1) == is_shortened
+
+
+# --- Changes of state --------------------------------------------------------------------------------------------
+
+
+@pytest.mark.plain
+@pytest.mark.parametrize(
+    ("name", "value", "ended"),
+    [
+        ("has_leader_for_calls", False, "watch"),
+        ("has_leader_for_keep_alives", False, "keep-alive"),
+        ("is_cut_off_by_disk", True, "lock"),
+    ],
+)
+async def test_each_kind_of_waiting_call_ends_after_three_election_timeouts_in_its_own_outage(
+    tmp_path, name, value, ended, monkeypatch, mock_clock
+):
+    async with member_client(tmp_path) as client:
+        watch, keep_alive = IdleStream(), IdleStream()
+        client.nursery.start_soon(client.method("Watch").handler, watch)
+        client.nursery.start_soon(client.method("LeaseKeepAlive").handler, keep_alive)
+        holder, waiter = [(await client.call("LeaseGrant", TTL=100)).ID for _ in range(2)]
+        await client.call("Lock", name=b"lock", lease=holder)
+        lock = client.start_call("Lock", name=b"lock", lease=waiter)
+        await wait_all_tasks_blocked()
+        healthy = {"has_leader_for_calls": True, "has_leader_for_keep_alives": True, "is_cut_off_by_disk": False}
+        for attribute, state in (healthy | {name: value}).items():
+            monkeypatch.setattr(Replica, attribute, state)
+
+        async def failures():
+            found = {"watch": watch.error, "keep-alive": keep_alive.error, "lock": lock.is_over and await outcome(lock)}
+            return {kind: error for kind, error in found.items() if error}
+
+        await advance_to(mock_clock, 11)
+        assert await failures() == {}
+        await advance_to(mock_clock, 12)
+        assert await failures() == {ended: errors.NO_LEADER}
+
+
+@pytest.mark.plain
+@pytest.mark.parametrize("is_dependent", [False, True])
+async def test_an_entry_that_depends_on_the_release_makes_new_members_start_from_a_snapshot(
+    tmp_path, is_dependent, monkeypatch
+):
+    async with member_client(tmp_path) as client:
+        monkeypatch.setattr(Doubts, "has_dependent_entry", is_dependent)
+        await client.call("Put", key=b"a")
+        assert client.member.opened.raft_storage.first_index() == 1 + is_dependent
+
+
+@pytest.fixture
+def transports(monkeypatch):
+    """The peer URLs that each member's transport knows, by member ID."""
+    known = {}
+
+    def set_peers(transport, members):
+        known[transport] = {member_id: tuple(urls) for member_id, urls in members}
+
+    monkeypatch.setattr(InMemoryPeers, "set_peers", set_peers)
+    monkeypatch.setattr(InMemoryPeers, "add_peer", lambda own, one, urls: known.setdefault(own, {}).update({one: urls}))
+    monkeypatch.setattr(InMemoryPeers, "remove_peer", lambda own, one: known[own].pop(one))
+    return lambda member: known[member.resources.peers]
+
+
+@pytest.mark.slow
+async def test_the_transport_follows_the_members_through_the_log_and_through_a_snapshot(tmp_path, transports):
+    options = {"max_learners": 2, "fsync": False, "snapshot_catch_up_entries": 0}
+    async with running_group(tmp_path, **options) as group:
+        leader, follower = await group.leader(), await group.follower()
+        await change(leader, add_change(1, learner(1)))
+        await group.assert_converged()
+        voters = {member_id: urls for member_id, urls in transports(leader).items() if member_id != 1}
+        assert (len(voters), transports(follower)[1]) == (3, learner(1).peer_urls)
+
+        group.isolate(follower)
+        for one in (add_change(2, learner(2)), remove_change(3, 1), update_change(4, learner(2, "moved"))):
+            await change(await group.leader(), one)
+        for member in group.members.values():
+            if member is not follower:
+                await submit(member, pb.PutRequest(key=b"a"))
+                await member.compactors.log.take_now()
+        group.heal()
+        await group.assert_converged()
+        await until(lambda: group.snapshots_sent)
+        for member in group.members.values():
+            assert (transports(member), member.left.is_set()) == (voters | {2: learner(2, "moved").peer_urls}, False)
+
+
+async def test_only_the_removed_member_leaves(tmp_path):
+    async with running_group(tmp_path, fsync=False) as group:
+        leader = await group.leader()
+        await change(leader, remove_change(1, leader.opened.member_id))
+        await until(leader.left.is_set)
+        assert [member for member in group.members.values() if member.left.is_set()] == [leader]
