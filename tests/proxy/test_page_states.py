@@ -1,6 +1,7 @@
 """What /proxy/health and /proxy/endpoints report while the proxy's connection changes, on a simulated clock."""
 
 import json
+import ssl
 from contextlib import asynccontextmanager
 
 import pytest
@@ -19,7 +20,7 @@ from tests.harness.waiting import until
 from tests.proxy.endpoints.fake_connection import FakeConnection
 from tests.rpc.fake_link import FakeLink
 
-REFUSED, FROZEN = "refused", "frozen"
+REFUSED, FROZEN, UNTRUSTED = "refused", "frozen", "untrusted"
 
 
 class Proxy:
@@ -34,6 +35,8 @@ class Proxy:
         await trio.sleep(100 if self.state == FROZEN else 0.1)
         if self.state == REFUSED:
             raise PeerError(f"{target}: refused")
+        if self.state == UNTRUSTED:
+            raise PeerError(f"{target}: untrusted") from ssl.SSLCertVerificationError(1, "certificate verify failed")
         return ProbedConnection(FakeConnection(target), EndpointInfo(1, self.state))
 
     async def get(self, path):
@@ -88,3 +91,13 @@ async def test_unused_endpoints_count_as_checked_only_with_a_policy_or_in_an_out
         await trio.sleep(1)
         row |= {"up": False, "reason": "http://a:1: refused"}
         assert await proxy.get(b"/proxy/endpoints") == (200, page | {"checks_all": True})
+
+
+async def test_a_tls_failure_is_reported_while_it_is_the_cause_of_an_outage(autojump_clock):
+    async with connected() as proxy:
+        for state in (UNTRUSTED, REFUSED, UNTRUSTED, ""):
+            proxy.state = state
+            if proxy.upstreams.ready is not None:
+                proxy.upstreams.ready.abort()
+            await trio.sleep(5)
+            assert (await proxy.get(b"/proxy/endpoints"))[1]["tls_fails"] == (proxy.state == UNTRUSTED)

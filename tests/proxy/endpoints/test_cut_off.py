@@ -208,6 +208,20 @@ async def test_the_search_aborts_no_calls_at_a_member_that_wakes_up(endpoints, f
         assert [one for one in site.connections if one.is_open and one.member != "a"] == []
 
 
+async def test_a_member_that_wakes_up_during_the_dial_of_its_replacement_keeps_its_calls(autojump_clock):
+    """The search dials b from 5.5 s to 6.75 s."""
+    async with running("ab") as site:
+        connection = site.upstreams.ready
+        site.fail(a=FROZEN, b=NO_LEADER)
+        await trio.sleep(5.4)
+        site.fail(b=SLOW)
+        await trio.sleep(1.2)
+        site.fail(a=NO_LEADER)
+        connection.received_at = trio.current_time()
+        await site.seconds_until_moved()
+        assert not connection.is_aborted
+
+
 async def test_only_a_probe_that_finds_a_healthy_member_counts_as_one(autojump_clock):
     async with running("a") as site:
         upstreams, began = site.upstreams, trio.current_time()
