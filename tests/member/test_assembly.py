@@ -1,9 +1,11 @@
 """A member's options, and the changes of its state, reach the parts that act on them."""
 
 from contextlib import asynccontextmanager
+from dataclasses import replace
 
 import pytest
 import trio
+from structlog.testing import capture_logs
 from trio.testing import wait_all_tasks_blocked
 
 from dualmode import errors
@@ -120,6 +122,24 @@ async def test_a_restart_extends_a_lease_by_an_election_timeout(tmp_path, mock_c
         await client.call("LeaseGrant", ID=1, TTL=100)
     async with member_client(tmp_path) as client:
         assert (await client.call("LeaseTimeToLive", ID=1)).TTL == 104
+
+
+async def test_a_restart_within_a_second_repeats_no_generated_lease_id(tmp_path):
+    lease_ids = set()
+    for seconds in (1e9, 1e9 + 0.5):
+        environment = replace(QUICK_DISK, unix_seconds=lambda seconds=seconds: seconds)
+        async with member_client(tmp_path, environment=environment) as client:
+            lease_ids.add(lease_id := (await client.call("LeaseGrant", TTL=100)).ID)
+            await client.call("LeaseRevoke", ID=lease_id)
+    assert len(lease_ids) == 2
+
+
+async def test_a_store_that_comes_close_to_its_quota_is_logged_once(tmp_path):
+    async with member_client(tmp_path, quota_bytes=100_000) as client:
+        for size_bytes, is_logged in (70_000, False), (15_000, True), (1000, False):
+            with capture_logs() as logs:
+                await client.call("Put", key=b"a", value=bytes(size_bytes))
+            assert any(line["event"] == "store is close to its quota" for line in logs) == is_logged
 
 
 async def test_a_quiet_watch_gets_its_progress_at_most_a_fifth_late(tmp_path, mock_clock):

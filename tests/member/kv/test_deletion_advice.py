@@ -25,7 +25,9 @@ def arguments_of(message):
         ((b"+", b"+a", b"-c"), [b"--", b"+", b"-"]),
         ((b"$(a) `b` '\"\\\n", b"~\xff*a", b"~\xff*b"), [b"$(a) `b` '\"\\\n", b"~\xff*b"]),
         ((b"a\0b", b"c\0d", b"d\0e"), [b"a\x01", b"d"]),
+        ((b"a\0b\0c", b"c", b"d"), [b"a\x01", b"d"]),
         ((b"a", b"c\0d", b"c\0e"), None),
+        ((b"a", b"c", b"c\0"), None),
         ((b"a\0", b"a\0b", b"a\0c"), None),
         ((b"a", b"a\0b", b"a\0c"), None),
         ((b"a", b"a" * 2000, b"a" * 2001), None),
@@ -36,6 +38,7 @@ def test_the_command_deletes_only_keys_of_the_part(part, expected):
     error = refusal(part, is_hidden=False, is_transaction=False)
     assert (error.code, arguments_of(error.message)) == (Code.RESOURCE_EXHAUSTED, expected)
     assert error.message.isascii()
+    assert ("ctl del" in error.message) == (expected is not None)
     assert error.message.startswith("etcdserver: the disk is too full")
     assert "compact and defragment" in error.message
     assert ("first compact" in error.message) == (part is None)
@@ -45,3 +48,7 @@ def test_the_command_deletes_only_keys_of_the_part(part, expected):
 def test_the_command_for_a_transaction_warns_that_it_has_no_conditions(is_transaction):
     message = refusal((b"a", b"b", b"c"), is_hidden=False, is_transaction=is_transaction).message
     assert ("conditions" in message) == is_transaction
+
+
+def test_a_key_that_zsh_would_expand_is_quoted():
+    assert "del $'=a' b`" in refusal((b"=a", b"a", b"b"), is_hidden=False, is_transaction=False).message

@@ -103,14 +103,18 @@ async def test_the_limit_on_a_connections_waiting_reads_includes_prefetches(tmp_
             assert all([b"value" in await call.result() for call in accepted])
 
 
-async def test_a_shutdown_fails_only_the_reads_that_still_wait_for_a_prefetch(tmp_path):
-    async with cold_member(tmp_path) as cold:
-        served = cold.start(READS["get"])
+async def test_a_shutdown_fails_only_the_reads_that_still_wait_for_a_prefetch_or_for_memory(tmp_path):
+    async with cold_member(tmp_path, b"value" * 40_000) as cold:
+        peers = [charged_peer(small_budget(100_000)) for _ in range(2)]
+        taken = [peer.account.responses.take(100_000) for peer in peers]
+        served, short = [cold.start(READS["get"], peer) for peer in peers]
         await cold.end_prefetches()
+        taken[0].release()
+        await wait_all_tasks_blocked()
         cold.evict()
-        waiting = [cold.start(read) for read in READS.values()]
+        waiting = [short, *map(cold.start, READS.values())]
     assert all(call.is_over for call in waiting)
-    assert [await outcome(call) for call in waiting] == [errors.STOPPED] * len(READS)
+    assert [await outcome(call) for call in waiting] == [errors.STOPPED] * len(waiting)
     assert b"value" in await served.result()
 
 

@@ -1,5 +1,6 @@
 """Writes are refused while the disk is nearly full, and accepted again automatically."""
 
+import math
 import os
 from pathlib import Path
 
@@ -8,11 +9,13 @@ import pytest
 from dualmode.limits import FREE_SPACE_BYTES, MIB
 from dualmode.member.replica.free_space import FreeSpace, log_snapshot_bytes, segment_bytes
 from dualmode.peer.space_report import SpaceReport
-from dualmode.storage.disk_space import reserve_bytes
+from dualmode.storage.disk_space import conversion_floor_bytes, reserve_bytes, snapshot_space_bytes
 
 
 def disk(size: int, free: int) -> os.statvfs_result:
-    return os.statvfs_result((1, 1, size, 0, free, 0, 0, 0, 0, 255))
+    """Return a disk with the largest blocks that fit both sizes. Its preferred size for I/O is another one."""
+    block = math.gcd(size, free, 4096)
+    return os.statvfs_result((1 << 20, block, size // block, 0, free // block, 0, 0, 0, 0, 255))
 
 
 def test_has_space_tracks_the_free_disk_space(tmp_path: Path) -> None:
@@ -95,3 +98,27 @@ def test_a_file_system_without_a_size_is_not_full(tmp_path: Path) -> None:
     space = FreeSpace([tmp_path], 1000, lambda _: disk(0, 0))
     space.check()
     assert space.has_space
+
+
+@pytest.mark.parametrize(
+    ("store_free", "log_free", "is_writable", "expected"),
+    [(22, 22, True, True), (20, 22, True, False), (22, 20, True, False), (22, 22, False, False)],
+)
+def test_a_surplus_is_more_than_twice_the_reserve_on_every_disk(store_free, log_free, is_writable, expected) -> None:
+    free = {"/": store_free, "/proc": log_free}
+    space = FreeSpace(map(Path, free), 10, lambda path: disk(500, free[str(path)]), lambda: is_writable)
+    space.check()
+    assert space.has_surplus() == expected
+
+
+@pytest.mark.parametrize(
+    ("free", "store", "held", "snapshot", "floor"),
+    [(500, 0, 0, 400, 50), (500, 0, 100, 500, 50), (120, 900, 0, 60, 50), (120, 40, 0, 40, 50), (80, 0, 0, 0, 40)],
+)
+def test_a_snapshot_leaves_the_reserve_unless_it_frees_space(free, store, held, snapshot, floor) -> None:
+    """All sizes are in KiB, and the reserve is 100."""
+    status = disk(1000 << 10, free << 10)
+    assert snapshot_space_bytes(status, store << 10, held << 10) == snapshot << 10
+    assert conversion_floor_bytes(status) == floor << 10
+    space = FreeSpace([Path("/"), Path("/proc")], 0, lambda path: status if path == Path("/") else disk(1000, 0))
+    assert space.for_snapshot(store << 10) == snapshot_space_bytes(status, store << 10)

@@ -1,5 +1,7 @@
 """Proposals that wait to be proposed, and the table of those that wait for their entry."""
 
+import pytest
+
 from dualmode.api import etcdserverpb as pb
 from dualmode.api import membershippb
 from dualmode.errors import RpcError
@@ -198,3 +200,31 @@ def test_a_term_bound_proposal_is_not_proposed_in_another_term() -> None:
     assert incoming.take_outdated(4) == [bound]
     assert not incoming.has_bound
     assert incoming.take_batch() == [anytime]
+
+
+@pytest.mark.parametrize(
+    ("window_bytes", "terms", "counts"),
+    [
+        (100, "00000", [3, 2]),
+        (8, "00000", [2, 3]),
+        (19, "00000", [3, 1, 1]),
+        (1, "00000", [1, 3, 1]),
+        (100, "05050", [1, 2, 2]),
+        (100, "55005", [3, 1, 1]),
+    ],
+)
+def test_a_batch_ends_at_its_size_at_the_disks_window_and_before_a_leaders_decision(window_bytes, terms, counts):
+    """A proposal has 4 bytes, and a batch 12. Once the window is used up, only what adds no data is offered."""
+    incoming = IncomingProposals(bytes_per_batch=12)
+    incoming.proposals = [Proposal(b"data", None, IgnoredReply(), 10.0, term=int(term)) for term in terms]
+    incoming.window_bytes = window_bytes
+    assert [len(incoming.take_batch()) for _ in counts] == counts
+    assert (len(incoming), incoming.window_bytes) == (0, window_bytes - 20)
+
+
+def test_only_the_proposals_that_add_data_are_held_back_and_both_kinds_keep_their_order() -> None:
+    requests = [pb.PutRequest(), pb.DeleteRangeRequest(), None, pb.LeaseGrantRequest(), pb.LeaseRevokeRequest()]
+    incoming = IncomingProposals()
+    incoming.proposals = [Proposal(b"", one, IgnoredReply(), 10.0, request_id=n) for n, one in enumerate(requests)]
+    assert [one.request_id for one in incoming.take_growing()] == [0, 3]
+    assert [one.request_id for one in incoming.take_batch()] == [1, 2, 4]
