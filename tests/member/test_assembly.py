@@ -10,15 +10,19 @@ from trio.testing import wait_all_tasks_blocked
 
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb
-from dualmode.config.settings import PrefixLimit
+from dualmode.config.settings import AuthSettings, PrefixLimit
+from dualmode.member.mixed.etcd_members import EtcdMembers, missing_in
+from dualmode.member.replica.peers import NoPeers
 from dualmode.member.replica.replica import Replica
 from dualmode.member.state.cluster.conf_changes import add_change, remove_change, update_change
 from dualmode.member.state.doubts import Doubts
+from dualmode.member.state.missing_checks import NESTED_SPACE, UPDATED_LEARNERS
 from dualmode.peer.member import Member
+from dualmode.raft import MessageType
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.rpc.metadata import CallMetadata
 from tests.harness.waiting import until
-from tests.member.cluster.group import InMemoryPeers, outcome, running_group
+from tests.member.cluster.group import NAMES, Group, InMemoryPeers, outcome
 from tests.member.concurrency.client import MemberClient
 from tests.member.harness import QUICK_DISK, running_member, submit
 from tests.member.watch.fakes import FakeStream
@@ -44,6 +48,19 @@ async def member_client(directory, **options):
     options = {"environment": QUICK_DISK, "segment_bytes": 1 << 20, "fsync": False} | SLOW_TICKS | options
     async with running_member(directory, **options) as member, trio.open_nursery() as nursery:
         yield MemberClient(member, nursery)
+        nursery.cancel_scope.cancel()
+
+
+@asynccontextmanager
+async def stable_group(directory, **options):
+    """Yield three members whose election timeout is too long for a busy machine to change the leader."""
+    async with trio.open_nursery() as nursery:
+        group = Group(directory, nursery, fsync=False, election_seconds=60.0, **options)
+        members = [await group.start(name) for name in NAMES]
+        await until(lambda: all(len(member.replica.conf_state.voters) == 3 for member in members))
+        members[0].replica.node.campaign()
+        await group.leader()
+        yield group
         nursery.cancel_scope.cancel()
 
 
@@ -180,6 +197,12 @@ async def test_a_memory_limit_shortens_the_log_in_memory(tmp_path, scale, is_sho
         assert (client.member.opened.raft_storage.first_index() > 1) == is_shortened
 
 
+@pytest.mark.parametrize("is_chosen", [False, True])
+async def test_only_a_chosen_version_keeps_proposals_fit_for_its_oldest_etcd(tmp_path, is_chosen):
+    async with member_client(tmp_path, highest_cluster_version="3.5", is_version_chosen=is_chosen) as client:
+        assert client.member.state.missing_checks.for_proposals == (missing_in("3.5.0") if is_chosen else 0)
+
+
 # --- Changes of state --------------------------------------------------------------------------------------------
 
 
@@ -228,6 +251,77 @@ async def test_an_entry_that_depends_on_the_release_makes_new_members_start_from
         assert client.member.opened.raft_storage.first_index() == 1 + is_dependent
 
 
+async def test_a_start_computes_the_digest_that_an_earlier_release_has_left_outdated(tmp_path):
+    async with member_client(tmp_path) as client:
+        client.member.store.digest.is_complete = False  # It then leaves the row as it is.
+        await client.call("Put", key=b"a")
+    async with member_client(tmp_path) as client:
+        await until(lambda: client.member.calls.hasher.digest_at(2), 10)
+
+
+@pytest.mark.parametrize(("checks", "is_promotable"), [(0, True), (NESTED_SPACE, True), (UPDATED_LEARNERS, False)])
+async def test_an_update_makes_a_learner_unpromotable_only_beside_an_etcd_that_does(tmp_path, checks, is_promotable):
+    async with member_client(tmp_path) as client:
+        await change(client.member, add_change(1, learner(1)))
+        client.member.state.missing_checks.checks = checks
+        await change(client.member, update_change(2, Member(1, ("http://moved:2380",))))
+        assert client.member.state.membership.get(1).is_promotable == is_promotable
+
+
+@pytest.mark.parametrize(("version", "offset"), [("3.5.2", 0), ("3.5.3", -1)])
+async def test_a_simple_token_has_the_format_of_the_oldest_peer(tmp_path, version, offset):
+    class Peers(NoPeers):
+        def server_version(self, member_id):
+            return version if member_id == 1 else "3.6.0"
+
+    async with member_client(tmp_path, peers=Peers(), auth=AuthSettings(bcrypt_cost=4)) as client:
+        await change(client.member, add_change(1, learner(1)))
+        await client.call("UserAdd", name="root", password="secret")
+        await client.call("UserGrantRole", user="root", role="root")
+        await client.call("AuthEnable")
+        token = (await client.call("Authenticate", name="root", password="secret")).token
+        assert int(token.partition(".")[2]) == client.member.store.applied_index + offset
+
+
+@pytest.mark.plain
+async def test_the_leader_holds_the_proposals_of_a_member_until_its_release_is_recorded(tmp_path, monkeypatch):
+    async with stable_group(tmp_path) as group:
+        leader, follower = await group.leader(), await group.follower()
+        unrecorded, asked = {follower.opened.member_id}, []
+        monkeypatch.setattr(EtcdMembers, "must_wait", lambda _, one: asked.append(one) or one in unrecorded)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(submit, follower, pb.PutRequest(key=b"held"))
+            await until(lambda: asked, 10)
+            await submit(leader, pb.PutRequest(key=b"later"))
+            assert leader.store.get(b"held") is None
+            unrecorded.clear()
+
+
+async def test_a_follower_that_lags_behind_a_log_snapshot_catches_up_from_the_log(tmp_path):
+    async with stable_group(tmp_path, snapshot_catch_up_entries=0) as group:
+        leader, follower = await group.leader(), await group.follower()
+        await submit(leader, pb.PutRequest(key=b"a"))
+        await group.assert_converged()
+        dropped = follower.opened.member_id, MessageType.APPEND
+        group.should_deliver = lambda message: (message.to, message.type) != dropped
+        for _ in range(3):
+            await submit(leader, pb.PutRequest(key=b"a"))
+        await leader.compactors.log.take_now()
+        group.should_deliver = lambda message: True
+        await group.assert_converged()
+        assert group.snapshots_sent == 0
+
+
+async def test_only_the_current_leader_times_the_leases(tmp_path):
+    async with stable_group(tmp_path) as group:
+        former, follower = await group.leader(), await group.follower()
+        await until(lambda: former.lessor.is_primary)
+        former.replica.transfer_leadership(follower.opened.member_id)
+        leader = await group.leader(excluding=former)
+        await until(lambda: leader.lessor.is_primary)
+        assert not former.lessor.is_primary
+
+
 @pytest.fixture
 def transports(monkeypatch):
     """The peer URLs that each member's transport knows, by member ID."""
@@ -242,10 +336,8 @@ def transports(monkeypatch):
     return lambda member: known[member.resources.peers]
 
 
-@pytest.mark.slow
 async def test_the_transport_follows_the_members_through_the_log_and_through_a_snapshot(tmp_path, transports):
-    options = {"max_learners": 2, "fsync": False, "snapshot_catch_up_entries": 0}
-    async with running_group(tmp_path, **options) as group:
+    async with stable_group(tmp_path, max_learners=2, snapshot_catch_up_entries=0) as group:
         leader, follower = await group.leader(), await group.follower()
         await change(leader, add_change(1, learner(1)))
         await group.assert_converged()
@@ -254,7 +346,7 @@ async def test_the_transport_follows_the_members_through_the_log_and_through_a_s
 
         group.isolate(follower)
         for one in (add_change(2, learner(2)), remove_change(3, 1), update_change(4, learner(2, "moved"))):
-            await change(await group.leader(), one)
+            await change(leader, one)
         for member in group.members.values():
             if member is not follower:
                 await submit(member, pb.PutRequest(key=b"a"))
@@ -267,8 +359,8 @@ async def test_the_transport_follows_the_members_through_the_log_and_through_a_s
 
 
 async def test_only_the_removed_member_leaves(tmp_path):
-    async with running_group(tmp_path, fsync=False) as group:
+    async with stable_group(tmp_path) as group:
         leader = await group.leader()
         await change(leader, remove_change(1, leader.opened.member_id))
-        await until(leader.left.is_set)
+        await until(leader.left.is_set, 20)
         assert [member for member in group.members.values() if member.left.is_set()] == [leader]

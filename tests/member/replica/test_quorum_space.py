@@ -82,15 +82,12 @@ def test_the_entries_that_a_peer_lacks_delay_writes_but_refuse_none(peer_index, 
     assert (space.is_short, space.window_bytes) == (False, (120 - 3 * logged_mb) * MB // 6)
 
 
-def test_a_new_end_of_the_log_replaces_only_the_positions_from_its_index_on():
+def test_the_checks_of_an_idle_member_displace_no_position_of_a_peer_that_lags():
     space = QuorumSpace()
-    for index, logged_mb in (9, 0), (10, 1), (11, 2), (10, 4), (11, 8), (11, 16):
-        space.note_log(index, logged_mb * MB)
-    windows = []
-    for index in (9, 10, 11):
-        space.update(report(110 * MB, index), [], 0, 0)
-        windows.append(space.window_bytes)
-    assert windows == [(40 - 16) * MB, (40 - 12) * MB, 40 * MB]
+    for index, logged_bytes in [(9, 0), *[(10, 4 * MB)] * 1000]:
+        space.note_log(index, logged_bytes)
+    space.update(report(110 * MB, 9), [], 0, 0)
+    assert space.window_bytes == (120 - 3 * 4) * MB // 3
 
 
 def test_a_peer_that_lags_very_far_counts_with_a_bounded_part_of_the_log():
