@@ -56,6 +56,8 @@ def import_structlog_alone() -> None:
     It needs asyncio only in its `async` methods, and the others for optional features. Only for a process that does
     nothing but run a server.
     """
+    # structlog creates a log record as it is imported, which from Python 3.12 on asks asyncio for the current task.
+    vars(import_module("logging"))["logAsyncioTasks"] = False
     modules: dict[str, Any] = sys.modules
     stand_ins = {"asyncio": lazily("asyncio"), "rich": None, "twisted": None}
     added = [name for name in stand_ins if name not in modules]
