@@ -165,6 +165,15 @@ needs_ipv6 = pytest.mark.skipif(not has_ipv6_loopback(), reason="this machine ha
 
 
 @needs_ipv6
+@pytest.mark.parametrize("percent", ["%25", "%"])
+def test_the_zone_of_a_link_local_address_names_an_interface(percent: str) -> None:
+    """The address is resolved, and refused only because the loopback interface does not have it."""
+    [(_, loopback), *_] = socket.if_nameindex()
+    with pytest.raises(StartError, match="no such address"):
+        bind(listen_socket_of(f"http://[fe80::1234{percent}{loopback}]:0"))
+
+
+@needs_ipv6
 def test_the_ipv4_wildcard_also_accepts_ipv6() -> None:
     listener = bind(listen_socket_of("http://0.0.0.0:0"))
     try:

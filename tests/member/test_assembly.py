@@ -81,6 +81,32 @@ def learner(member_id, host="learner"):
     return Member(member_id, (f"http://{host}{member_id}:2380",), is_learner=True)
 
 
+async def test_incremental_work_lets_the_thread_of_the_log_finish_before_each_step(tmp_path):
+    may_finish = trio.Event()
+
+    class BusyDisk:
+        def __init__(self, *arguments):
+            self._disk = QUICK_DISK.make_disk_sync(*arguments)
+
+        def __getattr__(self, name):
+            return getattr(self._disk, name)
+
+        async def let_finish(self):
+            await may_finish.wait()
+
+    environment = replace(QUICK_DISK, make_disk_sync=BusyDisk)
+    may_finish.set()
+    async with member_client(tmp_path, environment=environment) as client:
+        for number in range(4):
+            await client.call("Put", key=b"%d" % number, value=bytes(1 << 20))
+        may_finish = trio.Event()
+        call = client.start_call("HashKV")
+        await wait_all_tasks_blocked()
+        assert may_finish.statistics().tasks_waiting
+        may_finish.set()
+        assert (await client.response("HashKV", call)).hash
+
+
 # --- Options -----------------------------------------------------------------------------------------------------
 
 

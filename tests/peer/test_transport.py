@@ -528,6 +528,21 @@ async def test_a_snapshot_times_out_only_once_its_bytes_stop_arriving(tmp_path: 
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
+async def test_a_slow_disk_of_the_sender_is_no_stall_of_the_peer(tmp_path: Path) -> None:
+    class SlowSource(FakeSnapshotSource):
+        async def chunks(self):
+            yield b"first"
+            await trio.sleep(2)
+            yield b"last"
+
+    async with running_peer(A, tmp_path, write_seconds=1) as a, running_peer(B, tmp_path) as b:
+        add_as_peers(a, b)
+        a.transport.send_snapshot(snapshot_message(A, B), SlowSource())
+        await until(lambda: a.receiver.snapshots, 30)
+        assert a.receiver.snapshots == [(B, True)]
+
+
 @pytest.mark.parametrize(("store_bytes", "is_accepted"), [(0, False), (1 << 45, True)])
 async def test_a_larger_store_has_more_time_to_be_loaded(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, store_bytes: int, is_accepted: bool

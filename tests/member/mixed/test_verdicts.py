@@ -36,6 +36,16 @@ def test_a_revision_that_this_member_did_not_pass_meanwhile_proves_a_difference(
     assert verdict_on_revisions(1, found).outvoted == outvoted
 
 
+@pytest.mark.parametrize("inconclusive", [-1, 5, 6, 7])
+def test_a_peer_whose_revision_proves_nothing_still_counts_as_a_member(inconclusive):
+    def verdict(*revisions):
+        peers = {member_id: Position(11, revision, 1) for member_id, revision in enumerate(revisions, 2)}
+        return verdict_on_revisions(1, Positions(Position(10, 5, 1), peers, Position(12, 7, 1), {}))
+
+    assert not verdict(inconclusive, inconclusive).is_confirmed
+    assert verdict(9, 9, inconclusive, inconclusive).outvoted == [UNKNOWN_MEMBER]
+
+
 @pytest.mark.parametrize("offset", [-1, 0, 1])
 def test_the_offset_is_exact_whichever_entries_have_written(offset):
     for writes in product((0, 1), repeat=5):

@@ -147,6 +147,18 @@ async def test_no_read_blocks_unless_prefetches_fail_and_then_only_a_few_in_a_ro
     assert 0 < max(failing_reads.values()) <= MOST_READS_IN_ITERATION
 
 
+@pytest.mark.parametrize("revision", [0, 2])
+async def test_a_streamed_get_is_still_streamed_after_its_prefetch(tmp_path, revision):
+    request = pb.RangeRequest(key=b"k01", revision=revision)
+    async with slow_member(tmp_path) as (member, reads):
+        member.store.backend.cold_reads.is_cold = True
+        call = LocalCall()
+        next(one for one in member.methods() if one.name == "RangeStream").handler(call, request.SerializeToString())
+        streamed = pb.RangeStreamResponse.FromString(await call.result())
+        assert reads.total() == 0
+        assert streamed.range_response == pb.RangeResponse.FromString(await perform(member, request))
+
+
 @pytest.mark.parametrize("options", [{}, {"min_mod_revision": 4}, {"sort_target": "VERSION"}], ids=str)
 async def test_a_list_of_keys_loads_no_record(tmp_path, options):
     async with slow_member(tmp_path, fail_prefetch) as (member, reads):
