@@ -17,6 +17,15 @@ def cpu_seconds(pid: int) -> float:
     return time.clock_gettime(~pid << 3 | _PROCESS_CPU_CLOCK)
 
 
+def stalled_seconds() -> float | None:
+    """Return how long this machine's processes have waited for a processor or a disk, or None if that is unknown."""
+    try:
+        lines = [Path("/proc/pressure", resource).read_text().splitlines()[0] for resource in ("cpu", "io")]
+    except OSError:
+        return None
+    return sum(int(line.rpartition("total=")[2]) for line in lines) / 1e6
+
+
 def resident_mib(pid: int) -> float:
     """Return the resident memory, which includes mapped files."""
     return _field(pid, "status", "VmRSS") / 1024

@@ -11,7 +11,7 @@ from tests.campaigns.comparison.programs import ROOT
 from tests.campaigns.comparison.site import Site
 from tests.harness.processes import environment
 
-#: These are true when servers and clients share too few cores and one disk, so they are printed but not judged.
+#: These are true when servers and clients share too few cores and one disk, and are then printed but not judged.
 _BUSY_MACHINE: Final = frozenset({"overloaded", "slow-disk", "slow-network"})
 #: A probe of such a machine can time out once. A finding that clients have caused lasts for at least 30 s.
 _ATTEMPTS: Final = 3
@@ -22,9 +22,10 @@ async def check_diagnosis(site: Site) -> None:
     if site.program.source != ROOT or site.settings.etcd_members:
         return
     for _ in range(_ATTEMPTS):
+        excused = _BUSY_MACHINE if site.may_be_slowed else frozenset()
         alarms = await asyncio.to_thread(_alarms, site)
         site.outcome.notes += [f"diagnose reports {problem}" for problem in alarms]
-        if alarms.keys() <= _BUSY_MACHINE:
+        if alarms.keys() <= excused:
             return
     site.outcome.check(False, "diagnose raises a false alarm", str(alarms))
 

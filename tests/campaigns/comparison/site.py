@@ -24,11 +24,14 @@ from tests.campaigns.comparison.outcomes import CallError, Outcome
 from tests.campaigns.comparison.programs import Program
 from tests.campaigns.comparison.timeouts import Watchdog, within
 from tests.harness.cluster import Cluster, ClusterMember
+from tests.harness.costs import stalled_seconds
 from tests.harness.processes import ServerProcess, free_port, is_listening
 from tests.harness.servers import Server, make_proxy
 
 #: Longer than a write takes on a busy machine, and shorter than a member's own timeout.
 _ATTEMPT_SECONDS: Final = 3
+#: Less waiting for processors and disks cannot explain a finding, which takes several delays of 100 ms or more.
+_BUSY_SECONDS: Final = 0.5
 
 
 class Site:
@@ -56,6 +59,7 @@ class Site:
         self._user = ""
         self._watchdog = Watchdog(settings.timeout_seconds)
         self._is_etcd = is_etcd
+        self._stalled_seconds = stalled_seconds()
 
     def begin_step(self, prefix: bytes, stack: AsyncExitStack, has_faults: bool = True) -> None:
         """Start a step whose keys have `prefix`, and whose clients are closed with `stack`."""
@@ -90,6 +94,7 @@ class Site:
         grpc_targets, json_targets = [await self._delayed(group) for group in await self._start_front()]
         self._targets = {"go": grpc_targets, "grpcio": grpc_targets, "json": json_targets}
         await self.wait_for_path()
+        self._stalled_seconds = stalled_seconds()  # Members that start together always compete for processors.
 
     def launch(self, *members: ClusterMember) -> None:
         """Start members with the command that they always have, without waiting for them."""
@@ -241,6 +246,14 @@ class Site:
             await asyncio.sleep(0.1)
 
     # --- Observing ---------------------------------------------------------------------------------------------
+
+    @property
+    def may_be_slowed(self) -> bool:
+        """Whether the disk is slow by design, or the kernel cannot rule out a busy machine since the start."""
+        before, now = self._stalled_seconds, stalled_seconds()
+        return (
+            bool(self.settings.disk_reads_per_second) or before is None or now is None or now - before >= _BUSY_SECONDS
+        )
 
     async def wait_until_serving(self, *members: ClusterMember) -> None:
         """Wait until each member accepts a write. Raises `CallError` with the member's own reason if one does not."""
