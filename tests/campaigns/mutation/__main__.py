@@ -29,7 +29,7 @@ def parse_arguments() -> dict:
     add("--minutes", type=float, default=Settings.minutes, help="stop after this time, with a random sample")
     add("--seed", type=int, default=Settings.seed, help="selects that sample")
     add("--seconds-per-mutant", type=float, default=Settings.seconds_per_mutant, help="the time for a mutant's tests")
-    add("--drop-arguments", action="store_true", help="also drop each argument of a call, as suits permission checks")
+    add("--drop-arguments", action="store_true", help="also drop or replace every argument, as suits permission checks")
     add("--skip-failing", action="store_true", help="leave out the tests that fail without a mutant")
     add("--report", action="store_true", help="only print the results so far")
     options = parser.parse_args()

@@ -1,4 +1,4 @@
-"""The mutants of a function: changed expressions, inverted conditions and omitted steps."""
+"""The mutants of a function: changed expressions, inverted conditions, and omitted steps and arguments."""
 
 import ast
 import re
@@ -83,6 +83,15 @@ def _statement_edits(statement: ast.stmt, lines: list[str]) -> Iterator[Edit]:
         yield Edit(*_span(statement.test, lines), f"(not ({ast.unparse(statement.test)}))")
 
 
+def _argument_edits(call: ast.Call, lines: list[str]) -> Iterator[Edit]:
+    """Omit each argument that may be optional. The omission of a required one fails the first test that reaches it."""
+    variants = [(call.args, [other for other in call.keywords if other is not keyword]) for keyword in call.keywords]
+    if len(call.args) > 1:
+        variants.append((call.args[:-1], call.keywords))
+    for arguments, keywords in variants:
+        yield Edit(*_span(call, lines), ast.unparse(ast.Call(call.func, arguments, keywords)))
+
+
 def mutants_of(function: Function, source: str, expression_edits: ExpressionEdits) -> list[Mutant]:
     """Return the mutants of a function's body, except those that change only a message or an annotation."""
     lines = source.split("\n")
@@ -92,6 +101,8 @@ def mutants_of(function: Function, source: str, expression_edits: ExpressionEdit
     annotations = (getattr(node, name, None) for node in ast.walk(function.node) for name in ("annotation", "returns"))
     wording += [_span(node, lines) for node in annotations if node]
     edits = {edit for statement in statements for edit in _statement_edits(statement, lines)}
+    calls = (node for node in ast.walk(function.node) if isinstance(node, ast.Call))
+    edits.update(edit for call in calls for edit in _argument_edits(call, lines))
     edits.update(expression_edits(source, function.node.lineno, function.node.end_lineno))
     mutants = []
     for edit in sorted(edits):

@@ -114,6 +114,16 @@ def test_an_unknown_commit_or_path_is_refused(project: Path, settings: dict, mes
         campaign_of(project, **settings)
 
 
+def test_each_argument_that_may_be_optional_is_omitted(project: Path) -> None:
+    write(project, "dualmode/bank/transfer.py", "def transfer(a): return pay(round(a), 2, fee=1, now=True)\n")
+    mutants = campaign_of(project, paths=["dualmode/bank/transfer.py"], since=None).mutants
+    assert {mutant.edit.text for mutant in mutants} == {
+        "pay(round(a), fee=1, now=True)",
+        "pay(round(a), 2, now=True)",
+        "pay(round(a), 2, fee=1)",
+    }
+
+
 def test_the_seed_selects_the_order_of_the_same_mutants(project: Path) -> None:
     first, again, other = ([mutant.key for mutant in campaign_of(project, seed=seed).mutants] for seed in (1, 1, 2))
     assert first == again != other
