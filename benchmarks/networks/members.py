@@ -13,7 +13,7 @@ import click
 
 from benchmarks.networks.site import Site, client_address, peer_address
 from tests.harness.processes import ServerProcess
-from tests.harness.programs import has_http_port_flag, member_command
+from tests.harness.programs import has_flag, member_command
 
 _READY_SECONDS: Final = 300
 #: A request for the key "a".
@@ -25,7 +25,7 @@ class Member:
 
     def __init__(self, site: Site, program: str, host: int, size: int, port: int) -> None:
         self._site, self._host, self._context = site, host, site.tls.client_context()
-        self._http_port = port + 1 if has_http_port_flag(program) else port
+        self._http_port = port + 1 if has_flag(program, "--listen-client-http-urls") else port
         self.url = f"https://{client_address(host)}:{port}"
         name, peer_urls = f"{size}-{port}-{host}", [f"https://{peer_address(n)}:{port + 2}" for n in range(size)]
         flags = [

@@ -22,7 +22,7 @@ from tests.harness.cluster import Cluster, ClusterMember
 from tests.harness.costs import cpu_seconds, resident_mib
 from tests.harness.grpc_client import Client, connect
 from tests.harness.processes import free_port
-from tests.harness.programs import FLAGS, has_http_port_flag, is_etcd, member_command, snapshot_tool
+from tests.harness.programs import FLAGS, has_flag, is_etcd, member_command, snapshot_tool
 from tests.harness.servers import Certificates, Server, make_certificates
 
 PREFIX: Final = b"/app/"
@@ -120,7 +120,7 @@ def started(
 
     def own_flags(name: str) -> list[str]:
         """Give etcd a separate HTTP port, because its gRPC server is faster when it has a TLS port to itself."""
-        if tls and is_etcd(named[name]) and has_http_port_flag(named[name]):
+        if tls and is_etcd(named[name]) and has_flag(named[name], "--listen-client-http-urls"):
             return [f"--listen-client-http-urls=https://127.0.0.1:{free_port()}"]
         return []
 

@@ -51,9 +51,9 @@ def label(program: str) -> str:
 
 
 @functools.cache
-def has_http_port_flag(program: str) -> bool:
-    """Return whether the program accepts --listen-client-http-urls, which older releases of etcd lack."""
-    return not is_etcd(program) or "--listen-client-http-urls" in _output(program, "--help")
+def has_flag(program: str, flag: str) -> bool:
+    """Return whether the program accepts a flag that only some releases of etcd have. dualmode accepts all."""
+    return not is_etcd(program) or flag in _output(program, "--help")
 
 
 def _output(program: str, flag: str) -> str:

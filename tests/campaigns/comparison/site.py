@@ -26,6 +26,7 @@ from tests.campaigns.comparison.timeouts import Watchdog, within
 from tests.harness.cluster import Cluster, ClusterMember
 from tests.harness.costs import stalled_seconds
 from tests.harness.processes import ServerProcess, free_port, is_listening
+from tests.harness.programs import has_flag
 from tests.harness.servers import Server, make_proxy
 
 #: Longer than a write takes on a busy machine, and shorter than a member's own timeout.
@@ -119,7 +120,10 @@ class Site:
         else:
             flags += ["--auto-compaction-mode=revision", "--auto-compaction-retention=10000"]
         if settings.progress_seconds:
-            flags += [f"--experimental-watch-progress-notify-interval={settings.progress_seconds}s"]
+            flag = "--experimental-watch-progress-notify-interval"
+            if is_etcd and not has_flag(str(self.etcd), flag):
+                flag = "--watch-progress-notify-interval"
+            flags += [f"{flag}={settings.progress_seconds}s"]
         if settings.tokens == "simple":
             flags += [f"--auth-token-ttl={settings.token_seconds}"]
         elif settings.tokens == "jwt":
