@@ -1,4 +1,4 @@
-"""What each of three members with mutual TLS spends on the steady load of a Kubernetes control plane.
+"""What each of three members with mutual TLS spends on watched updates of large pods, and their compaction.
 
 The figures include the compactions, the background work of the store, and dualmode's comparisons of the members after
 each compaction. etcd makes no such comparisons by default.

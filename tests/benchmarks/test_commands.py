@@ -12,6 +12,8 @@ from click.testing import CliRunner
 from benchmarks import BENCHMARKS, pauses, publishing, workloads
 from benchmarks.__main__ import main
 from benchmarks.reference import cpu, proxy
+from benchmarks.tables import parse_table
+from tests.campaigns.comparison.applications.test_sample import require
 from tests.campaigns.comparison.memory import own_cgroup
 from tests.harness.deployment import deployed
 
@@ -118,6 +120,14 @@ def test_the_scale_benchmark_saves_its_six_rows_in_the_chosen_section(tmp_path, 
 def test_the_steady_load_is_measured_at_each_member() -> None:
     output = run("steady-load", "--program=plain", "--megabytes=2", "--turnovers=2", "--per-second=0")
     assert sum("CPU µs per update" in name for name in row_names(output)) == 3
+
+
+@pytest.mark.full
+def test_the_kubernetes_benchmark_measures_a_control_plane() -> None:
+    require("kube-apiserver")
+    cpu_seconds, peak_mib, seconds = (float(row[1]) for row in parse_table(run("kubernetes", "--program=plain"))[1:])
+    assert 0 < cpu_seconds < 3 * seconds
+    assert peak_mib > 30
 
 
 @pytest.mark.full

@@ -43,11 +43,14 @@ class Program:
     application_wrapper: tuple[str, ...] = ()
     #: Whether those applications reach it through `dualmode proxy`.
     has_proxies: bool = False
+    #: The command of a build or an installation to run instead of the modules in `source`.
+    build: tuple[str, ...] = ()
 
     @property
     def command(self) -> tuple[str, ...]:
         """The command that runs dualmode from `source`, whichever version is installed."""
-        return (*self.wrapper, "env", f"PYTHONPATH={self.source}", sys.executable, "-P", "-m", "dualmode")
+        modules = ("env", f"PYTHONPATH={self.source}", sys.executable, "-P", "-m", "dualmode")
+        return (*self.wrapper, *(self.build or modules))
 
 
 CHECKOUT: Final = Program("checkout", ROOT)

@@ -6,8 +6,8 @@ import asyncio
 import itertools
 import json
 import re
-from collections.abc import Awaitable, Callable
-from contextlib import aclosing
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
 from functools import partial
 from typing import Any, Final
 
@@ -57,26 +57,46 @@ async def kubernetes_workload(scene: Scene) -> None:
     if server is None:
         await recoveries.everything_lost(scene)
         return
+    async with _running(scene, server) as plane:
+        async with plane.writing():
+            await plane.work_quietly()
+            await plane.survive_failures()
+        await plane.check_writes()
+        await plane.survive_restore()
+
+
+async def quiet_workload(scene: Scene, server: ApiServer) -> None:
+    """Run the part of the workload that has no faults, and leave its cost in the site's outcome."""
+    async with _running(scene, server) as plane:
+        async with plane.writing():
+            await plane.work_quietly()
+        await plane.check_writes()
+
+
+@asynccontextmanager
+async def _running(scene: Scene, server: ApiServer) -> AsyncIterator[_ControlPlane]:
+    """Add controllers, a scheduler and kubelets to `server`. Raises the first `CallError` of the block or of them."""
     await server.stop()
     server.add_flags(*_API_SERVER_FLAGS)
     await scene.use()
     _start_controllers(scene.site, server)
     plane = _ControlPlane(scene, server)
     try:
-        async with asyncio.TaskGroup() as tasks:
-            kubelets = tasks.create_task(run_kubelets(plane.api))
-            writer = tasks.create_task(plane.write_steadily())
-            await plane.work_quietly()
-            await plane.survive_failures()
-            writer.cancel()
-            await plane.check_writes()
-            await plane.survive_restore()
-            kubelets.cancel()
+        async with _in_background(run_kubelets(plane.api)):
+            yield plane
     except* CallError as failures:
         error = failures
         while isinstance(error, BaseExceptionGroup):
             error = error.exceptions[0]
         raise error from None
+
+
+@asynccontextmanager
+async def _in_background(work: Coroutine[Any, Any, None]) -> AsyncIterator[None]:
+    async with asyncio.TaskGroup() as tasks:
+        task = tasks.create_task(work)
+        yield
+        task.cancel()
 
 
 def _start_controllers(site: Site, server: ApiServer) -> None:
@@ -114,8 +134,11 @@ class _ControlPlane:
         self._version = 1
         self._written: set[str] = set()
 
-    async def write_steadily(self) -> None:
-        """Create five objects per second until cancelled."""
+    def writing(self) -> AbstractAsyncContextManager[None]:
+        """Create five objects per second during the block."""
+        return _in_background(self._write_steadily())
+
+    async def _write_steadily(self) -> None:
         for number in itertools.count():
             await self.api.create(_WRITTEN, name := f"written-{number}", data={"text": "x" * 1000})
             self._written.add(name)
@@ -149,7 +172,8 @@ class _ControlPlane:
         site.meter.read_time(site.outcome)
         site.meter.read_usage(site.outcome)
         used, seconds = site.outcome.usage["members"], site.outcome.seconds
-        click.echo(f"{site.program.name}: {used.cpu_seconds:.1f} CPU s in {seconds:.0f} s, and {used.peak_mib:.0f} MiB")
+        cost = f"{used.cpu_seconds:.1f} CPU s in {seconds:.0f} s, and {used.peak_mib:.0f} MiB"
+        click.echo(f"{site.program.name}: {cost}", err=True)
 
     async def survive_failures(self) -> None:
         """Roll out while the leader is dead, and while all members restart. The watch cache must not be rebuilt."""

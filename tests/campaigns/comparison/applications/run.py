@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-from collections.abc import Callable, Sequence
-from contextlib import AsyncExitStack
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
 
 from tests.campaigns.comparison.applications.application import Application
-from tests.campaigns.comparison.applications.catalog import APPLICATIONS, EVENTS, Event
+from tests.campaigns.comparison.applications.catalog import APPLICATIONS, EVENTS, Deployment, Event
 from tests.campaigns.comparison.applications.operators import Operator, arrange_as_in_manual, reserve_ports_of_manual
 from tests.campaigns.comparison.applications.recoveries import restart
 from tests.campaigns.comparison.applications.scene import Result, Scene
@@ -50,16 +50,11 @@ def run_events(
     return rows
 
 
-async def _run_site(
-    events: Sequence[str],
-    names: Sequence[str],
-    program: Program,
-    timeout_seconds: int,
-    report: Callable[[str, Row], None] | None,
-    directory: Path,
-) -> dict[str, Row]:
-    """Run at least the first event, and further ones while everything works."""
-    deployment, rows = EVENTS[events[0]].deployment, {}
+@asynccontextmanager
+async def application_site(
+    deployment: Deployment, program: Program, etcd: Path, timeout_seconds: int, directory: Path
+) -> AsyncIterator[Site]:
+    """Provide a site with mutual TLS and authentication, not yet started. Call this only under `run_isolated`."""
     settings = Settings(
         members=deployment.members,
         unattended=deployment.unattended,
@@ -70,13 +65,27 @@ async def _run_site(
         timeout_seconds=timeout_seconds,
     )
     reserve_ports_of_manual()
-    async with open_site(settings, program, ETCD, directory, IdleClock(), deployment.has_relays) as site:
+    async with open_site(settings, program, etcd, directory, IdleClock(), deployment.has_relays) as site:
         arrange_as_in_manual(site)
         if program.has_proxies:  # No event restarts them.
             site.application_proxies = {
                 "password": site.make_proxy("proxy-password"),
                 "certificate": site.make_proxy("proxy-certificate", credentials=f"root:{ROOT_PASSWORD}"),
             }
+        yield site
+
+
+async def _run_site(
+    events: Sequence[str],
+    names: Sequence[str],
+    program: Program,
+    timeout_seconds: int,
+    report: Callable[[str, Row], None] | None,
+    directory: Path,
+) -> dict[str, Row]:
+    """Run at least the first event, and further ones while everything works."""
+    rows = {}
+    async with application_site(EVENTS[events[0]].deployment, program, ETCD, timeout_seconds, directory) as site:
         applications = [
             APPLICATIONS[name](site, name + suffix, is_late=bool(suffix)) for name in names for suffix in ("", "-late")
         ]
