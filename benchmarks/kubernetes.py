@@ -1,12 +1,14 @@
 """What three members with mutual TLS and authentication spend on a real Kubernetes control plane.
 
-The load is the part without faults of the comparison's event `kubernetes-workload`, whose checks it must pass.
+The load is the part without faults of the comparison's event `kubernetes-workload`, whose checks it must pass. Both
+programs get the same flags, so the cluster is a manual one, as under kubeadm.
 """
 
 from __future__ import annotations
 
 import tempfile
 from contextlib import AsyncExitStack
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -32,7 +34,7 @@ _TIMEOUT_SECONDS: Final = 120
 
 
 async def _run(program: Program, etcd: Path, directory: Path) -> Outcome:
-    deployment = EVENTS["kubernetes-workload"].deployment
+    deployment = replace(EVENTS["kubernetes-workload"].deployment, unattended=False)
     async with (
         application_site(deployment, program, etcd, _TIMEOUT_SECONDS, directory) as site,
         AsyncExitStack() as stack,
