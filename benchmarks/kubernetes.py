@@ -30,6 +30,7 @@ from tests.campaigns.comparison.run import run_isolated
 from tests.harness.programs import command, is_etcd, label
 
 CPU_ROW: Final = "CPU time of all members, s"
+MEMORY_ROW: Final = "Largest peak resident memory, MiB"
 _TIMEOUT_SECONDS: Final = 120
 
 
@@ -57,7 +58,7 @@ def _measure(name: str) -> dict[str, float]:
     usage = outcome.usage["members"]
     return {
         CPU_ROW: usage.cpu_seconds,
-        "Largest peak resident memory, MiB": usage.peak_mib,
+        MEMORY_ROW: usage.peak_mib,
         "Duration of the workload, s": outcome.seconds,
     }
 

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
+from benchmarks.kubernetes import CPU_ROW, MEMORY_ROW
 from benchmarks.tables import describe_runs, parse_table, section_of, table, with_section
 
 ROOT: Final = Path(__file__).parents[1]
@@ -15,7 +16,7 @@ ROOT: Final = Path(__file__).parents[1]
 #: How much a ratio varies between runs, as the README and Benchmarks state.
 _NOISE_FACTOR: Final = 1.25
 
-_SECTIONS: Final = ("real-networks", "failover", "reference", "steady-load")
+_SECTIONS: Final = ("real-networks", "failover", "reference", "kubernetes")
 _BUILDS: Final = ("Compiled", "Plain")
 
 #: For each of the README's labels, the row in Benchmarks. The braces stand for etcd's figure.
@@ -23,20 +24,16 @@ _LOADS: Final = {
     "A put by a single client (etcd: {} ms)": "1 writer: Put, ms",
     "Puts by 32 concurrent clients (etcd: {} per second)": "32 writers: Puts/s",
 }
+_NETWORK: Final = "3 members, RTT 1 ms, sync 2 ms"
 _FAILURES: Final = {
-    "After the leader's process is killed": "leader killed",
-    "After the leader freezes": "leader frozen",
+    "Outage if the leader is killed (etcd: {})": "leader killed",
+    "Outage if the leader freezes (etcd: {})": "leader frozen",
 }
-_CPU_LOADS: Final = {
-    "A put at the leader, with 1 client": "Put at the leader, 1 client",
-    "A linearizable read at a follower, with 100 clients": "Linearizable Range at a follower, 100 clients",
-    "The median of all measured loads": "Median",
+_REQUEST_COSTS: Final = {"CPU time of requests, median of all loads": "Median"}
+_KUBERNETES_COSTS: Final = {
+    "CPU time under a Kubernetes control plane": CPU_ROW,
+    "Memory under that load (etcd: {} MiB)": MEMORY_ROW,
 }
-#: The heading, the column in Benchmarks and the rows of each group. Both disks show the same loads.
-_SPEED_GROUPS: Final = [
-    ("Speed with 2 ms disk syncs", "3 members, RTT 1 ms, sync 2 ms", _LOADS),
-    ("Speed with 8 ms disk syncs", "3 members, RTT 1 ms, sync 8 ms", _LOADS),
-]
 
 
 def speed_in_words(ratio: float) -> str:
@@ -62,21 +59,21 @@ def with_comparison(readme: str, benchmarks: str) -> str:
 
     Raises ValueError if its tables measure different versions of dualmode or etcd.
     """
-    networks, failover, reference, steady = sections = [section_of(benchmarks, name) for name in _SECTIONS]
+    networks, failover, reference, kubernetes = sections = [section_of(benchmarks, name) for name in _SECTIONS]
     programs = sorted(set(re.findall(r"(?:dualmode|etcd) \d+\.\d+\.\d+", "".join(sections))))
     if len(programs) != 2:
         raise ValueError(f"cannot compare {', '.join(programs)}: measure {', '.join(_SECTIONS)} again")
     rows = [
         *_speed_rows(networks),
         *_failover_rows(failover, programs[1]),
-        *_cpu_rows(reference),
-        *_steady_rows(steady),
+        *_cost_rows(reference, _REQUEST_COSTS),
+        *_cost_rows(kubernetes, _KUBERNETES_COSTS),
     ]
     head = [", compared with ".join(programs), *(f"{build} build" for build in _BUILDS)]
-    runs = [_runs_of(section) for section in (networks, reference, steady)]
-    basis = f"Speeds and CPU times are from {runs[0]}."
+    runs = [_runs_of(section) for section in (networks, reference, kubernetes)]
+    basis = f"Speeds and costs are from {runs[0]}."
     if len(set(runs)) > 1:
-        basis = "Speeds are from {}, the CPU times of requests from {}, and the steady load from {}.".format(*runs)
+        basis = "Speeds are from {}, the CPU times of requests from {}, and Kubernetes' costs from {}.".format(*runs)
     return with_section(readme, "comparison", f"{table(head, rows)}\n\n{textwrap.fill(basis, 120)}")
 
 
@@ -88,43 +85,26 @@ def _runs_of(section: str) -> str:
 def _speed_rows(section: str) -> Iterator[list[str]]:
     head, *rows = parse_table(section)
     names = [row[0] for row in rows]
-    for heading, column, loads in _SPEED_GROUPS:
-        yield [f"**{heading}**", "", ""]
-        for label, name in loads.items():
-            cells, etcd_row = [row[head.index(column)] for row in rows], names.index(name)
-            ratios = (cells[names.index(f"{build}, ratio", etcd_row)] for build in _BUILDS)
-            yield [label.format(cells[etcd_row]), *(speed_in_words(float(ratio)) for ratio in ratios)]
+    cells = [row[head.index(_NETWORK)] for row in rows]
+    for label, name in _LOADS.items():
+        etcd_row = names.index(name)
+        ratios = (cells[names.index(f"{build}, ratio", etcd_row)] for build in _BUILDS)
+        yield [label.format(cells[etcd_row]), *(speed_in_words(float(ratio)) for ratio in ratios)]
 
 
 def _failover_rows(section: str, etcd: str) -> Iterator[list[str]]:
-    [trials] = re.findall(r"\d+ trials", section)
-    yield [f"**Time until writes resume, median of {trials}**", "", ""]
     medians = {row[0]: f"{row[1]} s" for row in parse_table(section)}
     for label, name in _FAILURES.items():
-        yield [f"{label} (etcd: {medians[f'{etcd}, {name}']})", *(medians[f"{build}, {name}"] for build in _BUILDS)]
+        yield [label.format(medians[f"{etcd}, {name}"]), *(medians[f"{build}, {name}"] for build in _BUILDS)]
 
 
-def _cpu_rows(section: str) -> Iterator[list[str]]:
-    yield ["**CPU time of requests, with authentication and 2 ms syncs**", "", ""]
+def _cost_rows(section: str, names: dict[str, str]) -> Iterator[list[str]]:
     head, *rows = parse_table(section)
     cells = {row[0]: row for row in rows}
-    for label, name in _CPU_LOADS.items():
-        yield [label, *(cost_in_words(float(cells[name][head.index(build) + 1])) for build in _BUILDS)]
-
-
-def _steady_rows(section: str) -> Iterator[list[str]]:
-    head, *rows = parse_table(section)
-    etcd_costs = {row[0]: float(row[1].replace(",", "")) for row in rows if row[0].endswith("CPU µs per update")}
-    cells = {row[0]: row for row in rows}
-
-    def ratio(build: str) -> float:
+    for label, name in names.items():
         # Only the ratios compare figures of the same run. The programs' medians can come from different runs.
-        column = head.index(build) + 1
-        return sum(etcd_costs.values()) / sum(cost / float(cells[name][column]) for name, cost in etcd_costs.items())
-
-    yield ["**CPU time under the steady load of Kubernetes**", "", ""]
-    costs = (cost_in_words(ratio(build)) if build in head else "Not measured" for build in _BUILDS)
-    yield ["Watched updates of pod objects, with compactions", *costs]
+        ratios = (float(cells[name][head.index(build) + 1]) for build in _BUILDS)
+        yield [label.format(cells[name][1]), *map(cost_in_words, ratios)]
 
 
 if __name__ == "__main__":

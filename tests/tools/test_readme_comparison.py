@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from benchmarks import steady_load
+from benchmarks import kubernetes
 from benchmarks.reference import failover
 from benchmarks.tables import with_section
 from tools.readme_comparison import ROOT, speed_in_words, with_comparison
@@ -32,13 +32,13 @@ def test_a_ratio_is_described_with_its_direction(ratio: float, words: str) -> No
 
 
 def test_each_build_gets_its_own_ratio() -> None:
-    benchmarks = re.sub(r"(\| Put at the leader, 1 client \|).*", r"\1 60 | 30 | 2.00 | 240 | 0.25 |", BENCHMARKS)
-    assert "with 1 client | 50% less | 300% more |" in with_comparison(README, benchmarks)
+    benchmarks = re.sub(r"(\| \*\*Median\*\* \|).*", r"\1  |  | **2.00** |  | **0.25** |", BENCHMARKS)
+    assert "all loads | 50% less | 300% more |" in with_comparison(README, benchmarks)
 
 
 def test_a_speed_is_given_beside_etcds_figure_for_the_same_disk() -> None:
     benchmarks = re.sub(r"(\| \*\*1 writer: Put, ms\*\* \|)[^|]+\|[^|]+", r"\1 3.00 | 9.00 ", BENCHMARKS)
-    assert re.findall(r"single client \(etcd: (\S+) ms\)", with_comparison(README, benchmarks)) == ["3.00", "9.00"]
+    assert re.findall(r"single client \(etcd: (\S+) ms\)", with_comparison(README, benchmarks)) == ["3.00"]
 
 
 def test_a_failover_is_given_as_the_median_in_seconds() -> None:
@@ -53,26 +53,20 @@ def test_a_failover_is_given_as_the_median_in_seconds() -> None:
     assert "freezes (etcd: 1.30 s) | 1.10 s | 1.20 s |" in readme
 
 
-def test_the_steady_load_sums_the_members_and_names_its_runs() -> None:
+def test_kubernetes_compares_figures_of_the_same_run_and_names_its_runs() -> None:
+    # The medians of etcd and the compiled build, 20 and 10, come from different runs.
     runs = [
         {
-            "Leader, CPU µs per update": {"etcd": 1500, "Compiled": cost},
-            "Follower 1, CPU µs per update": {"etcd": 500, "Compiled": 1000},
+            kubernetes.CPU_ROW: {"etcd": etcd, "Compiled": compiled, "Plain": 1.1 * etcd},
+            kubernetes.MEMORY_ROW: {"etcd": 50, "Compiled": 100, "Plain": 125},
         }
-        for cost in (1, 9000, 1200)
+        for etcd, compiled in [(10, 10), (20, 9), (30, 30)]
     ]
-    section = f"{steady_load.render(runs)}\n\nthe median of 33 runs"
-    readme = with_comparison(README, with_section(BENCHMARKS, "steady-load", section))
-    assert "compactions | 10% more, within the noise | Not measured |" in readme
-    assert "the steady load from the median of 33 runs" in " ".join(readme.split())
-
-
-def test_the_steady_load_compares_figures_of_the_same_run() -> None:
-    # The medians of the programs, 2,000 and 1,000, come from different runs.
-    costs = [(1000, 1000), (2000, 900), (3000, 3000)]
-    runs = [{"Leader, CPU µs per update": {"etcd": etcd, "Compiled": compiled}} for etcd, compiled in costs]
-    readme = with_comparison(README, with_section(BENCHMARKS, "steady-load", steady_load.render(runs)))
-    assert "compactions | About the same | Not measured |" in readme
+    section = f"{kubernetes.render(runs)}\n\nthe median of 33 runs"
+    readme = with_comparison(README, with_section(BENCHMARKS, "kubernetes", section))
+    assert "control plane | About the same | 10% more, within the noise |" in readme
+    assert "(etcd: 50.0 MiB) | 100% more | 150% more |" in readme
+    assert "Kubernetes' costs from the median of 33 runs" in " ".join(readme.split())
 
 
 def test_a_minor_version_can_have_two_digits() -> None:
