@@ -65,7 +65,7 @@ def test_kubernetes_compares_figures_of_the_same_run_and_names_its_runs() -> Non
     section = f"{kubernetes.render(runs)}\n\nthe median of 33 runs"
     readme = with_comparison(README, with_section(BENCHMARKS, "kubernetes", section))
     assert "control plane | About the same | 10% more, within the noise |" in readme
-    assert "(etcd: 50.0 MiB) | 100% more | 150% more |" in readme
+    assert "(etcd: 50 MiB) | 100% more | 150% more |" in readme
     assert "Kubernetes' costs from the median of 33 runs" in " ".join(readme.split())
 
 
