@@ -17,6 +17,7 @@ from typing import Final
 
 import click
 
+from tests.harness.namespaces import UNSHARE
 from tests.releases import RELEASES
 from tools.released_tests import git_archive
 
@@ -75,6 +76,8 @@ def missing_programs(etcd: Path = ETCD) -> str:
         return "needs etcd and the Go client from `python -m tests.campaigns.comparison.programs`"
     if not all(map(shutil.which, ("haproxy", "nginx", "ip", "cc"))):
         return "needs Debian's haproxy, nginx, iproute2 and gcc"
+    if not shutil.which("unshare") or subprocess.run([*UNSHARE, "true"], capture_output=True).returncode:
+        return "needs permission to create namespaces with `unshare`; try it as root"
     return ""
 
 

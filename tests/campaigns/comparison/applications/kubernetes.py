@@ -52,7 +52,7 @@ class ApiServer(Application):
     def missing(cls) -> str:
         """Return what this machine lacks to run the API server, or an empty string."""
         is_complete = all(map(shutil.which, ("kube-apiserver", "kube-controller-manager", "kube-scheduler")))
-        return "" if is_complete else "needs kube-apiserver and its controllers, from conda-forge's kubernetes-server"
+        return "" if is_complete else "needs the programs of conda-forge's kubernetes-server=1.34 on the PATH"
 
     def add_flags(self, *flags: str) -> None:
         """Override flags from the next start on."""
