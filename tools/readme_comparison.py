@@ -31,7 +31,7 @@ _FAILURES: Final = {
 }
 _REQUEST_COSTS: Final = {"CPU time of requests, median of all loads": "Median"}
 _KUBERNETES_COSTS: Final = {
-    "CPU time under a Kubernetes control plane": CPU_ROW,
+    "CPU time under a small Kubernetes control plane": CPU_ROW,
     "Memory under that load (etcd: {} MiB)": MEMORY_ROW,
 }
 
