@@ -18,6 +18,8 @@ class Edit(NamedTuple):
     start: Position
     end: Position
     text: str
+    #: Describes the change, if the new text would not show it.
+    summary: str = ""
 
     def apply(self, source: str) -> str:
         """Return the edited module."""
@@ -41,7 +43,7 @@ class Mutant(NamedTuple):
     @property
     def key(self) -> str:
         """Identifies the mutant across runs, for as long as its function is unchanged."""
-        (first, start), (last, end), text = self.edit
+        (first, start), (last, end), text, _ = self.edit
         return digest_of(self.function.digest, first - self.function.node.lineno, start, last - first, end, text)
 
 
@@ -85,11 +87,10 @@ def _statement_edits(statement: ast.stmt, lines: list[str]) -> Iterator[Edit]:
 
 def _argument_edits(call: ast.Call, lines: list[str]) -> Iterator[Edit]:
     """Omit each argument that may be optional. The omission of a required one fails the first test that reaches it."""
-    variants = [(call.args, [other for other in call.keywords if other is not keyword]) for keyword in call.keywords]
-    if len(call.args) > 1:
-        variants.append((call.args[:-1], call.keywords))
-    for arguments, keywords in variants:
-        yield Edit(*_span(call, lines), ast.unparse(ast.Call(call.func, arguments, keywords)))
+    for omitted in (*call.args[1:][-1:], *call.keywords):
+        arguments, keywords = ([one for one in group if one is not omitted] for group in (call.args, call.keywords))
+        text = ast.unparse(ast.Call(call.func, arguments, keywords))
+        yield Edit(*_span(call, lines), text, f"`{ast.unparse(call.func)}` without `{ast.unparse(omitted)}`")
 
 
 def mutants_of(function: Function, source: str, expression_edits: ExpressionEdits) -> list[Mutant]:

@@ -14,7 +14,9 @@ def _totals(statuses: Iterable[str]) -> str:
 
 
 def _change(mutant: Mutant, source: str) -> str:
-    (first, start), (last, end), text = mutant.edit
+    (first, start), (last, end), text, summary = mutant.edit
+    if summary:
+        return summary
     lines = source.split("\n")
     if text.startswith("if False: "):
         return f"without `{lines[first - 1].strip()}`"

@@ -117,10 +117,10 @@ def test_an_unknown_commit_or_path_is_refused(project: Path, settings: dict, mes
 def test_each_argument_that_may_be_optional_is_omitted(project: Path) -> None:
     write(project, "dualmode/bank/transfer.py", "def transfer(a): return pay(round(a), 2, fee=1, now=True)\n")
     mutants = campaign_of(project, paths=["dualmode/bank/transfer.py"], since=None).mutants
-    assert {mutant.edit.text for mutant in mutants} == {
-        "pay(round(a), fee=1, now=True)",
-        "pay(round(a), 2, now=True)",
-        "pay(round(a), 2, fee=1)",
+    assert {mutant.edit.summary: mutant.edit.text for mutant in mutants} == {
+        "`pay` without `2`": "pay(round(a), fee=1, now=True)",
+        "`pay` without `fee=1`": "pay(round(a), 2, now=True)",
+        "`pay` without `now=True`": "pay(round(a), 2, fee=1)",
     }
 
 
