@@ -13,8 +13,9 @@ from benchmarks import BENCHMARKS, pauses, publishing, workloads
 from benchmarks.__main__ import main
 from benchmarks.reference import cpu, proxy
 from benchmarks.tables import parse_table
-from tests.campaigns.comparison.applications.test_sample import require
+from tests.campaigns.comparison.applications.kubernetes import ApiServer
 from tests.campaigns.comparison.memory import own_cgroup
+from tests.campaigns.comparison.programs import missing_programs
 from tests.harness.deployment import deployed
 
 
@@ -124,7 +125,8 @@ def test_the_steady_load_is_measured_at_each_member() -> None:
 
 @pytest.mark.full
 def test_the_kubernetes_benchmark_measures_a_control_plane() -> None:
-    require("kube-apiserver")
+    if missing := missing_programs() or ApiServer.missing():
+        pytest.skip(missing)
     cpu_seconds, peak_mib, seconds = (float(row[1]) for row in parse_table(run("kubernetes", "--program=plain"))[1:])
     assert 0 < cpu_seconds < 3 * seconds
     assert peak_mib > 30
