@@ -140,3 +140,51 @@ def test_a_recent_etcd_is_shown_as_etcd_unless_its_proxy_hides_it(monkeypatch, p
     etcd = SimpleNamespace(call=AsyncMock(side_effect=CallError(Code.UNIMPLEMENTED, "unknown service")))
     facts = queries._ApiFacts("etcd", pb.StatusResponse(version=ETCD_VERSION), [pb.Member(ID=1)], "", False)
     assert trio.run(queries._release_of, None, FIRST, etcd, facts) == release
+
+
+def diagnose_from_api(release="etcd 3.6.0", read_error=None, revision=1, **fields):
+    """Diagnose the only member of a cluster. As in etcd, a linearizable member list fails if a read does."""
+    header = pb.ResponseHeader(member_id=1, revision=revision)
+
+    async def members(linearizable=True):
+        if linearizable and read_error:
+            raise read_error
+        return pb.MemberListResponse(members=[pb.Member(ID=1, name="m1")])
+
+    status = AsyncMock(return_value=pb.StatusResponse(header=header, leader=1, **fields))
+    etcd = SimpleNamespace(status=status, members=members, range=AsyncMock(side_effect=read_error))
+    return queries._from_api(trio.run(queries._read_api, etcd, release), {})
+
+
+@pytest.mark.parametrize(
+    ("state", "problems"),
+    [
+        ({"dbSize": 10, "dbSizeQuota": 100}, []),
+        ({"dbSize": 90, "dbSizeQuota": 100}, ["quota-nearly-full"]),
+        ({"dbSize": 90, "dbSizeQuota": -1}, []),
+        ({"revision": 100_000}, ["no-compaction"]),
+        ({"revision": 100_000, "read_error": CallError(Code.OUT_OF_RANGE, "compacted")}, []),
+        ({"read_error": CallError(Code.DEADLINE_EXCEEDED, "timed out")}, ["reads-fail"]),
+    ],
+)
+def test_the_api_of_etcd_shows_its_space_its_history_and_failing_reads(state, problems):
+    assert [found.problem for found in diagnose_from_api(**state).findings] == problems
+
+
+@pytest.mark.parametrize(("release", "must_defragment"), [("etcd 3.6.0", True), ("dualmode 0.6.0", False)])
+def test_only_etcd_is_to_be_defragmented_when_its_quota_is_nearly_full(release, must_defragment):
+    [found] = diagnose_from_api(release, dbSize=90, dbSizeQuota=100).findings
+    assert ("defragment" in found.remedy) == must_defragment
+
+
+def test_the_note_for_a_port_that_serves_only_grpc_does_not_call_it_unreachable():
+    [found] = diagnose_from_api(queries._UNKNOWN_RELEASE).findings
+    assert "own findings cannot be read" in found.summary
+
+
+def test_a_corrupt_learner_is_to_be_added_again_as_a_learner():
+    header = pb.ResponseHeader(member_id=1)
+    status = pb.StatusResponse(header=header, leader=2, isLearner=True, errors=["memberID:1 alarm:CORRUPT"])
+    voter = Diagnosis("", "leader", members=(ListedMember("1", (SECOND,), False, "m1"),))
+    [found] = queries._from_api(queries._ApiFacts("dualmode 0.6.0", status, [], "", False), {FIRST: voter}).findings
+    assert "--learner" in found.remedy
