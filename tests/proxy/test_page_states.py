@@ -43,6 +43,8 @@ class Proxy:
         link = FakeLink(self._nursery)
         local_pages(self.upstreams, None)[path].serve(link, 1, RequestHead(b"GET", b"http", b"here", path, ()), b"")
         await until(lambda: link.response().is_ended)
+        if path == b"/proxy/endpoints":
+            assert link.response().field(b"content-type") == b"application/json"
         return int(link.response().field(b":status")), json.loads(link.response().body)
 
 

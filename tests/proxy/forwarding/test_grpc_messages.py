@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -12,7 +13,7 @@ from trio.testing import wait_all_tasks_blocked
 
 from dualmode.errors import Code, RpcError
 from dualmode.http.interface import ErrorCode
-from dualmode.proxy.forwarding.grpc_messages import MessageForward
+from dualmode.proxy.forwarding.grpc_messages import GatheredResponse, MessageForward
 from dualmode.proxy.forwarding.retry_rule import ATTEMPTS
 from dualmode.rpc.metadata import CallMetadata
 from tests.proxy.fake_upstreams import FakeUpstreams
@@ -160,3 +161,13 @@ async def test_a_stream_is_opened_with_metadata() -> None:
         received.send(b"first")
         assert await call.receive() == b"first"
     assert received.reset_code == ErrorCode.CANCEL
+
+
+async def test_a_gathered_call_avoids_a_connection_that_a_slow_client_has_reserved(nursery: trio.Nursery) -> None:
+    upstreams, other = FakeUpstreams(), FakeUpstreams()
+    upstreams.reserve("a slow client")
+    upstreams.for_client = lambda first, client, is_bulk: other
+    gathered = GatheredResponse(SimpleNamespace(peer=SimpleNamespace(account=None), hold=None))
+    nursery.start_soon(MessageForward(upstreams).unary, RANGE, METADATA, b"question", gathered)
+    await wait_all_tasks_blocked()
+    assert (len(upstreams.received), len(other.received)) == (0, 1)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
@@ -15,11 +17,15 @@ from dualmode.proxy.endpoints.connecting import ProbedConnection
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.forwarding.grpc_messages import MessageForward
 from dualmode.proxy.forwarding.grpc_route import GrpcForwardRoute
+from dualmode.proxy.sharing.token_users import TokenUsers
+from dualmode.proxy.sharing.watch_service import SharedWatchService
+from dualmode.rpc.gateway.request import json_metadata
 from dualmode.rpc.grpc.framing import frame
 from dualmode.rpc.metadata import CallMetadata
 from dualmode.rpc.timeouts import Deadlines
 from tests.harness.waiting import until
 from tests.proxy.fake_upstreams import FakeUpstreams
+from tests.proxy.sharing.fake_proxy import WATCH
 from tests.rpc.fake_link import FakeLink
 
 #: Compiled code rejects `Connection`.
@@ -110,3 +116,43 @@ async def test_only_a_call_that_no_member_can_have_seen_is_held_or_handed_back(
     assert (code, text.partition(":")[0]) == (Code.UNAVAILABLE, message)
     assert trio.current_time() == pytest.approx(seconds, abs=0.3)
     assert len(connection.received) == (attempt != "none")
+
+
+async def open_in_messages(upstreams, nursery, metadata):
+    await MessageForward(upstreams, holds_calls=True).stream(WATCH, metadata)
+
+
+async def open_shared_watch(upstreams, nursery, metadata, shares=True):
+    service = SharedWatchService(upstreams, TokenUsers(upstreams), shares=shares)
+    await nursery.start(service.run)
+    await service.watch(SimpleNamespace(metadata=metadata))
+
+
+async def open_private_watch(upstreams, nursery, metadata):
+    await open_shared_watch(upstreams, nursery, metadata, shares=False)
+
+
+@pytest.mark.parametrize("open_stream", [open_in_messages, open_shared_watch, open_private_watch])
+@pytest.mark.parametrize(
+    ("metadata", "seconds", "message"),
+    [
+        (CallMetadata(()), 60, NO_ENDPOINT),
+        (CallMetadata(GO), 1, UNSENT),
+        (json_metadata(RequestHead(b"POST", b"http", b"here", b"/v3/watch", ())), 0, NO_ENDPOINT),
+    ],
+    ids=["gRPC", "Go", "JSON"],
+)
+async def test_a_new_stream_is_held_unless_it_is_json(open_stream, metadata, seconds, message, autojump_clock):
+    async def connect(target, start_task):
+        await trio.lowlevel.checkpoint()
+        raise PeerError(f"{target}: refused")
+
+    upstreams = Upstreams([Connection.target], connect, Flusher())
+    with trio.fail_after(100):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(upstreams.run)
+            await wait_all_tasks_blocked()
+            with pytest.raises(RpcError, match=message):
+                await open_stream(upstreams, nursery, metadata)
+            nursery.cancel_scope.cancel()
+    assert trio.current_time() == pytest.approx(seconds, abs=0.3)

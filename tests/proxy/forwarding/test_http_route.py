@@ -19,7 +19,7 @@ from dualmode.edge.server import Server
 from dualmode.http.h1.connection import HALF_CLOSED_SECONDS
 from dualmode.http.interface import Fields, RequestHead
 from dualmode.http.routing import Link, Sink
-from dualmode.proxy.endpoints import http_transports
+from dualmode.proxy.endpoints import connecting, http_transports
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.endpoints.http_transports import HttpTransports
 from dualmode.proxy.forwarding import http_route
@@ -32,6 +32,7 @@ from dualmode.urls import parse_address
 from tests.edge.fakes import OK, BufferedRoute, RecordingSink, StreamedRoute, echo
 from tests.edge.peers import H2Peer, dial, get, read_all, serving
 from tests.harness.waiting import until
+from tests.proxy.fake_upstreams import FakeUpstreams
 from tests.proxy.mock_members import transports, upstreams_to
 from tests.rpc.fake_link import FakeLink
 
@@ -533,3 +534,20 @@ async def test_a_call_has_ended_once_its_client_has_the_whole_response(
     exchange = ForwardedExchange(link, 1, RequestHead(method, b"http", b"here", b"/v3/kv/put", ()))
     await exchange.relay_response(httpx.Response(status, headers={"content-length": str(length)}, content=body()))
     assert (relayed.body, relayed.is_ended) == (b"".join(chunks), True)
+
+
+async def test_a_request_is_addressed_to_an_endpoint_with_its_zone_decoded(monkeypatch, nursery) -> None:
+    """The connection and the transport are fakes, so nothing is sent."""
+    connection = FakeUpstreams()
+    connection.target, connection.ended = parse_address("http://[fe80::1%25lo]:2379"), trio.Event()
+    connection.until_switched = lambda generation: connection.ended.wait()
+    transport = httpx.MockTransport(
+        lambda request: httpx.Response(200, stream=httpx.ByteStream(request.url.host.encode()))
+    )
+    monkeypatch.setattr(connecting, "new_transport", lambda *_, **__: transport)
+    async with transports() as clients:
+        link, route = FakeLink(nursery), HttpForwardRoute(connection, clients, DepartedClients())
+        if sink := route.serve(link, 1, RequestHead(b"GET", b"http", b"here", b"/version", ()), b""):
+            sink.on_end(())
+        await until(lambda: link.response().is_ended)
+    assert link.response().body == b"fe80::1%lo"
