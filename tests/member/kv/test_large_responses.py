@@ -177,3 +177,14 @@ async def test_a_large_page_in_key_order_leaves_the_count_for_the_next(tmp_path:
         else:
             with pytest.raises(CountIncompleteError):
                 counts.total(member.store, b"a24\0", b"b", revision)
+
+
+async def test_a_json_range_takes_smaller_steps(tmp_path: Path) -> None:
+    """Encoding JSON is slow, so a step has one of these values, which grows by a third in base64."""
+    async with running_member(tmp_path) as member, trio.open_nursery() as nursery:
+        await fill(member)
+        link, path = CountingLink(nursery), b"/v3/kv/range"
+        head = RequestHead(b"POST", b"http", b"localhost", path, ())
+        route_of(member, path).serve(link, 1, head, json_format.MessageToJson(ALL_KEYS).encode())
+        await wait_for_response(link)
+        assert VALUE_BYTES < max(link.sent.values()) < 2 * VALUE_BYTES

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import tracemalloc
 from typing import Any
 
 import pytest
@@ -118,3 +119,20 @@ def test_a_large_revision_that_a_compaction_has_thinned_repeats_no_event(
     while hub.has_catching_up:
         hub.catch_up()
     assert [event.kv.key for response in client.take_responses() for event in response.events] == keys
+
+
+def test_a_revision_of_few_but_large_values_is_not_loaded_whole(store: Store) -> None:
+    store.begin_batch()
+    store.put_all([(b"k%02d" % number, bytes(100_000)) for number in range(80)])
+    store.end_batch(1, 1)
+    bounds = WatchBounds(large_revision_bytes=300_000, large_cache_bytes=300_000)
+    hub = WatchHub(store, ResponseHeaders(1, 2).field, interval_seconds=lambda: 600.0, bounds=bounds)
+    hub.create(hub.open_stream(FakeStream()), pb.WatchCreateRequest(key=b"k00", start_revision=2), 0.0)
+    assert hub.has_catching_up
+    tracemalloc.start()
+    try:
+        hub.catch_up()
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak_bytes < 4_000_000

@@ -136,3 +136,11 @@ def test_a_missing_record_is_corruption_and_not_a_missing_key(store: Store, read
     delete_range(store.backend, rows.revision_row(2, 0), rows.revision_row(3, 0))
     with pytest.raises(CorruptionError, match="revision 2 is missing"):
         read(store)
+
+
+def test_finding_one_version_of_a_key_reads_one_row(store: Store) -> None:
+    write(store, [b"k"], 50)
+    with closing(store.backend.view()) as view:
+        snapshot = CountingSnapshot(view)
+        assert history.record_row_at(snapshot.as_view(), b"k", history.row_tail(40)) == rows.revision_row(40, 0)
+    assert snapshot.read_rows == 1

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import tracemalloc
 from contextlib import closing
 from random import Random
 
@@ -12,7 +13,7 @@ from dualmode.storage.layout import LARGE_RECORD_BYTES
 from dualmode.storage.mvcc import rows
 from dualmode.storage.mvcc.budget import ApplyBudget
 from dualmode.storage.mvcc.compaction import CompactionBounds
-from dualmode.storage.mvcc.replaced_records import find
+from dualmode.storage.mvcc.replaced_records import exist, find, remove_through, row_of
 from dualmode.storage.mvcc.store import Store
 from dualmode.storage.mvcc.verification import verify_rows
 from tests.storage.engines.writing import put_rows
@@ -134,3 +135,15 @@ def test_a_record_of_exactly_the_threshold_is_noted_like_any_large_one(store):
             store.end_batch(1, 1)
             assert bool(find(store.backend, store.revision, b"key")) == is_large
             store.begin_batch()
+
+
+def test_the_notes_are_found_and_removed_without_loading_them_all(backend):
+    put_rows(backend, {row_of(main, bytes(1000)): b"" for main in range(1, 1001)})
+    tracemalloc.start()
+    try:
+        assert exist(backend, 1, 1000)
+        assert remove_through(backend, backend.new_batch(), 1000)
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak_bytes < 500_000
