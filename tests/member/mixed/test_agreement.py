@@ -415,6 +415,7 @@ async def test_a_peer_that_cannot_be_compared_is_reported_without_an_alarm(clust
     cluster.peers.auth_metric = "other"
     nursery.start_soon(cluster.agreement().run)
     await until(lambda: cluster.logged("could go unnoticed"))
+    assert "3.4.8 or later" in cluster.logged("could go unnoticed")["remedy"]
     assert not cluster.alarmed
 
 
@@ -559,3 +560,19 @@ async def test_under_writes_members_that_agree_cause_no_suspicion(cluster, nurse
     nursery.start_soon(cluster.agreement().run)
     await cluster.rounds(6)
     assert (cluster.alarmed, cluster.hashes) == ([], 0)
+
+
+async def test_an_interrupted_hash_is_repeated_before_the_next_is_due(cluster, nursery, large_store, monkeypatch):
+    interruptions = [errors.LEADER_CHANGED]
+    comparable_hashes = corruption.CorruptionChecks.comparable_hashes
+
+    async def interrupted_once(checks, peers):
+        if interruptions:
+            raise interruptions.pop()
+        return await comparable_hashes(checks, peers)
+
+    monkeypatch.setattr(corruption.CorruptionChecks, "comparable_hashes", interrupted_once)
+    monkeypatch.setattr(agreement_module, "revision_offset", lambda *positions: 1)
+    nursery.start_soon(cluster.agreement().run)
+    await cluster.rounds(10)
+    assert (interruptions, cluster.hashes) == ([], 2)
