@@ -39,3 +39,9 @@ async def test_a_request_reaches_the_transport_with_its_zone_decoded_whatever_th
     async with httpx_clients.new_client(None, timeout=1) as client:
         assert (await client.get(f"http://{host}:2380/")).text == expected
         assert not client.trust_env
+
+
+@pytest.mark.parametrize("seconds", [None, 30])
+async def test_a_request_has_the_given_timeout_and_not_the_default_of_httpx(seconds):
+    async with new_client(False, timeout=seconds) as client:
+        assert client.timeout == httpx.Timeout(seconds)
