@@ -22,7 +22,7 @@ from dualmode.raft import MessageType
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.rpc.metadata import CallMetadata
 from tests.harness.waiting import until
-from tests.member.cluster.group import NAMES, Group, InMemoryPeers, outcome
+from tests.member.cluster.group import InMemoryPeers, outcome, stable_group
 from tests.member.concurrency.client import MemberClient
 from tests.member.harness import QUICK_DISK, running_member, submit
 from tests.member.watch.fakes import FakeStream
@@ -48,19 +48,6 @@ async def member_client(directory, **options):
     options = {"environment": QUICK_DISK, "segment_bytes": 1 << 20, "fsync": False} | SLOW_TICKS | options
     async with running_member(directory, **options) as member, trio.open_nursery() as nursery:
         yield MemberClient(member, nursery)
-        nursery.cancel_scope.cancel()
-
-
-@asynccontextmanager
-async def stable_group(directory, **options):
-    """Yield three members whose election timeout is too long for a busy machine to change the leader."""
-    async with trio.open_nursery() as nursery:
-        group = Group(directory, nursery, fsync=False, election_seconds=60.0, **options)
-        members = [await group.start(name) for name in NAMES]
-        await until(lambda: all(len(member.replica.conf_state.voters) == 3 for member in members))
-        members[0].replica.node.campaign()
-        await group.leader()
-        yield group
         nursery.cancel_scope.cancel()
 
 

@@ -205,3 +205,16 @@ async def running_group(directory: Path, **options: Any) -> AsyncIterator[Group]
         for name in list(group.members):
             await group.stop(name)
         nursery.cancel_scope.cancel()
+
+
+@asynccontextmanager
+async def stable_group(directory: Path, **options: Any) -> AsyncIterator[Group]:
+    """Yield three members whose election timeout is too long for a busy machine to change the leader."""
+    async with trio.open_nursery() as nursery:
+        group = Group(directory, nursery, fsync=False, election_seconds=60.0, **options)
+        members = [await group.start(name) for name in NAMES]
+        await until(lambda: all(len(member.replica.conf_state.voters) == 3 for member in members))
+        members[0].replica.node.campaign()
+        await group.leader()
+        yield group
+        nursery.cancel_scope.cancel()
