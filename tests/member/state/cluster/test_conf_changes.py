@@ -103,6 +103,15 @@ def test_a_member_is_added_promoted_updated_and_removed(cluster: MembershipHarne
     assert (reloaded.members(), reloaded.removed) == ([ONE, TWO], [3])
 
 
+@pytest.mark.parametrize(("added", "described"), [(LEARNER, NEW), (NEW, LEARNER)])
+def test_the_type_of_a_change_and_not_its_context_decides_whether_it_adds_a_learner(
+    cluster: MembershipHarness, added: Member, described: Member
+) -> None:
+    """Raft sees only the type, and the store must agree with Raft on the voters."""
+    cluster.apply(ConfChange(add_change(7, added).type, added.id, add_change(7, described).context, 7))
+    assert cluster.membership.get(added.id) == added
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("change", "error"),
