@@ -1,5 +1,6 @@
 """A member's options, and the changes of its state, reach the parts that act on them."""
 
+import os
 from contextlib import asynccontextmanager
 from dataclasses import replace
 
@@ -18,14 +19,15 @@ from dualmode.member.state.cluster.conf_changes import add_change, remove_change
 from dualmode.member.state.doubts import Doubts
 from dualmode.member.state.missing_checks import NESTED_SPACE, UPDATED_LEARNERS
 from dualmode.peer.member import Member
-from dualmode.raft import MessageType
-from dualmode.rpc.local_calls import AwaitableReply
+from dualmode.raft import Entry, Message, MessageType
+from dualmode.rpc.local_calls import AwaitableReply, LocalCall
 from dualmode.rpc.metadata import CallMetadata
 from tests.harness.waiting import until
 from tests.member.cluster.group import InMemoryPeers, outcome, stable_group
 from tests.member.concurrency.client import MemberClient
-from tests.member.harness import QUICK_DISK, running_member, submit
+from tests.member.harness import QUICK_DISK, FakeFreeSpace, running_member, submit
 from tests.member.watch.fakes import FakeStream
+from tests.storage.full_disk import full_disk
 
 #: Few ticks, so that minutes pass quickly.
 SLOW_TICKS = {"heartbeat_seconds": 2.0, "election_seconds": 4.0}
@@ -62,6 +64,12 @@ async def change(member, conf_change):
     reply = AwaitableReply()
     member.replica.pending.propose_change(conf_change, reply)
     return await outcome(reply)
+
+
+async def enable_authentication(client):
+    await client.call("UserAdd", name="root", password="secret")
+    await client.call("UserGrantRole", user="root", role="root")
+    await client.call("AuthEnable")
 
 
 def learner(member_id, host="learner"):
@@ -125,6 +133,15 @@ async def test_a_limit_refuses_only_what_exceeds_it(tmp_path, options, accepted,
         assert client.member.store.revision == revision
 
 
+async def test_a_range_that_exceeds_a_limit_is_logged_with_the_flag(tmp_path):
+    async with member_client(tmp_path, max_range_keys=1) as client:
+        for key in (b"a", b"b"):
+            await client.call("Put", key=key)
+        with capture_logs() as logs:
+            await client.expect_error("Range", key=b"a", range_end=b"c")
+        assert [line["limit"] for line in logs if "limit" in line] == ["--max-range-keys"]
+
+
 async def test_the_log_adds_only_as_many_learners_as_are_allowed(tmp_path):
     async with member_client(tmp_path, max_learners=3) as client:
         for member_id in range(1, 5):
@@ -147,11 +164,30 @@ async def test_a_lease_outlasts_an_election_and_expires_at_the_next_check(
         assert await client.keys() == []
 
 
+async def test_a_lease_with_keys_expires_while_authentication_is_enabled(tmp_path, mock_clock):
+    async with member_client(tmp_path, auth=AuthSettings(bcrypt_cost=4)) as client:
+        await client.call("LeaseGrant", ID=1, TTL=10)
+        await client.call("Put", key=b"a", lease=1)
+        await enable_authentication(client)
+        await advance_to(mock_clock, 20)
+        assert client.member.store.get(b"a") is None
+
+
 async def test_a_restart_extends_a_lease_by_an_election_timeout(tmp_path, mock_clock):
     async with member_client(tmp_path) as client:
         await client.call("LeaseGrant", ID=1, TTL=100)
     async with member_client(tmp_path) as client:
         assert (await client.call("LeaseTimeToLive", ID=1)).TTL == 104
+
+
+async def test_a_forwarded_write_outlasts_an_election_of_many_heartbeats(tmp_path, mock_clock):
+    async with member_client(tmp_path, heartbeat_seconds=0.05, election_seconds=5.0) as client:
+        replica = client.member.replica
+        write = Entry(data=pb.InternalRaftRequest(header={"ID": 1}, put={"key": b"a"}).SerializeToString())
+        replica.peer_messages.skip_to_term(replica.node.term + 1)
+        replica.peer_messages.receive(Message(MessageType.PROPOSAL, to=replica.node.id, sender=1, entries=[write]))
+        await advance_to(mock_clock, 11, 0.05)
+        assert await client.keys() == [b"a"]
 
 
 async def test_a_restart_within_a_second_repeats_no_generated_lease_id(tmp_path):
@@ -216,7 +252,43 @@ async def test_only_a_chosen_version_keeps_proposals_fit_for_its_oldest_etcd(tmp
         assert client.member.state.missing_checks.for_proposals == (missing_in("3.5.0") if is_chosen else 0)
 
 
+@pytest.mark.parametrize(("version", "has_old_members"), [("3.4", True), ("3.5", False)])
+async def test_a_member_that_keeps_version_3_4_expects_old_members_from_the_start(tmp_path, version, has_old_members):
+    async with member_client(tmp_path, highest_cluster_version=version) as client:
+        assert await client.member.announcer.has_old_members() == has_old_members
+
+
 # --- Changes of state --------------------------------------------------------------------------------------------
+
+
+async def test_a_store_that_refuses_writes_counts_as_a_full_disk(tmp_path):
+    """A quota of the file system does not show in its free space."""
+    async with member_client(tmp_path) as client:
+        replica = client.member.replica
+        with full_disk(client.member.store.backend) as engine:
+            engine.can_write = False
+            replica.check_space()
+            assert not replica.free_space.has_space
+        replica.check_space()
+        assert replica.free_space.has_space
+
+
+@pytest.mark.parametrize(("free_mb", "has_space"), [(150, True), (90, False)])
+async def test_a_snapshot_file_leaves_only_a_tenth_of_a_small_disk_free(tmp_path, monkeypatch, free_mb, has_space):
+    monkeypatch.setattr(os, "statvfs", lambda _: os.statvfs_result((10**6, 10**6, 1000, 0, free_mb, 0, 0, 0, 0, 255)))
+    async with member_client(tmp_path) as client:
+        assert client.member.snapshots.files.has_space() == has_space
+
+
+async def test_a_disk_that_reaches_its_reserve_causes_a_log_snapshot(tmp_path):
+    disk = FakeFreeSpace()
+    async with member_client(tmp_path, environment=replace(QUICK_DISK, statvfs=disk)) as client:
+        member = client.member
+        await client.call("Put", key=b"a")
+        disk.is_full = True
+        member.replica.check_space()
+        await member.compactors.log.wait_until_taken()
+        assert member.compactors.log.newest.index == member.store.applied_index
 
 
 @pytest.mark.plain
@@ -289,11 +361,21 @@ async def test_a_simple_token_has_the_format_of_the_oldest_peer(tmp_path, versio
 
     async with member_client(tmp_path, peers=Peers(), auth=AuthSettings(bcrypt_cost=4)) as client:
         await change(client.member, add_change(1, learner(1)))
-        await client.call("UserAdd", name="root", password="secret")
-        await client.call("UserGrantRole", user="root", role="root")
-        await client.call("AuthEnable")
+        await enable_authentication(client)
         token = (await client.call("Authenticate", name="root", password="secret")).token
         assert int(token.partition(".")[2]) == client.member.store.applied_index + offset
+
+
+@pytest.mark.slow
+async def test_every_member_accepts_a_simple_token_that_the_leader_has_issued(tmp_path):
+    async with stable_group(tmp_path, auth=AuthSettings(bcrypt_cost=4)) as group, trio.open_nursery() as nursery:
+        leader = await group.leader()
+        await leader.announcer.announce_version("3.6.0")
+        await enable_authentication(client := MemberClient(leader, nursery))
+        token = (await client.call("Authenticate", name="root", password="secret")).token
+        await group.assert_converged()
+        call = LocalCall(metadata=CallMetadata(((b"token", token.encode()),)))
+        assert [member.access.name_of(call) for member in group.members.values()] == ["root"] * 3
 
 
 @pytest.mark.plain
@@ -323,6 +405,30 @@ async def test_a_follower_that_lags_behind_a_log_snapshot_catches_up_from_the_lo
         group.should_deliver = lambda message: True
         await group.assert_converged()
         assert group.snapshots_sent == 0
+
+
+@pytest.mark.slow
+async def test_one_snapshot_suffices_although_the_log_is_compacted_during_its_transfer(tmp_path):
+    async with stable_group(tmp_path, snapshot_catch_up_entries=0) as group:
+        leader, follower = await group.leader(), await group.follower()
+
+        async def write_and_compact():
+            for _ in range(3):
+                await submit(leader, pb.PutRequest(key=b"a"))
+            await leader.compactors.log.take_now()
+
+        group.isolate(follower)
+        await write_and_compact()
+        send, held = group.send_snapshot, []
+        group.send_snapshot = lambda *transfer: held.append(transfer)
+        group.heal()
+        await until(lambda: held)
+        await write_and_compact()
+        group.send_snapshot = send
+        send(*held.pop())
+        await group.assert_converged()
+        await until(lambda: leader.replica.lowest_match_index == leader.store.applied_index and group.snapshots_sent)
+        assert group.snapshots_sent == 1
 
 
 async def test_only_the_current_leader_times_the_leases(tmp_path):

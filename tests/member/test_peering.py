@@ -1,4 +1,4 @@
-"""A leader that is stopping hands over, and stays for as long as its successor may need it."""
+"""A leader's handover when it stops, and its checks during a downgrade."""
 
 from __future__ import annotations
 
@@ -8,12 +8,13 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from dualmode.api import membershippb
 from dualmode.member.peering import Peering
 from dualmode.member.state.cluster.conf_changes import add_change
 from dualmode.peer.member import Member
 from dualmode.raft import Entry, Message, MessageType
 from dualmode.rpc.local_calls import AwaitableReply
-from tests.member.harness import QUICK_DISK, running_member
+from tests.member.harness import QUICK_DISK, running_member, submit
 
 SUCCESSOR = 77
 TRANSPORT = SimpleNamespace(active_since={SUCCESSOR: 0.0}.get, caller_fields=lambda member_id: {})
@@ -59,3 +60,19 @@ async def test_a_handover_lasts_until_the_successor_has_committed_or_for_an_elec
             receive(MessageType.HEARTBEAT, commit=first.index)
         assert await ends_within(0.25) == does_commit
         assert await ends_within(0.25)
+
+
+@pytest.mark.parametrize(("check_seconds", "version"), [(1.0, "3.5.0"), (60.0, "3.6.0")])
+async def test_a_downgrade_lowers_the_cluster_version_at_the_next_check(
+    tmp_path: Path, mock_clock: trio.testing.MockClock, check_seconds: float, version: str
+) -> None:
+    options = {"environment": QUICK_DISK, "downgrade_check_seconds": check_seconds}
+    async with running_member(tmp_path, **options) as member, trio.open_nursery() as nursery:
+        await member.announcer.announce_version("3.6.0")
+        await submit(member, membershippb.DowngradeInfoSetRequest(enabled=True, ver="3.5.0"))
+        nursery.start_soon(Peering(member, TRANSPORT, (), admits=lambda message: True).versions.run)
+        await trio.testing.wait_all_tasks_blocked()
+        mock_clock.jump(1.5)
+        await trio.testing.wait_all_tasks_blocked()
+        assert member.state.membership.cluster_version == version
+        nursery.cancel_scope.cancel()
