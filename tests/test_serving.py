@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import resource
 import socket
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from pathlib import Path
 
 import h2.events
 import pytest
 import trio
 import trio.testing
+from structlog.testing import capture_logs
 
 from dualmode.edge.flusher import Flusher
 from dualmode.edge.mux import MuxBuilder
@@ -17,7 +21,7 @@ from dualmode.http.routing import Link
 from dualmode.serving import Serving
 from dualmode.urls import parse_url
 from tests.edge.fakes import BufferedRoute
-from tests.edge.peers import H2Peer, dial, dial_tls
+from tests.edge.peers import H2Peer, dial, dial_tls, get
 from tests.harness.processes import free_port
 from tests.harness.servers import make_certificates
 from tests.proxy.settings import proxy_settings
@@ -122,3 +126,56 @@ async def test_pings_are_limited_except_on_a_tls_port_that_also_serves_http(has_
         nursery.cancel_scope.cancel()
     reasons = [event.additional_data for event in peer.events if isinstance(event, h2.events.ConnectionTerminated)]
     assert reasons == [b"too_many_pings"] * is_limited
+
+
+@asynccontextmanager
+async def listening(directory: Path, scheme: str, *flags: str) -> AsyncIterator[tuple[Serving, str]]:
+    """Yield a server and its address. It responds to /ok, and leaves every other request waiting."""
+    serving = Serving(
+        proxy_settings(f"--listen-client-urls={scheme}://127.0.0.1:0", *flags).serving, directory, Flusher()
+    )
+    mux = MuxBuilder().path(b"/ok", BufferedRoute(respond_ok)).fallback(BufferedRoute(lambda *request: None)).build()
+    async with trio.open_nursery() as nursery:
+        await nursery.start(serving.run, mux, mux, ())
+        yield serving, serving.client_addresses()[0]
+        nursery.cancel_scope.cancel()
+
+
+async def test_a_response_over_http_1_has_a_date(tmp_path: Path) -> None:
+    async with listening(tmp_path, "http") as (_, address), await dial(address) as stream:
+        assert b"\r\ndate: " in (await get(stream, "/ok")).lower()
+
+
+@pytest.mark.parametrize(("path", "pool"), [(b"/v3/kv/put", "requests"), (b"/v3/lock/lock", "standing")])
+async def test_a_request_for_a_lock_leaves_the_memory_for_requests_to_others(tmp_path, path, pool):
+    """Otherwise the waiting calls could keep out the call that releases their lock."""
+    async with listening(tmp_path, "http") as (serving, address), await dial(address) as stream:
+        peer = H2Peer(stream)
+        peer.h2.send_data(peer.open(path, end=False), bytes(16_000), end_stream=True)
+        await peer.request(b"/ok")
+        used_bytes = serving.bindings()["dualmode_memory_budget_used_bytes"]()
+        assert [name for (name,), size_bytes in used_bytes.items() if size_bytes >= 16_000] == [pool]
+
+
+@pytest.mark.parametrize(("flags", "left"), [((), 1), (("--enforce-revocation",), 0)])
+async def test_a_revoked_certificate_closes_an_open_connection_only_on_request(tmp_path, mock_clock, flags, left):
+    tls = make_certificates(tmp_path)
+    flags = *flags, *tls.server_flags(), f"--client-crl-file={tls.write_revocation_list()}"
+    async with listening(tmp_path, "https", *flags) as (serving, address):
+        peer = H2Peer(await dial_tls(address, tls.client_context(), ["h2"]))
+        assert (await peer.request(b"/ok"))[0] == 200
+        tls.write_revocation_list(tls.client_certificate)
+        for _ in range(10):
+            mock_clock.jump(1)
+            await trio.testing.wait_all_tasks_blocked()
+        assert serving.bindings()["dualmode_connections"]() == left
+
+
+def test_a_proxy_gives_clients_the_descriptors_that_a_store_would_need(tmp_path, monkeypatch):
+    monkeypatch.setattr(resource, "getrlimit", lambda _: (100_000, 100_000))
+    settings = proxy_settings("--listen-client-urls=http://127.0.0.1:0", "--max-connections=100000").serving
+    with capture_logs() as logs:
+        for peer_tls in (None, settings.tls):
+            Serving(settings, tmp_path, Flusher(), peer_tls=peer_tls).abandon()
+    of_proxy, of_member = (line["connections"] for line in logs if "limit of open files" in line["event"])
+    assert of_proxy > of_member
