@@ -60,10 +60,13 @@ class ReceivedCall:
         self.sink.on_reset(8, may_have_left, "connection reset")
 
 
-class FakeCutOffDetector(Signal):
+class FakeCutOffDetector:
     """A detector whose `set` reports that a search has found no healthy endpoint."""
 
-    is_more_than_pause = True
+    def __init__(self) -> None:
+        failed_searches = Signal()
+        self.set, self.wait = failed_searches.set, failed_searches.wait
+        self.is_more_than_pause = True
 
 
 class FakeUpstreams:
