@@ -90,7 +90,6 @@ class CutOffDetector:
     async def _search(self) -> None:
         began = self._began_at = trio.current_time()
         targets = for_load_balancers(self._targets())
-        self._leaderless_at.clear()
         async with trio.open_nursery() as nursery:
             while self._due_at() <= began:
                 since = trio.current_time() - _SEARCH_SECONDS
@@ -101,6 +100,7 @@ class CutOffDetector:
                 await trio.sleep(_INTERVAL_SECONDS)
                 targets = self._targets()
             nursery.cancel_scope.cancel()
+        self._leaderless_at.clear()
 
     async def _check(self, target: Url) -> None:
         with trio.move_on_after(CALL_TIMEOUT_SECONDS):  # Dials can have a much longer timeout, and would pile up.
