@@ -130,10 +130,10 @@ def decode_lease(data: bytes) -> LeaseRow:
     position = 0
     try:
         while position < len(data):
-            tag = data[position]
-            number, position = read_varint(data, position + 1)
+            tag, position = read_varint(data, position)
+            number, position = read_varint(data, position)
             if tag & 7:
-                raise StorageError(f"a stored lease has an unknown field (tag byte 0x{tag:02x})")
+                raise StorageError(f"a stored lease has an unknown field (tag 0x{tag:02x})")
             if 8 <= tag <= 24:
                 numbers[tag >> 3] = number - (1 << 64) if number >> 63 else number
     except IndexError:
