@@ -51,3 +51,8 @@ def test_lease_attachments_follow_puts_and_deletions(store: Store) -> None:
 def test_an_unknown_field_with_a_tag_of_two_bytes_is_ignored() -> None:
     """Read as one byte, the tag would make the field's value pass for the tag of the remaining TTL."""
     assert decode_lease(b"\x08\x07\x80\x18\x18\x80\x2d\x00") == LeaseRow(7, 0, 0)
+
+
+def test_a_field_that_is_not_a_number_is_refused() -> None:
+    with pytest.raises(StorageError, match="unknown field"):
+        decode_lease(b"\x08\x07\x12\x00")
