@@ -2,7 +2,7 @@
 
 from typing import Final
 
-__version__ = "0.10.0"
+__version__ = "0.11.0"
 
 #: The etcd release whose behaviour dualmode implements. Clients and peers enable features based on this number.
 ETCD_VERSION: Final = "3.7.1"
