@@ -258,8 +258,10 @@ class Oracle:
             raise Violation(f"no fault explains the refusal of {call}")
         if error in _TRANSIENT_REFUSALS:
             return True
+        may_be_full = self.has_had_full_disk and not self._is_healthy(call)
+        if error == errors.PERMISSION_DENIED and may_be_full and self._is_forbidden_deletion(call):
+            return True
         if error == errors.NO_SPACE:
-            may_be_full = self.has_had_full_disk and not self._is_healthy(call)
             has_cause = may_be_full or any(state.alarms for state in self.states_since(call.local_index))
             return has_cause and adds_data(call.request)
         if error == errors.CORRUPT and _is_logged(call):
@@ -273,6 +275,15 @@ class Oracle:
                 return any(state.accounts is not self.state.accounts for state in self.states_since(index))
             return call.identity.token is not None and not call.identity.jwt_revision
         return any(refusal is not None and refusal.allows(error) for refusal in self._admissions(call))
+
+    def _is_forbidden_deletion(self, call: Call) -> bool:
+        """Return whether the model denies a deletion, whose permissions a full member checks like a read's."""
+        if not any(isinstance(leaf, pb.DeleteRangeRequest) for leaf in leaves(call.request)):
+            return False
+        return any(
+            reads.result_of(lambda state=state: state.authorize(call.request, call.identity.user))
+            for state in self.states_since(call.applied_index)
+        )
 
     def _check_result(self, call: Call) -> None:
         if _is_logged(call):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from typing import Any
 
 import pytest
@@ -33,6 +34,23 @@ def put(oracle: Oracle) -> None:
     call = oracle.begin("Put", PUT, NOBODY)
     commit(oracle, 1, put=PUT)
     oracle.done(call, pb.PutResponse(header={"revision": 2}))
+
+
+def enable_authentication(oracle: Oracle) -> int:
+    """Add root, and alice, who may write the key "own". Return the index of the last entry."""
+    changes = []
+    for name in ("root", "alice"):
+        changes += [
+            ("auth_user_add", pb.AuthUserAddRequest(name=name, options={"no_password": True})),
+            ("auth_role_add", pb.AuthRoleAddRequest(name=name)),
+            ("auth_user_grant_role", pb.AuthUserGrantRoleRequest(user=name, role=name)),
+        ]
+    grant = pb.AuthRoleGrantPermissionRequest(name="alice", perm={"key": b"own", "permType": WRITE})
+    changes += [("auth_role_grant_permission", grant), ("auth_enable", pb.AuthEnableRequest())]
+    for index, (field, request) in enumerate(changes, 1):
+        oracle.begin(type(request).__name__, request, NOBODY)
+        commit(oracle, index, **{field: request})
+    return len(changes)
 
 
 @pytest.mark.parametrize(
@@ -132,6 +150,24 @@ def test_permissions_must_cover_a_whole_range(kind: int, key: bytes, range_end: 
     granted = (Permission(b"a", b"c", READ), Permission(b"c", b"e", 2), Permission(b"f", b"\0", READ))
     accounts = Accounts(True, users={"alice": User(None, frozenset({"r"}))}, roles={"r": granted})
     assert accounts.may("alice", kind, key, range_end) == is_allowed
+
+
+@pytest.mark.parametrize(
+    ("write", "is_full", "is_right"),
+    [
+        (pb.DeleteRangeRequest(key=b"other"), True, True),
+        (pb.TxnRequest(failure=[{"request_delete_range": {"key": b"other"}}]), True, True),
+        (pb.DeleteRangeRequest(key=b"other"), False, False),
+        (pb.DeleteRangeRequest(key=b"own"), True, False),
+        (pb.PutRequest(key=b"other"), True, False),
+    ],
+)
+def test_only_a_forbidden_deletion_on_a_full_disk_is_denied_without_an_entry(oracle, write, is_full, is_right):
+    last_index = enable_authentication(oracle)
+    oracle.has_had_full_disk = is_full
+    call = oracle.begin(type(write).__name__.removesuffix("Request"), write, Identity("alice"), last_index)
+    with nullcontext() if is_right else pytest.raises(Violation, match="has no log entry"):
+        oracle.failed(call, errors.PERMISSION_DENIED())
 
 
 def test_a_full_disk_does_not_excuse_the_refusal_of_a_transaction_that_only_deletes(oracle: Oracle) -> None:
