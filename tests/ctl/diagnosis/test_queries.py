@@ -97,6 +97,21 @@ def test_a_learner_that_has_yet_to_apply_the_login_is_asked_again(monkeypatch):
     queries._log_in.assert_awaited_once_with(session, FIRST)
 
 
+def test_the_login_for_a_learner_moves_on_from_a_balancer_that_issues_no_token(monkeypatch):
+    withheld, shown = Diagnosis("", "learner", has_details=False), Diagnosis("", "learner")
+    balancer, voter, learner = FIRST, SECOND, "http://learner:1"
+    outcomes = {balancer: Diagnosis("", "follower"), voter: Diagnosis("", "leader"), learner: withheld}
+
+    async def query(session, url):
+        return shown if session.options.auth_jwt_token == "token" else withheld
+
+    monkeypatch.setattr(queries, "_log_in", AsyncMock(side_effect=lambda session, url: "token" * (url == voter)))
+    monkeypatch.setattr(queries, "_query", query)
+    session = ConcurrentSession(GlobalOptions({"endpoints": balancer, "user": "root:secret"}))
+    trio.run(queries._query_with_shared_token, session, outcomes, clock=MockClock(autojump_threshold=0))
+    assert outcomes[learner] == shown
+
+
 def test_all_members_are_found_through_a_balancer_that_first_leads_to_a_learner(monkeypatch):
     members = (ListedMember("1", (), False, "m1"), ListedMember("2", (SECOND,), False, "m2"))
 
