@@ -9,7 +9,8 @@ Every data directory therefore gets a random ID when it is created. Members send
 store those of their peers, and reject a peer whose ID has changed. etcd members send no such header and are trusted by
 member ID, unless that member was previously known with a dualmode data directory and has sent no `ReturnNotice`.
 
-The same header names the sender's epoch, and members of different epochs reject each other too.
+The same header names the sender's epoch, and members of different epochs reject each other too. It also names the
+sender's release, because a member runs only beside the previous release or a later one.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from typing import Final, NamedTuple
 from dualmode.http.interface import Pairs
 from dualmode.peer.epoch import Epoch
 from dualmode.runtime.frozen import frozen
+from dualmode.version import __version__
 
 HEADER: Final = b"x-dualmode-data-dir"
 #: The body of the 412 response to a conflicting peer. The response headers carry the details.
@@ -92,8 +94,9 @@ class _Header(NamedTuple):
     begun_at: str
     #: The ID that the sender has stored for the recipient's data directory.
     yours: str
-    #: Empty from a release that sends none.
-    epoch_id: str = ""
+    epoch_id: str = _NOTHING
+    #: 0.11.0 sends none.
+    release: str = ""
 
 
 class KnownDataDirs:
@@ -127,7 +130,8 @@ class KnownDataDirs:
         if not self.own.id:
             return {}
         begun_at = _NOTHING if self.own.begun_at is None else str(self.own.begun_at)
-        header = _Header(self.own.id, self._run, begun_at, self.known.get(peer_id, _NOTHING), self._epoch_id)
+        yours = self.known.get(peer_id, _NOTHING)
+        header = _Header(self.own.id, self._run, begun_at, yours, self._epoch_id, __version__)
         return {HEADER.decode(): " ".join(header)}
 
     def response_fields(self, peer_id: int) -> Pairs:
@@ -157,7 +161,7 @@ class KnownDataDirs:
             and received.begun_at not in (_NOTHING, str(self.own.begun_at))
         ):
             return Conflict.BACKUP
-        if received.epoch_id not in ("", self._epoch_id):
+        if received.epoch_id != self._epoch_id:
             return Conflict.EPOCH
         return Conflict.COPY if reading_run and received.run != reading_run else None
 
@@ -175,6 +179,12 @@ class KnownDataDirs:
         """Forget the data directory of a member that was removed or returns to etcd."""
         if self.known.pop(peer_id, None) is not None:
             self.on_learnt()
+
+
+def release_in(header: bytes | None) -> str:
+    """Return the dualmode release that a data directory header names, or an empty string."""
+    received = _parse(header)
+    return received.release if received else ""
 
 
 def _parse(header: bytes | None) -> _Header | None:

@@ -33,7 +33,7 @@ class Epoch:
         return self.member_id is None and not self.fork.term
 
     def to_json(self) -> list[Any]:
-        """Return the form in which the epoch is sent and saved, which release 0.3.0 reads as a forcing."""
+        """Return the form in which the epoch is sent and saved."""
         return [sorted(self.removed), list(self.fork), self.parent and self.parent.to_json(), self.id, self.member_id]
 
     @classmethod

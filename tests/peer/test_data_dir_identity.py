@@ -130,15 +130,15 @@ def test_a_malformed_header_is_ignored(header: bytes) -> None:
 
 
 def test_extra_header_fields_from_a_later_release_are_ignored() -> None:
-    """The header's four known fields say that peer 2 has directory "b" and knows this member's as "a"."""
-    assert KnownDataDirs(DataDir("a"), "r", {2: "b"}).conflict(2, b"b run - a - more") is None
+    """The header's known fields say that peer 2 has directory "b" and knows this member's as "a"."""
+    assert KnownDataDirs(DataDir("a"), "r", {2: "b"}).conflict(2, b"b run - a - 9.0.0 more") is None
 
 
 @pytest.mark.parametrize(
     ("own", "theirs", "conflict"),
     [
         ("e1", b" e1", None),
-        ("e1", b"", None),
+        ("e1", b"", Conflict.EPOCH),
         ("e1", b" e2", Conflict.EPOCH),
         ("e1", b" -", Conflict.EPOCH),
         ("", b" e1", Conflict.EPOCH),
