@@ -90,7 +90,7 @@ class Record(NamedTuple):
 
 
 class EpochRecord(NamedTuple):
-    """The epoch of the backup `stem`, if it has one. It is separate, so that release 0.3.0 can read the `Record`."""
+    """The epoch of the backup `stem`, if it has one."""
 
     stem: str
     epoch_id: str
@@ -124,10 +124,7 @@ class Supersession(NamedTuple):
 
 
 class SeenRevision(NamedTuple):
-    """A limit on the `Supersession` with this stem and number: it lapses once a chain goes beyond `revision`.
-
-    It is separate, so that earlier releases can read the `Supersession`.
-    """
+    """A limit on the `Supersession` with this stem and number: it lapses once a chain goes beyond `revision`."""
 
     stem: str
     number: int

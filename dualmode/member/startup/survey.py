@@ -47,6 +47,6 @@ class Survey:
         return [one for one in others if share_cluster(one, own) and one.member_id not in own.removed]
 
     def epoch_of(self, own: Report) -> Epoch | None:
-        """Return the epoch of `own`. One that joined manually or under an earlier release learns it from a peer."""
+        """Return the epoch of `own`. A member whose directory records none learns it from a peer."""
         later = (one for one in self.peers_of(own) if first_missed(own.epoch, one.epoch) and has_admitted(one, own))
         return next(later, own).epoch

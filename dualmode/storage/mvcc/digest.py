@@ -4,7 +4,7 @@ The digest at a revision is the sum of the CRC-32C of every live KeyValue, which
 lease. Unlike HashKV it depends neither on compactions nor on how a member got its data, and it does not cover
 overwritten versions. It describes what was written; the engine's block checksums protect that afterwards.
 
-Its row names the revision that it describes. Releases up to 0.3.0 ignore the row, so their writes invalidate it.
+Its row names the revision that it describes. A store that 0.3.0 or earlier wrote last can have a stale row.
 """
 
 from __future__ import annotations
