@@ -157,18 +157,19 @@ async def test_a_request_for_a_lock_leaves_the_memory_for_requests_to_others(tmp
         assert [name for (name,), size_bytes in used_bytes.items() if size_bytes >= 16_000] == [pool]
 
 
-@pytest.mark.parametrize(("flags", "left"), [((), 1), (("--enforce-revocation",), 0)])
-async def test_a_revoked_certificate_closes_an_open_connection_only_on_request(tmp_path, mock_clock, flags, left):
+@pytest.mark.parametrize("flags", [(), ("--enforce-revocation",)])
+async def test_a_revoked_certificate_closes_its_open_connection(tmp_path, mock_clock, flags):
     tls = make_certificates(tmp_path)
     flags = *flags, *tls.server_flags(), f"--client-crl-file={tls.write_revocation_list()}"
     async with listening(tmp_path, "https", *flags) as (serving, address):
         peer = H2Peer(await dial_tls(address, tls.client_context(), ["h2"]))
         assert (await peer.request(b"/ok"))[0] == 200
-        tls.write_revocation_list(tls.client_certificate)
-        for _ in range(10):
-            mock_clock.jump(1)
-            await trio.testing.wait_all_tasks_blocked()
-        assert serving.bindings()["dualmode_connections"]() == left
+        for revoked, left in ((tls.for_user("other"), 1), (tls, 0)):
+            tls.write_revocation_list(revoked.client_certificate)
+            for _ in range(10):
+                mock_clock.jump(0.5)
+                await trio.testing.wait_all_tasks_blocked()
+            assert serving.bindings()["dualmode_connections"]() == left
 
 
 def test_a_proxy_gives_clients_the_descriptors_that_a_store_would_need(tmp_path, monkeypatch):

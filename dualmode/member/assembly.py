@@ -67,6 +67,7 @@ from dualmode.member.state.quota import Quota
 from dualmode.member.state.replicated import ReplicatedState
 from dualmode.member.state.requests import Request
 from dualmode.member.watch.hub import WatchHub
+from dualmode.member.watch.revocation import WatchRevoker
 from dualmode.member.watch.service import WatchService
 from dualmode.member.watch.watcher import WatchBounds
 from dualmode.peer.client import PeerClient
@@ -423,7 +424,7 @@ def make_services(
     client = partial(LocalClient, local_client.Services(kv.range, kv.txn, kv.delete_range, lease.grant, hub))
     return Services(
         kv,
-        WatchService(hub, calls.leader_streams, access.check_read, watches_turn),
+        WatchService(hub, calls.leader_streams, access.check_read, watches_turn, WatchRevoker(hub, access).check),
         lease,
         ClusterService(settings, replica, state, next_id, environment.unix_seconds, peers.active_since, peer_client),
         MaintenanceService(settings, replica, state, guard, calls.prechecks.propose, calls.hasher, resources.epoch),

@@ -44,6 +44,7 @@ def test_an_omitted_flag_has_etcds_default_unless_the_reference_names_that():
         "compaction-sleep-interval",
         "corrupt-check-time",
         "cors",
+        "host-whitelist",
         "log-format",
         "max-concurrent-streams",
         "snapshot-count",

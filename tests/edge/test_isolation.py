@@ -91,7 +91,7 @@ async def test_an_exception_in_a_certificate_check_closes_only_that_connection(c
                 raise ValueError("a certificate that cannot be decoded")
 
     tls = Undecodable(TlsOptions(certs.cert, certs.key), print)
-    options = ServerOptions(tls=tls, enforces_revocation=True, tick_seconds=0.01)
+    options = ServerOptions(tls=tls, closes_expired_connections=True, tick_seconds=0.01)
     mux = MuxBuilder().build()
     async with serving(mux, "https://127.0.0.1:0", options=options) as (server, address):
         peer = H2Peer(await dial_tls(address, ssl.create_default_context(cafile=certs.ca), ["h2"]))

@@ -42,16 +42,16 @@ RULES = [
     ("default", None, "cookie", NONE, ALL),
     ("default", "own", "token", ALL, ALL),
     ("default", "own", "cookie", NONE, ALL),
-    ("default", "http://localhost:1", "token", ALL, ALL),
+    ("default", "http://localhost:1", "token", NONE, NONE),
     ("default", "http://localhost:1", "cookie", NONE, NONE),
-    ("default", OTHER, "token", READS, READS),
+    ("default", OTHER, "token", NONE, NONE),
     ("default", OTHER, "cookie", NONE, NONE),
-    ("default", "null", "token", READS, READS),
+    ("default", "null", "token", NONE, NONE),
     ("default", "null", "cookie", NONE, NONE),
     ("strict", None, "token", ALL, ALL),
     ("strict", NAMED, "token", ALL, ALL),
     ("strict", NAMED, "cookie", NONE, NONE),
-    ("strict", OTHER, "token", READS, NONE),
+    ("strict", OTHER, "token", NONE, NONE),
     ("strict", OTHER, "cookie", NONE, NONE),
 ]
 
@@ -100,7 +100,7 @@ def permitted(server, protocol, origin=None, token="", cookie=""):
     url = f"{'https' if tls else 'http'}://{target}"
     headers = {"cookie": f"a=b; token={cookie}"} if cookie else {}
     if origin:
-        headers["origin"] = url if origin == "own" else origin
+        headers |= {"origin": url if origin == "own" else origin, "user-agent": "Mozilla/5.0"}
     if origin == NAMED:
         headers["sec-fetch-site"] = "cross-site"
 
@@ -160,7 +160,7 @@ def test_every_server_follows_the_access_rules(tmp_path, members, certificates, 
         tls = server.tls.client_context() if server.tls else False
         headers = {"origin": OTHER, "authorization": valid}
         response = httpx.post(f"{server.url}/v3/kv/range", json={"key": "aw=="}, headers=headers, verify=tls)
-        assert response.headers.get("access-control-allow-origin") == {"default": "*", "strict": None}[policy]
+        assert "access-control-allow-origin" not in response.headers
         response = httpx.get(f"{server.url}/version", headers={"host": "other.example"}, verify=tls)
         assert response.status_code == (421 if policy == "strict" and not tls else 200)
 

@@ -165,7 +165,7 @@ def test_json_requests_and_the_version_and_health_endpoints_are_forwarded(proxy:
     key = base64.b64encode(b"json").decode()
     status, headers, _ = http_json(f"{proxy.url}/v3/kv/put", {"key": key, "value": key})
     assert status == 200
-    assert headers.get_all("Access-Control-Allow-Origin") == ["*"]
+    assert headers.get_all("Access-Control-Allow-Origin") is None, "etcd's default must not pass through"
     _, _, found = http_json(f"{proxy.url}/v3/kv/range", {"key": key})
     assert found["kvs"][0]["value"] == key
     status, _, error = http_json(f"{proxy.url}/v3/kv/put", {"value": key})

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dualmode.edge.mux import FixedRoute
-from dualmode.http.interface import Fields, Pairs, RequestHead
+from dualmode.http.interface import Fields, RequestHead
 from dualmode.http.routing import Link, PeerIdentity, Sink
 from dualmode.rpc.access_guard import AccessGuard, CorsRoute
 from dualmode.rpc.http_access import AccessRules, host_of
@@ -64,7 +64,8 @@ def test_a_plaintext_request_for_a_host_outside_the_whitelist_is_refused(
 @pytest.mark.parametrize(
     ("origins", "origin", "allowed"),
     [
-        ([], None, b"*"),
+        ([], None, None),
+        ([], b"http://a", None),
         (["*"], b"http://a", b"*"),
         (["http://a"], b"http://a", b"http://a"),
         (["http://a"], b"http://b", None),
@@ -77,30 +78,85 @@ def test_cors_allows_only_the_configured_origins(
     assert dict(AccessRules([], origins).cors_fields(origin)).get(b"access-control-allow-origin") == allowed
 
 
+BROWSER = {"user-agent": "Mozilla/5.0 (X11; Linux x86_64) Gecko/20100101 Firefox/140.0"}
+SOCKET = {"upgrade": "websocket"}
+PAGE_SOCKET = BROWSER | SOCKET
+
+
+def request_to(host: str, fields: dict[str, str], method: str = "POST", peer: PeerIdentity = PLAIN) -> RequestHead:
+    pairs = tuple((name.encode(), value.encode()) for name, value in fields.items())
+    scheme = b"https" if peer.is_tls else b"http"
+    return RequestHead(method.encode(), scheme, host.encode(), b"/v3/kv/range", pairs, b"1.1")
+
+
 @pytest.mark.parametrize(
-    ("fields", "path", "is_refused"),
+    ("method", "host", "fields", "status"),
     [
-        ((), b"/v3/kv/put", False),
-        (((b"sec-fetch-site", b"cross-site"),), b"/v3/kv/put", True),
-        (((b"sec-fetch-site", b"cross-site"),), b"/v3beta/kv/txn?a=b", True),
-        (((b"sec-fetch-site", b"cross-site"),), b"//v3/./kv//put", True),
-        (((b"sec-fetch-site", b"cross-site"),), b"/x/../v3/kv/put", True),
-        (((b"sec-fetch-site", b"cross-site"),), b"/v%33/k%2576/put", True),
-        (((b"sec-fetch-site", b"cross-site"),), b"/v2/keys/a", True),
-        (((b"sec-fetch-site", b"cross-site"),), b"/v2/members", True),
-        (((b"sec-fetch-site", b"cross-site"),), b"/v3/kv/range", False),
-        (((b"sec-fetch-site", b"same-origin"), (b"origin", b"http://h")), b"/v3/kv/put", False),
-        (((b"origin", b"http://elsewhere:2379"),), b"/v3/kv/put", True),
-        (((b"origin", b"null"),), b"/v3/lease/revoke", True),
-        (((b"origin", b"http://127.0.0.1:8080"),), b"/v3/kv/put", False),
+        # Pages of other origins.
+        ("POST", "10.0.0.1:2379", {"origin": "http://news.example"}, 403),
+        ("GET", "10.0.0.1:2379", {"origin": "http://news.example"}, 403),
+        ("OPTIONS", "10.0.0.1:2379", {"origin": "http://news.example"}, 403),
+        ("POST", "10.0.0.1:2379", {"origin": "null"}, 403),
+        ("POST", "10.0.0.1:2379", {"origin": "http://10.0.0.1:8000"}, 403),
+        ("POST", "10.0.0.1", {"origin": "http://10.0.0.1:8000"}, 403),
+        ("POST", "localhost:2379", {"sec-fetch-site": "cross-site"}, 403),
+        ("POST", "localhost:2379", {"sec-fetch-site": "same-site", "origin": "http://localhost:8000"}, 403),
+        ("GET", "localhost:2379", {"sec-fetch-site": "cross-site", "origin": "http://news.example"}, 403),
+        ("GET", "localhost:2379", {"sec-fetch-site": "cross-site", **SOCKET}, 403),
+        ("GET", "10.0.0.1:2379", {"origin": "http://news.example", **SOCKET}, 403),
+        ("GET", "10.0.0.1:2379", {"origin": "http://10.0.0.1:8000", **PAGE_SOCKET}, 403),
+        ("GET", "own:2379", {"origin": "http://own:2379", "x-forwarded-proto": "https", **PAGE_SOCKET}, 403),
+        # Rebound names. Such a page can set most fields.
+        ("POST", "news.example:2379", {"origin": "http://news.example:2379"}, 421),
+        ("POST", "printer.local:2379", {"origin": "http://printer.local:2379"}, 421),
+        ("POST", "10.0.0.1.example", {"origin": "http://10.0.0.1.example", "x-forwarded-proto": "https"}, 421),
+        ("GET", "news.example:2379", {"x-forwarded-host": "localhost", **BROWSER}, 421),
+        ("GET", "news.example:2379", {"origin": "http://news.example:2379", **PAGE_SOCKET}, 421),
+        # The status page, and a link to it.
+        ("POST", "10.0.0.1:2379", {"origin": "http://10.0.0.1:2379"}, None),
+        ("POST", "[::1]:2379", {"origin": "http://[::1]:2379"}, None),
+        ("POST", "[::1]", {"origin": "http://[::1]"}, None),
+        ("POST", "localhost:2379", {"origin": "http://localhost:2379"}, None),
+        ("POST", "m1.localhost:2379", {"origin": "http://m1.localhost:2379"}, None),
+        ("POST", "Own:2379", {"origin": "http://own:2379"}, None),
+        ("GET", "own:2379", BROWSER, None),
+        ("GET", "localhost:2379", {"sec-fetch-site": "cross-site", **BROWSER}, None),
+        # The status page behind a balancer.
+        ("POST", "front.example", {"origin": "https://front.example"}, None),
+        ("POST", "front.example:443", {"origin": "https://front.example"}, None),
+        ("POST", "upstream", {"origin": "https://front.example", "sec-fetch-site": "same-origin"}, None),
+        ("GET", "front.example", {"sec-fetch-site": "none", **BROWSER}, None),
+        ("POST", "10.0.0.1:2379", {"origin": "http://front.example", "x-forwarded-host": "front.example"}, None),
+        # Programs.
+        ("POST", "any.example:2379", {}, None),
+        ("GET", "any.example:2379", {"user-agent": "Mozilla/5.0 (Windows NT 10.0) WindowsPowerShell/5.1"}, None),
+        ("GET", "any.example:2379", {"origin": "http://any.example:2379", **SOCKET}, None),
+        ("GET", "any.example:2379", {"origin": "http://any.example", **SOCKET}, None),
+        ("GET", "any.example:2379", {"origin": "http://localhost/", **SOCKET}, None),
     ],
 )
-def test_cross_origin_writes_are_refused_unless_allowed(fields: Pairs, path: bytes, is_refused: bool) -> None:
+def test_only_the_servers_own_pages_are_served(
+    method: str, host: str, fields: dict[str, str], status: int | None
+) -> None:
     """`--cors` may allow all origins, but allowing one origin does not allow any other."""
-    request = RequestHead(b"POST", b"http", b"127.0.0.1:2379", path, fields)
-    for origins, refused in (((), is_refused), (("http://named",), is_refused), (("*",), False)):
-        refusal = AccessRules([], origins).refusal(request, PLAIN)
-        assert (refusal is not None and refusal.status == 403) == refused
+    request = request_to(host, fields, method)
+    for origins, expected in (((), status), (("http://named",), status), (("*",), None)):
+        refusal = AccessRules([], origins, ["OWN"]).refusal(request, PLAIN)
+        assert (refusal and refusal.status) == expected
+        assert refusal is None or {403: "--cors", 421: "--host-whitelist"}[refusal.status] in refusal.text
+
+
+@pytest.mark.parametrize(("hosts", "peer"), [(["*"], PLAIN), (["any.example"], PLAIN), ([], TLS)])
+def test_a_page_may_use_a_name_that_is_listed_or_verified(hosts: list[str], peer: PeerIdentity) -> None:
+    assert AccessRules(hosts, []).refusal(request_to("any.example", BROWSER, "GET", peer), peer) is None
+
+
+def test_a_rebound_page_cannot_call_grpc_methods() -> None:
+    guard, route = AccessGuard(AccessRules([], [])), AllLinkMethodsRoute()
+    call = {"content-type": "application/grpc"}
+    assert guard(request_to("news.example", call), PLAIN, route) is route
+    request = request_to("news.example", call | {"origin": "http://news.example"})
+    assert served(guard(request, PLAIN, route), request).response().field(b":status") == b"421"
 
 
 def test_an_allowed_origin_may_write() -> None:
@@ -137,7 +193,7 @@ def test_cors_headers_come_with_every_response() -> None:
     """
     link = FakeLink(peer=PLAIN)
     link.unsent = 9
-    route = AccessGuard(AccessRules([], []))(head(), PLAIN, AllLinkMethodsRoute())
+    route = AccessGuard(AccessRules([], ["*"]))(head(), PLAIN, AllLinkMethodsRoute())
     assert route.body_limit == 7
     route.serve(link, 1, head(), b"")
     route.refuse_body(link, 3, head(), b"some")
@@ -182,7 +238,7 @@ def served(route: object, request: RequestHead) -> FakeLink:
 
 
 def test_a_host_outside_the_whitelist_gets_421_and_a_cors_preflight_gets_200() -> None:
-    guard = AccessGuard(AccessRules(["good"], []))
+    guard = AccessGuard(AccessRules(["good"], ["*"]))
     refused = head(authority=b"evil")
     response = served(guard(refused, PLAIN, AllLinkMethodsRoute()), refused).response()
     assert response.field(b":status") == b"421"

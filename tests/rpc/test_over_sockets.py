@@ -81,7 +81,7 @@ TABLE = MethodTable(
 
 @asynccontextmanager
 async def running(engine: str) -> AsyncIterator[str]:
-    builder = MuxBuilder().guard(AccessGuard(AccessRules([], [])))
+    builder = MuxBuilder().guard(AccessGuard(AccessRules([], ["*"])))
     for path, route in grpc_routes(TABLE).items():
         builder.grpc(path, route)
     for path, route in json_routes(TABLE).items():

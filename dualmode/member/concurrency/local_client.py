@@ -98,7 +98,7 @@ class LocalWatch:
             self._hub.drained(self._stream)
             if response.compact_revision:
                 raise errors.COMPACTED
-            if response.cancel_reason == str(errors.PERMISSION_DENIED):  # --enforce-revocation
+            if response.cancel_reason == str(errors.PERMISSION_DENIED):  # from `WatchRevoker`
                 raise errors.PERMISSION_DENIED
             if response.canceled:
                 raise RpcError(Code.UNKNOWN, response.cancel_reason)

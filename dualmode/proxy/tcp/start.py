@@ -26,6 +26,8 @@ from dualmode.proxy.endpoints.srv import Remote, by_records
 from dualmode.proxy.tcp.gateway import Gateway
 from dualmode.proxy.tcp.remotes import Remotes
 from dualmode.proxy.workers.worker import Worker, metrics_route
+from dualmode.rpc.access_guard import PageRefusingMux
+from dualmode.rpc.http_access import AccessRules
 from dualmode.runtime import log
 from dualmode.serving import until_cancelled
 from dualmode.status.metrics import process_page
@@ -66,7 +68,8 @@ async def run(settings: ProxySettings, worker: Worker | None = None, *, ready: C
         rediscover=rediscover,
         write_timeout_seconds=settings.write_timeout_seconds,
     )
-    server = Server(metrics_listeners, pages(gateway, worker), options)
+    mux = PageRefusingMux(pages(gateway, worker), AccessRules.of(settings.serving))
+    server = Server(metrics_listeners, mux, options)
     await until_cancelled(lambda stopping: _serve_until_stopped(gateway, server, listeners, ready, stopping))
 
 

@@ -22,5 +22,7 @@ def test_clients_are_queued_only_while_no_other_member_is_known_to_serve(explana
         observer.serving.set()
 
     serving = SimpleNamespace(run_interim_clients=run_interim_clients)
-    trio.run(respond_while_waiting, observer, serving, SimpleNamespace(host_whitelist=(), cors=()), clock=clock)
+    trio.run(
+        respond_while_waiting, observer, serving, SimpleNamespace(host_whitelist=(), cors=(), own_hosts=()), clock=clock
+    )
     assert clock.current_time() == seconds

@@ -11,7 +11,7 @@ from tests.harness.curl import PROGRAM, PROTOCOLS, curl, curl_lines
 from tests.harness.grpc_client import connect, reset_servers
 from tests.harness.json_client import b64
 from tests.harness.server_under_test import IS_DUALMODE, TARGET
-from tests.harness.servers import Server, start_proxy
+from tests.harness.servers import Server, start_dualmode, start_proxy
 from tests.system.interop.server_pool import ServerPool
 
 pytestmark = [
@@ -171,11 +171,15 @@ def test_metrics_are_served_as_text(servers: tuple[Server, Server], protocol: st
     assert any(line.startswith("etcd_mvcc_put_total ") for line in lines)
 
 
-def test_cross_origin_headers_match_etcd(servers: tuple[Server, Server], protocol: str) -> None:
-    etcd, tested = servers
+@pytest.mark.slow
+def test_with_etcds_default_for_cors_the_headers_match_etcd(
+    servers: tuple[Server, Server], protocol: str, tmp_path: Path
+) -> None:
+    etcd, _ = servers
     names = ("access-control-allow-origin", "access-control-allow-methods", "access-control-allow-headers")
     expected = curl(etcd, "http/1.1", "/version", None, "--header", "Origin: http://example.org").headers
-    response = curl(tested, protocol, "/version", None, "--header", "Origin: http://example.org").headers
+    with start_dualmode(tmp_path, etcd.tls, ("--cors=*",)) as tested:
+        response = curl(tested, protocol, "/version", None, "--header", "Origin: http://example.org").headers
     assert [response.get(name) for name in names] == [expected.get(name) for name in names]
 
 

@@ -82,10 +82,10 @@ def test_leases_are_kept_alive_with_one_response_per_request(servers: tuple[Serv
 
 
 @pytest.mark.parametrize("path", ["/v3/watch?method=GET", "/v3/watch", "/v3/nothing"])
-def test_the_handshake_accepts_any_origin_and_gateway_path(servers: tuple[Server, Server], path: str) -> None:
+def test_the_handshake_accepts_any_gateway_path(servers: tuple[Server, Server], path: str) -> None:
     """The upgrade succeeds and echoes the Bearer subprotocol even for an unknown path, which then sends "Not Found"."""
-    headers = ("Origin", "http://a-page")
     for server in servers:
+        headers = ("Origin", server.url)
         with WebSocketClient(server.target, path, headers, subprotocols=("Bearer", "token")) as socket:
             assert getattr(socket.handshake_response, "subprotocol", None) == "Bearer"
             if path == "/v3/nothing":

@@ -56,7 +56,7 @@ def watch(client: Client, *keys: bytes) -> Any:
 
 
 def test_a_revoked_permission_cancels_only_its_watch(cluster: Cluster, node: Server) -> None:
-    """With --enforce-revocation, losing a permission cancels an open watch. `kept` is watch 1 and `lost` is watch 2."""
+    """Losing a permission cancels an open watch. `kept` is watch 1 and `lost` is watch 2."""
     name = f"reader{node.port}"
     kept, lost = f"{name}/a".encode(), f"{name}/b".encode()
     cluster.add_user(name, kept, lost)
