@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import hmac
 import json
 import time
 from pathlib import Path
@@ -49,6 +50,12 @@ def key_dir(tmp_path_factory: pytest.TempPathFactory) -> Path:
             (directory / f"{name}{suffix}.pub").write_bytes(public)
     (directory / "secret").write_bytes(b"short\n")
     leaf = trustme.CA(key_type=trustme.KeyType.RSA).issue_cert("a", key_type=trustme.KeyType.RSA)
+    (directory / "cut.pem").write_bytes(leaf.cert_chain_pems[0].bytes()[:200])
+    (directory / "small.key").write_bytes(
+        rsa.generate_private_key(65537, 1024).private_bytes(
+            serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+        )
+    )
     (directory / "cert.key").write_bytes(leaf.private_key_pem.bytes())
     (directory / "cert.pem").write_bytes(leaf.cert_chain_pems[0].bytes())
     return directory
@@ -99,6 +106,34 @@ def test_a_member_with_only_the_public_key_verifies_but_does_not_sign(key_dir: P
 def test_the_public_key_may_come_in_a_certificate(key_dir: Path) -> None:
     token = make_tokens(f"sign-method=RS256,priv-key={key_dir}/cert.key").sign("alice", 7)
     assert make_tokens(f"sign-method=RS256,pub-key={key_dir}/cert.pem").caller_of(token, 7) == Caller("alice", 7)
+
+
+@pytest.mark.parametrize("bits", [256, 384, 512])
+@pytest.mark.parametrize(
+    "secret", ["RS.key", "EdDSA.key", "cert.pem", b"ssh-ed25519 AAAA", b'{"kty":"oct"}', b"\0\xff"]
+)
+def test_any_bytes_are_a_shared_secret(key_dir: Path, tmp_path: Path, secret: str | bytes, bits: int) -> None:
+    """The signature is the HMAC with the file's bytes, which is what an etcd member verifies."""
+    secret = secret if isinstance(secret, bytes) else (key_dir / secret).read_bytes()
+    (tmp_path / "secret").write_bytes(secret)
+    tokens = make_tokens(token_options(tmp_path, f"HS{bits}"))
+    token = tokens.sign("alice", 7)
+    signed, _, signature = token.rpartition(".")
+    assert base64.urlsafe_b64decode(signature + "==") == hmac.digest(secret, signed.encode(), f"sha{bits}")
+    assert tokens.caller_of(token, 7) == Caller("alice", 7)
+
+
+@pytest.mark.parametrize("payload", [b"[]", b'["exp"]', b'"exp"', b"7", b"null", b"{", b"\xff"])
+def test_a_signed_payload_that_is_no_object_is_rejected(key_dir: Path, payload: bytes) -> None:
+    token = jwt.PyJWS().encode(payload, (key_dir / "RS.key").read_bytes(), "RS256")
+    assert make_tokens(token_options(key_dir, "RS256")).caller_of(token, 7) is None
+
+
+@pytest.mark.parametrize(("now", "is_valid"), [(99.9, False), (100, True), (199.9, True), (200, False)])
+def test_a_token_is_valid_from_its_start_until_its_expiry(key_dir: Path, now: float, is_valid: bool) -> None:
+    token = signed_token(key_dir, VALID_CLAIMS | {"nbf": 100, "exp": 200})
+    tokens = JwtTokens(read_keys(token_options(key_dir, "RS256")), lambda: now)
+    assert (tokens.caller_of(token, 7) is not None) is is_valid
 
 
 def signed_token(key_dir: Path, claims: Any, method: str = "RS256", key: str = "RS.key") -> str:
@@ -231,6 +266,10 @@ def test_log_entries_neither_issue_nor_revoke_a_jwt(key_dir: Path) -> None:
         ("sign-method=RS256,priv-key={}/RS.key,pub-key={}/RSx.pub", "do not match"),
         ("sign-method=HS256,pub-key={}/secret", "needs priv-key"),
         ("sign-method=RS256,priv-key={}/RS.key,ttl=soon", "ttl"),
+        ("sign-method=RS256,priv-key={}/RS.key,ttl=0s", "ttl must be at least 1s"),
+        ("sign-method=RS256,priv-key={}/RS.key,ttl=-5m", "ttl must be at least 1s"),
+        ("sign-method=RS256,pub-key={}/cut.pem", "pub-key contains an invalid certificate"),
+        ("sign-method=PS512,priv-key={}/small.key", "priv-key cannot sign with PS512"),
         ("sign-method=RS256,priv-key", "name=value"),
         ("sign-method=RS256,sign-method=RS256", "repeats a name"),
     ],
@@ -256,6 +295,6 @@ def test_the_fingerprint_depends_only_on_the_verifying_key(key_dir: Path, method
 def test_the_signature_of_a_token_in_use_is_verified_only_once(key_dir: Path) -> None:
     tokens = make_tokens(token_options(key_dir, "RS256"))
     token = tokens.sign("alice", 7)
-    with mock.patch.object(jwt.PyJWT, "decode", autospec=True, side_effect=jwt.PyJWT.decode) as decode:
+    with mock.patch.object(jwt.PyJWS, "decode", autospec=True, side_effect=jwt.PyJWS.decode) as decode:
         assert [tokens.caller_of(token, 7) for _ in range(4)] == [Caller("alice", 7)] * 4
     assert decode.call_count == 1
