@@ -24,6 +24,16 @@ V1_MOUNT = "40 36 0:36 {} rw,relatime shared:9 - cgroup cgroup rw,cpu,memory"
         ("4:cpu,memory:/a", V1_MOUNT.format(r"/ /my\040groups"), {"my groups/a/memory.limit_in_bytes": 200}, (200, 0)),
         ("4:cpu,memory:/pod/a", V1_MOUNT.format("/pod /cg"), {"cg/a/memory.limit_in_bytes": 100}, (100, 0)),
         ("0::/a", "4 3 0:3 / /cg rw - cgroup2 none rw", {"cg/memory.max": 90, "cg/a/memory.stat": "sock 7"}, (90, 7)),
+        # The mounts of other groups have no effect, whether or not the process's own is mounted.
+        ("4:memory:/pod/a", V1_MOUNT.format("/pod/b /cg"), {"cg/memory.limit_in_bytes": 50}, (0, 0)),
+        (
+            "4:memory:/pod/a",
+            V1_MOUNT.format("/pod/a /cg") + "\n" + V1_MOUNT.format("/pod/ab /other"),
+            {"cg/memory.limit_in_bytes": 100, "other/memory.limit_in_bytes": 50},
+            (100, 0),
+        ),
+        ("0::/", "4 3 0:3 /../b /cg rw - cgroup2 none rw", {"cg/memory.max": 50, "cg/memory.stat": "sock 7"}, (0, 0)),
+        ("0::/../a", "4 3 0:3 / /cg rw - cgroup2 none rw", {"cg/memory.max": 50}, (0, 0)),
     ],
 )
 def test_the_limit_and_socket_buffers_are_found_wherever_they_are_mounted(tmp_path, groups, mounts, files, expected):
