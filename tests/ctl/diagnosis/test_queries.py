@@ -127,6 +127,24 @@ def test_all_members_are_found_through_a_balancer_that_first_leads_to_a_learner(
     assert {url: one.member_id for url, one in outcomes.items()} == {FIRST: "1", SECOND: "2"}
 
 
+def test_logins_that_hang_cost_one_timeout(monkeypatch):
+    async def hang(session, url):
+        await trio.sleep(session.options.command_timeout)
+        return ""
+
+    async def timed():
+        began = trio.current_time()
+        outcomes = await queries.diagnose_members(session)
+        return [one.state for one in outcomes.values()], trio.current_time() - began
+
+    withheld = Diagnosis("", "follower", has_details=False)
+    monkeypatch.setattr(queries, "_fetch_diagnosis", AsyncMock(return_value=withheld))
+    monkeypatch.setattr(queries, "_log_in", hang)
+    session = ConcurrentSession(GlobalOptions({"endpoints": f"{FIRST},{SECOND},{STOPPED}", "user": "root:secret"}))
+    found = trio.run(timed, clock=MockClock(autojump_threshold=0))
+    assert found == (["follower"] * 3, session.options.command_timeout)
+
+
 def test_a_learner_that_refuses_the_login_is_not_called_stopped():
     [found] = compare({FIRST: Failure(NOT_SUPPORTED_FOR_LEARNER.message)}, {})
     assert "Add a voter's URL" in found.remedy
