@@ -55,7 +55,10 @@ class Pair:
 def make_ca(now: datetime.datetime, days: int) -> Pair:
     """Create a self-signed CA that cannot have intermediate CAs."""
     key = ec.generate_private_key(ec.SECP256R1())
-    name = _name("dualmode development CA")
+    # During a rotation, two CAs are trusted. Some verifiers try only the first that has the issuer's subject.
+    name = _name(
+        f"dualmode development CA {x509.SubjectKeyIdentifier.from_public_key(key.public_key()).digest[:4].hex()}"
+    )
     builder = _builder(name, name, key, now, days).add_extension(
         x509.BasicConstraints(ca=True, path_length=0), critical=True
     )

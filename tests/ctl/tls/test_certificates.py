@@ -111,7 +111,7 @@ def test_invalid_key_pairs_are_refused(ca: Pair, server: Pair) -> None:
 def test_the_description_lists_names_validity_and_usage(ca: Pair, server: Pair) -> None:
     rows = dict(describe(server.certificate, NOW))
     assert rows["subject"] == "CN=server,O=dualmode development"
-    assert rows["issuer"] == "CN=dualmode development CA,O=dualmode development"
+    assert rows["issuer"] == ca.certificate.subject.rfc4514_string()
     assert rows["valid"] == "2026-11-24 to 2026-12-24"
     assert rows["hosts"] == "localhost, 127.0.0.1, ::1"
     assert rows["for"] == "serverAuth, clientAuth"

@@ -175,7 +175,18 @@ def test_show_describes_each_certificate_of_a_bundle(directory: Path, capsys: py
     lines = capsys.readouterr().out.splitlines()
     assert lines[0] == "subject:   CN=server,O=dualmode development"
     assert "hosts:     localhost, 127.0.0.1, ::1" in lines
-    assert lines[lines.index("") + 1] == "subject:   CN=dualmode development CA,O=dualmode development"
+    assert lines[lines.index("") + 1].startswith("subject:   CN=dualmode development CA ")
+
+
+def test_show_finds_no_problem_in_the_two_cas_of_a_rotation(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    for name in ("old", "new"):
+        _create(tmp_path / name)
+    bundle = tmp_path / "ca.pem"
+    bundle.write_bytes(b"".join((tmp_path / name / "ca.pem").read_bytes() for name in ("old", "new")))
+    capsys.readouterr()
+    assert main(["show", str(bundle)]) == 0
+    labels = [line.partition(":")[0] for line in capsys.readouterr().out.splitlines()]
+    assert (labels.count("subject"), labels.count("problem")) == (2, 0)
 
 
 def test_show_refuses_a_file_without_a_certificate(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
