@@ -23,6 +23,13 @@ function asText(bytes) {
 
 const hexOf = character => character.charCodeAt(0).toString(16).padStart(2, "0");
 
+// Stand in for bytes that are not displayed. The checksum (32-bit FNV-1a) makes a diff mark a change among them.
+function sizeAndChecksum(bytes) {
+  let sum = 0x811c9dc5;
+  for (let at = 0; at < bytes.length; at += 1) sum = Math.imul(sum ^ bytes.charCodeAt(at), 0x01000193);
+  return `${size(bytes.length)} with checksum ${(sum >>> 0).toString(16).padStart(8, "0")}`;
+}
+
 // Format a key for display, escaping bytes as \x00 if it is not text.
 const keyText = key => asText(key) ?? key.replace(/[^ -~]/g, it => "\\x" + hexOf(it));
 

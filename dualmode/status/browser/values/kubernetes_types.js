@@ -2,7 +2,7 @@
 // The protobuf field names of common Kubernetes object kinds.
 
 // Each line has a type, then its fields as `number name:type`. [] marks a list, {} a map with string keys, and the name
-// ^ an inlined message.
+// ^ an inlined message. A field without a type is a scalar, and the fields of `Unnamed` are shown by number.
 const KUBERNETES_TYPES = `
 Meta 1 name 2 generateName 3 namespace 4 selfLink 5 uid 6 resourceVersion 7 generation 8 creationTimestamp:Time 9 deletionTimestamp:Time 10 deletionGracePeriodSeconds 11 labels{} 12 annotations{} 13 ownerReferences[]:Owner 14 finalizers[] 17 managedFields[]:Managed
 Owner 1 kind 3 name 4 uid 5 apiVersion 6 controller:Bool 7 blockOwnerDeletion:Bool
@@ -15,7 +15,7 @@ Expression 1 key 2 operator 3 values[]
 
 Pod 1 metadata:Meta 2 spec:PodSpec 3 status:PodStatus
 Template 1 metadata:Meta 2 spec:PodSpec
-PodSpec 1 volumes[]:Volume 2 containers[]:Container 3 restartPolicy 4 terminationGracePeriodSeconds 5 activeDeadlineSeconds 6 dnsPolicy 7 nodeSelector{} 8 serviceAccountName 9 serviceAccount 10 nodeName 11 hostNetwork:Bool 12 hostPID:Bool 13 hostIPC:Bool 14 securityContext:PodSecurity 15 imagePullSecrets[]:Name 16 hostname 17 subdomain 18 affinity 19 schedulerName 20 initContainers[]:Container 21 automountServiceAccountToken:Bool 22 tolerations[]:Toleration 24 priorityClassName 25 priority 29 runtimeClassName 30 enableServiceLinks:Bool 31 preemptionPolicy
+PodSpec 1 volumes[]:Volume 2 containers[]:Container 3 restartPolicy 4 terminationGracePeriodSeconds 5 activeDeadlineSeconds 6 dnsPolicy 7 nodeSelector{} 8 serviceAccountName 9 serviceAccount 10 nodeName 11 hostNetwork:Bool 12 hostPID:Bool 13 hostIPC:Bool 14 securityContext:PodSecurity 15 imagePullSecrets[]:Name 16 hostname 17 subdomain 18 affinity:Unnamed 19 schedulerName 20 initContainers[]:Container 21 automountServiceAccountToken:Bool 22 tolerations[]:Toleration 24 priorityClassName 25 priority 29 runtimeClassName 30 enableServiceLinks:Bool 31 preemptionPolicy
 PodSecurity 2 runAsUser 3 runAsNonRoot:Bool 4 supplementalGroups[] 5 fsGroup 6 runAsGroup
 Container 1 name 2 image 3 command[] 4 args[] 5 workingDir 6 ports[]:ContainerPort 7 env[]:Variable 8 resources:Resources 9 volumeMounts[]:Mount 10 livenessProbe:Probe 11 readinessProbe:Probe 13 terminationMessagePath 14 imagePullPolicy 15 securityContext:Security 16 stdin:Bool 17 stdinOnce:Bool 18 tty:Bool 19 envFrom[]:EnvironmentSource 20 terminationMessagePolicy 22 startupProbe:Probe 24 restartPolicy
 ContainerPort 1 name 2 hostPort 3 containerPort 4 protocol 5 hostIP
@@ -44,7 +44,7 @@ SecretVolume 1 secretName 2 items[]:KeyPath 3 defaultMode 4 optional:Bool
 ClaimVolume 1 claimName 2 readOnly:Bool
 MapVolume 1 ^:Name 2 items[]:KeyPath 3 defaultMode 4 optional:Bool
 KeyPath 1 key 2 path 3 mode
-Projected 1 sources[] 2 defaultMode
+Projected 1 sources[]:Unnamed 2 defaultMode
 PodStatus 1 phase 2 conditions[]:Condition 3 message 4 reason 5 hostIP 6 podIP 7 startTime:Time 8 containerStatuses[]:ContainerStatus 9 qosClass 10 initContainerStatuses[]:ContainerStatus 12 podIPs[]:Address 16 hostIPs[]:Address 17 observedGeneration
 Condition 1 type 2 status 3 lastProbeTime:Time 4 lastTransitionTime:Time 5 reason 6 message 7 observedGeneration
 ContainerStatus 1 name 2 state:ContainerState 3 lastState:ContainerState 4 ready:Bool 5 restartCount 6 image 7 imageID 8 containerID 9 started:Bool
@@ -95,7 +95,7 @@ ConfigMap 1 metadata:Meta 2 data{} 3 binaryData{} 4 immutable:Bool
 Secret 1 metadata:Meta 2 data{} 3 type 4 stringData{} 5 immutable:Bool
 Namespace 1 metadata:Meta 2 spec:NamespaceSpec 3 status:NamespaceStatus
 NamespaceSpec 1 finalizers[]
-NamespaceStatus 1 phase 2 conditions[]
+NamespaceStatus 1 phase 2 conditions[]:Unnamed
 ServiceAccount 1 metadata:Meta 2 secrets[]:Reference 3 imagePullSecrets[]:Name 4 automountServiceAccountToken:Bool
 Event 1 metadata:Meta 2 involvedObject:Reference 3 reason 4 message 5 source:EventSource 6 firstTimestamp:Time 7 lastTimestamp:Time 8 count 9 type 10 eventTime:Time 12 action 13 related:Reference 14 reportingComponent 15 reportingInstance
 EventSource 1 component 2 host
