@@ -7,7 +7,7 @@ import re
 import shutil
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 import pytest
 from selenium import webdriver
@@ -57,6 +57,19 @@ _BUTTON = """
     const buttons = [...document.querySelectorAll(arguments[1])].flatMap(it => [...it.querySelectorAll("button")]);
     const found = buttons.filter(it => it.textContent.includes(arguments[0]) && it.checkVisibility());
     return found.find(it => it.innerText.trim() === arguments[0]) ?? found[0];
+"""
+#: A script that makes one request wait until `window.release` is called with its outcome.
+_INTERCEPT = """
+    let [marker, remaining] = arguments;
+    const send = window.fetch;
+    window.fetch = async (path, options) => {
+      if (!options.body?.includes(marker) || --remaining) return send(path, options);
+      const outcome = await new Promise(release => { window.release = release; });
+      const response = outcome === "request lost" ? null : await send(path, options);
+      if (outcome !== "delivered") throw new TypeError("the connection is lost");
+      return response;
+    };
+    session.timeoutSeconds = 60;
 """
 
 
@@ -148,3 +161,16 @@ class Screen:
         """Return the number of requests that the page has made to URLs with this ending."""
         script = "return performance.getEntriesByType('resource').filter(it => it.name.endsWith(arguments[0])).length"
         return int(self.run(script, ending))
+
+    def intercept(self, marker: str, number: int) -> None:
+        """Hold back the page's request with this `number`, counting from 1 those whose body contains `marker`."""
+        self.run(_INTERCEPT, marker, number)
+
+    def wait_for_interception(self) -> None:
+        """Wait until the page has made the request that `intercept` holds back."""
+        self._wait(lambda _: self.run("return Boolean(window.release)"), lambda: "the request was not made")
+
+    def release(self, outcome: Literal["delivered", "request lost", "response lost"] = "delivered") -> None:
+        """Let the intercepted request continue."""
+        self.wait_for_interception()
+        self.run("window.release(arguments[0]); window.release = null", outcome)

@@ -52,6 +52,7 @@ def test_a_folder_is_copied_renamed_and_deleted(screen: Screen, member: dualmode
     screen.fill("dialog input", "b")
     screen.press("Copy", "dialog")
     screen.wait_for_text("#value", "b/", "130 keys")
+    screen.wait_for_text("#notice", "129 keys copied, 1 skipped (existing with another value).")
     copied = {key.replace(b"a/", b"b/"): value for key, value in pairs.items()} | {b"b/005": b"theirs"}
     assert contents(client) == pairs | copied
     screen.press("Rename", "#value")
@@ -61,6 +62,7 @@ def test_a_folder_is_copied_renamed_and_deleted(screen: Screen, member: dualmode
     screen.fill("dialog input", "c/")
     screen.press("Rename", "dialog")
     screen.wait_for_text("#value", "c/", "130 keys")
+    screen.wait_for_text("#notice", "130 keys renamed.")
     assert contents(client) == pairs | {key.replace(b"b/", b"c/"): value for key, value in copied.items()}
     screen.press("Delete", "#value")
     screen.wait_for_text("dialog", "Delete 130 keys in c/?", "c/000", "and 125 more")
@@ -71,6 +73,7 @@ def test_a_folder_is_copied_renamed_and_deleted(screen: Screen, member: dualmode
     screen.press("Delete", "#value")
     screen.press("Delete 130 keys", "dialog")
     screen.wait_for_text("#value", "0 keys")
+    screen.wait_for_text("#notice", "130 keys deleted.")
     assert contents(client) == pairs
 
 
@@ -168,6 +171,7 @@ def test_an_invalid_file_is_refused_as_a_whole_with_its_cause(
         '{"key": "a", "value": 12345678901234567890}': '"value" of entry 2 is not a string',
         '{"key": "a"}': '"value" of entry 2 is missing',
         '{"key": "a", "value_base64": "?"}': "not valid base64",
+        '{"key": "a", "value": "v", "value_base64": "dg=="}': 'entry 2 has both "value" and "value_base64"',
         '{"key": "", "value": "v"}': "the key of entry 2 is empty",
         '{"key": "fine", "value": "other"}': "entry 2 repeats the key fine",
         "": "not valid JSON",

@@ -65,6 +65,17 @@ def test_users_see_what_their_roles_allow(screen: Screen, member: dualmode.Membe
 
 
 @pytest.mark.usefixtures("with_users")
+def test_what_the_roles_hide_is_named_once(screen: Screen, member: dualmode.Member) -> None:
+    sign_in(screen, f"{member.url}/#key=secret/a", "reader")
+    screen.wait_for_text("#value", "Permission denied.")
+    screen.run("return followNow()")
+    assert screen.text("#value").count("Permission denied.") == 1
+    screen.press("All keys")
+    screen.press("Export", "#value")
+    screen.wait_for_text("dialog", "Keys that your roles do not let you read are left out.")
+
+
+@pytest.mark.usefixtures("with_users")
 def test_root_sees_watchers_and_accounts(screen: Screen, member: dualmode.Member) -> None:
     sign_in(screen, member.url, "root")
     with Client(member.url, user="reader", password="p") as reader, reader.watch("open/", prefix=True):

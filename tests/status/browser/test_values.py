@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+import yaml
 from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
 
@@ -82,7 +83,7 @@ spec:
   - name: web
     image: nginx:1.27
     args:
-    - |
+    - |-
       a
       b
     ports:
@@ -137,9 +138,82 @@ def test_an_old_version_stays_displayed_and_can_be_restored(
     screen.press("Changes")
     assert screen.wait_for_text("#value pre", "v2").split("\n") == ["- v1", "+ v2", "  same"]
     screen.press("Restore")
+    screen.wait_for_text("#value", "Not restored: another client has changed", "- v4", "+ v2")
+    assert client.get("k").text == "v4\nsame", "the page has never displayed this value"
+    screen.press("Overwrite")
     screen.wait_for_text("#value ol", "version 5")
     screen.wait_for_text("#value pre", "v2", without="+")
     assert client.get("k").text == "v2\nsame"
+
+
+def test_restoring_does_not_ask_about_a_value_that_was_displayed(
+    screen: Screen, member: dualmode.Member, client: Client
+) -> None:
+    client.put("k", "first")
+    screen.open(f"{member.url}/#key=k")
+    screen.wait_for_text("#value pre", "first")
+    client.put("k", "second")
+    screen.wait_for_text("#value pre", "second")
+    screen.press("version 1", "#value ol")
+    screen.press("Restore")
+    screen.wait_for_text("#value ol", "version 3")
+    assert client.get("k").text == "first"
+
+
+def test_restoring_asks_before_it_undoes_a_deletion_by_another_client(
+    screen: Screen, member: dualmode.Member, client: Client
+) -> None:
+    client.put("k", "first")
+    client.put("k", "second")
+    screen.open(f"{member.url}/#key=k")
+    screen.press("version 1", "#value ol")
+    client.delete("k")
+    screen.wait_for_text("#value", "This key has been deleted. This is an old version")
+    screen.press("Restore")
+    screen.wait_for_text("#value", "Not restored")
+    assert client.get("k") is None
+    screen.press("Create it again")
+    screen.wait_for_text("#value", "first", without="has been deleted")
+    assert client.get("k").text == "first"
+
+
+def test_changes_marks_every_difference(screen: Screen, member: dualmode.Member, client: Client) -> None:
+    """Each pair differs only in what its most readable format omits. The third item is in a marked line."""
+    long = b"\x00\xff" * 40_000
+    pairs: list[tuple[bytes, bytes, str]] = [
+        (message((1, b"\xff" * 100)), message((1, b"\xff" * 99 + b"\xfe")), "100 B with checksum"),
+        (message((1, 7), (2, b"\xff" * 100)), message((1, 8), (2, b"\xfe" * 100)), "100 B with checksum"),
+        (message((1, 7)), message((1, 7), (2, "")), "08 07 12 00"),
+        (long + b"old", long + b"new", "new"),
+        (b"\x00" + long + b"old", b"\x01" + long + b"new", "and another 14 kB"),
+        (b'{"a":1}', b'{"a": 1}', '{"a": 1}'),
+    ]
+    for number, (before, after, marked) in enumerate(pairs):
+        client.put(str(number), before)
+        client.put(str(number), after)
+        screen.open(f"{member.url}/#key={number}")
+        screen.press("Changes")
+        screen.wait_for_text("#value pre ins", marked)
+
+
+def test_empty_and_binary_kubernetes_fields_are_shown_as_they_are(
+    screen: Screen, member: dualmode.Member, client: Client
+) -> None:
+    container = message((4, "--prefix"), (4, ""), (4, "--x"))
+    volume = message((1, "tmp"), (2, message((2, message((1, ""))))))
+    objects = {
+        "Pod": message((2, message((1, volume), (2, container)))),
+        "Secret": message((2, message((1, "blob"), (2, b"\x08\x01\x10\x02"))), (2, message((1, "none"), (2, "")))),
+    }
+    for kind, content in objects.items():
+        client.put(kind, b"k8s\0" + message((1, message((1, "v1"), (2, kind))), (2, content)))
+    screen.open(f"{member.url}/#key=Pod")
+    assert yaml.safe_load(screen.wait_for_text("#value pre", "kind: Pod"))["spec"] == {
+        "volumes": [{"name": "tmp", "emptyDir": {}}],
+        "containers": [{"args": ["--prefix", "", "--x"]}],
+    }
+    screen.open(f"{member.url}/#key=Secret")
+    assert screen.wait_for_text("#value pre", "kind: Secret").endswith('data:\n  blob: 0x08011002\n  none: ""')
 
 
 def test_a_deleted_key_can_be_restored(screen: Screen, member: dualmode.Member, client: Client) -> None:

@@ -6,28 +6,36 @@ const field = (name, bytes) => asText(bytes) === null ? { [name + "_base64"]: en
 
 // All keys are read at one revision, so that the export is consistent.
 async function exportFolder(prefix) {
-  const parts = [];
   showDialog({
-    title: `Export ${keyText(prefix) || "all keys"}`, action: "Export", text: "Keys and values are saved to one JSON file. Leases are not exported.", describeError: error => `${capital(error.message)}.`,
+    title: `Export ${keyText(prefix) || "all keys"}`, action: "Export", describeError: error => `Not exported: ${error.message}.`,
+    text: `Keys and values are saved to one JSON file. Leases are not exported.${unreadableNote(prefix)}`,
     async act(_, report) {
-      const revision = await revisionNow();
+      const revision = await revisionNow(), parts = [];
+      let leased = 0;
       for await (const kv of keysOf(prefix, { revision })) {
         parts.push(JSON.stringify({ ...field("key", kv.key), ...field("value", kv.value) }));
+        if (kv.lease) leased += 1;
         if (parts.length % STEP_KEYS === 0) report(counted(parts.length, "key"));
       }
+      report(counted(parts.length, "key"));
       const text = `{"revision": "${revision}", "keys": [\n${parts.join(",\n")}\n]}\n`;
       const address = URL.createObjectURL(new Blob([text], { type: "application/json" }));
       element("a", { href: address, download: `${keyText(prefix).replace(/[^\w.-]+/g, "-").replace(/^-|-$/g, "") || "keys"}.json` }).click();
       setTimeout(() => URL.revokeObjectURL(address), 60_000);
+      return `${counted(parts.length, "key")} exported.${leased ? ` ${counted(leased, "key")} had a lease, which is not exported.` : ""}`;
     },
   });
 }
+
+// Just below the longest string that Chromium can hold.
+const IMPORT_BYTES = 500_000_000;
 
 const refusedImport = cause => new Conflict(`Nothing was imported: ${cause}.`);
 
 // Windows PowerShell redirects output as UTF-16 with a byte order mark. Any other encoding could only be guessed.
 async function readImport(file) {
   if (!file) throw refusedImport("no file was chosen");
+  if (file.size > IMPORT_BYTES) throw refusedImport(`the file is larger than ${size(IMPORT_BYTES)}. Use dualmode ctl import`);
   const bytes = new Uint8Array(await file.arrayBuffer().catch(() => { throw refusedImport("the file cannot be read. If it has changed, choose it again"); }));
   const encoding = { "255,254": "UTF-16LE", "254,255": "UTF-16BE" }[bytes.subarray(0, 2).join()] ?? "UTF-8";
   try {
@@ -47,11 +55,14 @@ function importedBytes(entry, name, isBase64, place) {
 function pairsOf(text) {
   let file;
   try { file = JSON.parse(text); } catch (error) { throw refusedImport(`the file is not valid JSON (${error.message})`); }
-  const entries = file?.kvs ?? file?.keys, seen = new Set();
+  if (file?.kvs && file.keys) throw refusedImport('the file has both "keys" and "kvs"');
+  const entries = file?.kvs ?? file?.keys ?? (file?.header && []), seen = new Set(); // etcdctl omits an empty list.
   if (!Array.isArray(entries)) throw refusedImport('the file has no list named "keys" or "kvs"');
   return entries.map((listed, index) => {
     const entry = file.kvs ? { value: "", ...listed } : { ...listed }; // etcdctl omits an empty value.
     const place = `entry ${index + 1}`;
+    const doubled = ["key", "value"].find(name => name in { ...listed } && name + "_base64" in entry);
+    if (doubled) throw refusedImport(`${place} has both "${doubled}" and "${doubled}_base64"`);
     const [key, value] = ["key", "value"].map(name => name + "_base64" in entry
       ? importedBytes(entry, name + "_base64", true, place) : importedBytes(entry, name, Boolean(file.kvs), place));
     if (!key) throw refusedImport(`the key of ${place} is empty`);
@@ -65,15 +76,19 @@ function askToImport(prefix) {
   const KEEP = "skip", WRITE = "overwrite";
   showDialog({
     title: `Import into ${keyText(prefix) || "all keys"}`, action: "Import",
-    text: "Choose a file exported from this page, or the output of etcdctl get --prefix -w json. Only keys in this folder are imported.",
+    text: "Choose a file exported from this page or by dualmode ctl export, or the output of etcdctl get --prefix -w json. Only keys in this folder are imported.",
     fields: [{ name: "file", label: "File", type: "file" }, { name: "existing", label: "Existing keys", choices: [KEEP, WRITE] }],
     async act({ file, existing }, report) {
       const pairs = pairsOf(await readImport(file));
+      if (!pairs.length) throw refusedImport("the file has no keys");
       const within = pairs.filter(({ key }) => key.startsWith(prefix));
-      if (!within.length) throw new Conflict(`None of its ${counted(pairs.length, "key")} begins with ${keyText(prefix)}.`);
-      const { written, left } = await putAll(within, existing === WRITE, report);
-      await followNow();
-      notify(`${counted(written, "key")} written, ${left} skipped${pairs.length > within.length ? `, ${pairs.length - within.length} outside this folder ignored` : ""}.`);
+      if (!within.length) throw refusedImport(`no key in the file begins with ${keyText(prefix)}`);
+      const summary = await new BulkWrite("written", report).run(async bulk => {
+        bulk.skip("outside this folder", pairs.length - within.length);
+        await putAll(bulk, within, existing === WRITE && await revisionNow());
+      });
+      await showWritten();
+      return summary;
     },
   });
 }

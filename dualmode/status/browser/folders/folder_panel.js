@@ -1,7 +1,7 @@
 "use strict";
 // The panel for a folder: its key count, and the actions on all its keys.
 
-const SAMPLE = 5, COMPARED_KEYS = 1000;
+const SAMPLE = 5;
 // A proxy may lead to etcd members, which scan every key that they count.
 const COUNT_REST_MILLISECONDS = isProxy ? 10_000 : 0;
 
@@ -39,48 +39,59 @@ class FolderPanel {
   }
 }
 
+// Return the number of readable keys in a folder, and the revision at which they were counted.
 async function countKeys(prefix) {
-  const counts = await Promise.all(readable(prefix, endOf(prefix)).map(([low, high]) => range(low, high, { count_only: true })));
-  return counts.reduce((sum, { count }) => sum + count, 0);
+  let count = 0, revision;
+  for (const [low, high] of readable(prefix, endOf(prefix))) {
+    const result = await range(low, high, { count_only: true, revision });
+    count += result.count;
+    revision ??= result.revision;
+  }
+  return { count, revision };
 }
+
+// Return a sentence for a dialog if the user's roles hide a part of the folder.
+function unreadableNote(prefix) {
+  const [low, high] = readable(prefix, endOf(prefix))[0] ?? [];
+  return low === prefix && high === endOf(prefix) ? "" : " Keys that your roles do not let you read are left out.";
+}
+
+const stepsNote = (count, stepKeys) => count > stepKeys
+  ? ` Keys are processed ${stepKeys.toLocaleString("en")} at a time, so other clients may see a partial result.` : "";
 
 // Convert a typed folder name to a prefix, adding the trailing slash if it is missing.
 const typedFolder = (typed, like) => typedKey(typed.endsWith("/") ? typed : typed + "/", like);
 
 async function askToMove(prefix, isMove) {
-  const count = await countKeys(prefix), inSteps = count > STEP_KEYS ? ` Keys are processed ${STEP_KEYS} at a time, so other clients may see a partial result.` : "";
+  const { count, revision } = await countKeys(prefix);
   showDialog({
     title: `${isMove ? "Rename" : "Copy"} ${keyText(prefix)}`, action: isMove ? "Rename" : "Copy",
-    text: `${counted(count, "key")}.${inSteps} Existing keys are not overwritten.`,
+    text: `${counted(count, "key")}.${stepsNote(count, STEP_KEYS)} Existing keys are not overwritten.${unreadableNote(prefix)}`,
     fields: [{ name: "folder", label: "New name of the folder", value: keyText(prefix) }],
     async act({ folder }, report) {
+      if (!folder.trim()) throw new Conflict("The new name is empty. Nothing was written.");
       const to = typedFolder(folder, prefix);
       if (to.startsWith(prefix)) throw new Conflict("The destination is inside the source folder. Nothing was written.");
-      if (isMove) await renameAll(prefix, to, report); else {
-        const revision = await revisionNow();
-        const renamed = async function* () { for await (const kv of keysOf(prefix, { revision })) yield { key: to + kv.key.slice(prefix.length), value: kv.value }; };
-        await putAll(renamed(), false, report);
-      }
-      await followNow();
-      choose(to, true);
+      const summary = isMove
+        ? await new BulkWrite("renamed", report, ` The other keys are still in ${keyText(prefix)}.`).run(bulk => renameAll(bulk, prefix, to, revision))
+        : await new BulkWrite("copied", report).run(bulk => copyAll(bulk, prefix, to, revision));
+      await arrive(to, true);
+      return summary + unreadableNote(prefix);
     },
   });
 }
 
-// Delete a folder only if its keys are unchanged since the prompt. That check is skipped above COMPARED_KEYS keys.
 async function askToDeleteFolder(prefix) {
-  const [count, sample] = await Promise.all([countKeys(prefix), range(prefix, endOf(prefix), { limit: SAMPLE, keys_only: true })]);
-  const names = sample.kvs.map(kv => element("li", { className: "key" }, keyText(kv.key)));
+  const { count, kvs, revision } = await range(prefix, endOf(prefix), { limit: SAMPLE, keys_only: true });
+  const names = kvs.map(kv => element("li", { className: "key" }, keyText(kv.key)));
   const more = count > SAMPLE ? [element("li", { className: "quiet" }, `and ${counted(count - SAMPLE, "more", "more")}`)] : [];
-  const interval = { key: encoded(prefix), range_end: rangeOf(prefix, endOf(prefix)).range_end };
-  const unseen = { ...interval, target: "MOD", result: "LESS", mod_revision: String(BigInt(sample.revision) + 1n) };
   showDialog({
-    title: `Delete ${counted(count, "key")} in ${keyText(prefix)}?`, text: element("ul", {}, ...names, ...more),
+    title: `Delete ${counted(count, "key")} in ${keyText(prefix)}?`, text: [element("ul", {}, ...names, ...more), stepsNote(count, PAGE_KEYS)],
     action: `Delete ${counted(count, "key")}`, isDangerous: true,
-    async act() {
-      if (count > COMPARED_KEYS) await call("kv/deleterange", interval);
-      else await commit([unseen], [{ request_delete_range: interval }], "Not deleted: some keys have changed since this dialog opened. Review them and try again.");
-      await followNow();
+    async act(_, report) {
+      const summary = await new BulkWrite("deleted", report).run(bulk => deleteAll(bulk, prefix, revision));
+      await showWritten();
+      return summary;
     },
   });
 }

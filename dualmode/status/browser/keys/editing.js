@@ -36,14 +36,8 @@ class Editor {
       this.end();
     } catch (error) {
       this.alert.replaceChildren(element("p", { className: "bad" }, describeWriteError(error)));
-      if (error instanceof Conflict) await this.offerAnotherTry(value);
+      if (error instanceof Conflict) this.alert.append(...await offerToOverwrite(this.kv.key, value, theirs => this.save(theirs)));
     } finally { this.saveButton.disabled = this.field.readOnly = false; }
-  }
-
-  async offerAnotherTry(value) {
-    const theirs = await getKey(this.kv.key);
-    if (theirs) this.alert.append(quiet("Changes from the current value to yours:"), element("pre", { tabIndex: 0 }, ...changedLines(theirs.value, value)));
-    this.alert.append(button(theirs ? "Overwrite" : "Create it again", () => this.save(theirs)));
   }
 
   end() {

@@ -14,7 +14,7 @@ function askForKey(folder) {
     async act({ key, value }) {
       const name = typedKey(key, folder);
       await commit([unchanged(name)], [putting(name, fromText(value))], taken(key));
-      arrive(name);
+      arrive(name, false);
     },
   });
 }
@@ -27,7 +27,7 @@ function askForName(kv, isMove) {
     async act({ key }) {
       const name = typedKey(key, kv.key), more = isMove && kv.lease ? { lease: kv.lease } : {};
       await commit([...asSeen(kv.key, kv), unchanged(name)], [putting(name, kv.value, more), ...(isMove ? [deleting(kv.key)] : [])], taken(key));
-      arrive(name);
+      arrive(name, false);
     },
   });
 }
@@ -37,13 +37,13 @@ function askToDelete(kv) {
     title: `Delete ${keyText(kv.key)}?`, action: "Delete", isDangerous: true,
     async act() {
       await commit(asSeen(kv.key, kv), [deleting(kv.key)], "Not deleted: another client has changed this key.");
-      followNow();
+      showWritten();
     },
   });
 }
 
-// Select a key that has just been written.
-async function arrive(key) {
-  await followNow();
-  choose(key, false);
+// Select a key or folder that has just been written.
+async function arrive(key, isFolder) {
+  await showWritten();
+  choose(key, isFolder);
 }

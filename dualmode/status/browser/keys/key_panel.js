@@ -8,12 +8,13 @@ const isSame = (kv, other) => Boolean(kv && other) && ["mod_revision", "create_r
 class KeyPanel {
   constructor(key) {
     // `kv` is the current KeyValue, or null if the key is deleted, in which case `last` is its final version. `old` is
-    // the historical version being viewed.
-    Object.assign(this, { key, kv: undefined, last: null, old: null, lease: null, isOver: false });
+    // the historical version being viewed. `seen` is what `kv` was when the panel last displayed the key's current state.
+    Object.assign(this, { key, kv: undefined, last: null, old: null, seen: null, lease: null, isOver: false });
     this.facts = element("p", { className: "quiet" });
     this.refusal = element("p", { className: "bad" });
     this.leasePlace = element("div");
     this.note = element("div", { role: "status" });
+    this.alert = element("div", { role: "alert" });
     this.bar = element("div", { className: "row" });
     this.text = element("pre", { tabIndex: 0 });
     this.value = element("div", {}, this.bar, this.text);
@@ -22,7 +23,7 @@ class KeyPanel {
     const value = copyButton("Copy value", () => asText(this.shown.value) ?? this.text.textContent);
     const watchers = button("Watchers", () => watches.open(key));
     this.place = element("article", {}, element("h3", { className: "key" }, keyText(key)), this.facts, this.refusal, this.leasePlace,
-      element("div", { className: "row small" }, name, value, link, watchers), this.note, this.value, this.versions.place);
+      element("div", { className: "row small" }, name, value, link, watchers), this.note, this.alert, this.value, this.versions.place);
   }
 
   // Called when another panel replaces this one.
@@ -62,7 +63,10 @@ class KeyPanel {
   }
 
   notes() {
-    if (!this.kv) return [element("p", { className: "warning" }, "This key has been deleted. This was its last value."), ...this.restoreButton(this.shown)];
+    if (!this.kv) {
+      const which = this.old ? `This is an old version, from revision ${this.old.mod_revision}.` : "This was its last value.";
+      return [element("p", { className: "warning" }, `This key has been deleted. ${which}`), ...this.restoreButton(this.shown)];
+    }
     if (!this.old) return [];
     return [element("p", { className: "warning" }, `This is an old version, from revision ${this.old.mod_revision}. The key has changed since.`),
       element("div", { className: "row" }, ...this.restoreButton(this.old), button("Show current value", () => this.showOld(null)))];
@@ -87,13 +91,15 @@ class KeyPanel {
   // --- The value -------------------------------------------------------------------------------------------
 
   showOld(kv) {
-    this.old = kv && kv.mod_revision !== this.kv?.mod_revision ? kv : null;
+    this.old = kv && kv.mod_revision !== (this.kv ?? this.last)?.mod_revision ? kv : null;
+    this.alert.replaceChildren();
     this.show(this.shown);
     this.showDetails();
     this.versions.mark(kv);
   }
 
   show(kv) {
+    if (!this.old) this.seen = this.kv;
     if (!kv) { this.value.replaceChildren(); return; }
     const forms = Object.entries(FORMS).map(([name, read]) => [name, read(kv.value)]).filter(([, text]) => text !== null);
     const buttons = forms.map(([name, text]) => button(name, () => { preferredForm = name; press(name, text); }));
@@ -137,13 +143,20 @@ class KeyPanel {
   }
 
   restoreButton(kv) {
-    if (!mayWrite || !kv) return [];
-    return [button("Restore", async () => {
-      try {
-        await commit(asSeen(this.key, this.kv), [putting(this.key, kv.value, this.kv && { ignore_lease: true })], "Not restored: another client has changed this key.");
-        this.showOld(null);
-        followNow();
-      } catch (error) { this.note.append(element("p", { className: "bad" }, describeWriteError(error))); }
-    }, { className: "main" })];
+    return mayWrite && kv ? [button("Restore", () => this.restore(kv, this.seen), { className: "main" })] : [];
+  }
+
+  // Write the value of `kv`, provided that the key is still as in `seen`.
+  async restore(kv, seen) {
+    this.alert.replaceChildren();
+    try {
+      await commit(asSeen(this.key, seen), [putting(this.key, kv.value, seen && { ignore_lease: true })],
+        "Not restored: another client has changed or deleted this key.");
+      this.showOld(null);
+      showWritten();
+    } catch (error) {
+      this.alert.replaceChildren(element("p", { className: "bad" }, describeWriteError(error)));
+      if (error instanceof Conflict) this.alert.append(...await offerToOverwrite(this.key, kv.value, theirs => this.restore(kv, theirs)));
+    }
   }
 }

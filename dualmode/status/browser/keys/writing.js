@@ -25,13 +25,27 @@ async function commit(compare, success, conflict) {
   return result;
 }
 
-// Errors after which a write may still have been applied.
+// Errors after which a write may still have been applied. A proxy or a load balancer reports a lost connection in its
+// own words, so the HTTP status counts too.
 const UNCERTAIN = /timed out|leader changed|server stopped|deadline exceeded/;
+const isUncertain = error => error instanceof NoResponse || UNCERTAIN.test(error.message) || [502, 503, 504].includes(error.status);
 
 function describeWriteError(error) {
-  if (error instanceof NoResponse || UNCERTAIN.test(error.message)) return `${capital(error.message)}. The write may still have been applied; check before retrying.`;
   if (error instanceof Conflict) return error.message;
+  if (isUncertain(error)) return `${capital(error.message)}. The write may still have been applied; check before retrying.`;
   return `Not written: ${error.message}.`;
 }
+
+// Return the elements that show how `value` differs from the key's current value, and offer to write it nevertheless.
+// `write` is called with the current KeyValue, which the user has then seen.
+async function offerToOverwrite(key, value, write) {
+  const theirs = await getKey(key);
+  if (!theirs) return [button("Create it again", () => write(theirs))];
+  return [quiet("Changes from the current value to yours:"), element("pre", { tabIndex: 0 }, ...changedLines(theirs.value, value)),
+    button("Overwrite", () => write(theirs))];
+}
+
+// Refresh the page after a write. A failure must not look like that of the write, and polling reports it anyway.
+const showWritten = () => followNow().catch(() => {});
 
 const capital = text => text[0].toUpperCase() + text.slice(1);

@@ -1,0 +1,203 @@
+"""Operations on folders write only what was confirmed and report what they did, whatever other clients do meanwhile."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+import dualmode
+from dualmode import Client, Put
+from tests.status.browser.screen import Screen, needs_browser
+from tests.status.browser.test_folders import contents, import_file, wait_for_download
+
+pytestmark = needs_browser
+
+
+def fill(client: Client, count: int) -> None:
+    """Write the keys old/0000, old/0001 and so on."""
+    for start in range(0, count, 100):
+        client.transact(then=[Put(f"old/{number:04}", "v") for number in range(start, min(count, start + 100))])
+
+
+def count_of(client: Client, prefix: str) -> int:
+    return len(client.get_prefix(prefix))
+
+
+def write_and_compact(client: Client) -> None:
+    client.put("other", "v")
+    client.compact(client.status().revision)
+
+
+def open_dialog(screen: Screen, member: dualmode.Member, action: str, folder: str = "old/") -> None:
+    screen.open(f"{member.url}/#folder={folder}")
+    screen.press(action, "#value")
+    screen.element("dialog")
+
+
+def submit(screen: Screen, action: str, new_name: str = "new/") -> None:
+    screen.fill("dialog input", new_name)
+    screen.press(action, "dialog")
+
+
+def test_a_large_folder_is_deleted_only_as_it_was_confirmed(
+    screen: Screen, member: dualmode.Member, client: Client
+) -> None:
+    fill(client, 1200)
+    open_dialog(screen, member, "Delete")
+    client.put("old/new", "unseen")
+    screen.press("Delete 1,200 keys", "dialog")
+    screen.wait_for_text("dialog [role=alert]", "Not deleted: some keys have changed")
+    assert count_of(client, "old/") == 1201
+
+    open_dialog(screen, member, "Delete")
+    screen.intercept("request_delete_range", 2)
+    screen.press("Delete 1,201 keys", "dialog")
+    screen.wait_for_interception()
+    client.put("old/1100", "unseen")
+    screen.release()
+    screen.wait_for_text("dialog [role=alert]", "1,000 keys deleted, then stopped: some keys have changed")
+    assert count_of(client, "old/") == 201
+
+    fill(client, 1200)
+    open_dialog(screen, member, "Delete")
+    write_and_compact(client)
+    screen.press("Delete 1,201 keys", "dialog")
+    screen.wait_for_text("#notice", "1,201 keys deleted.")
+    assert contents(client) == {b"other": b"v"}
+
+
+def test_a_rename_outlasts_a_compaction_and_leaves_unconfirmed_keys(
+    screen: Screen, member: dualmode.Member, client: Client
+) -> None:
+    fill(client, 300)
+    open_dialog(screen, member, "Rename")
+    client.put("old/0000-before", "unseen")
+    screen.intercept("request_put", 2)
+    submit(screen, "Rename")
+    screen.wait_for_interception()
+    client.put("old/0000-during", "unseen")
+    client.put("old/0299", "updated")
+    write_and_compact(client)
+    screen.release()
+    screen.wait_for_text("#notice", "300 keys renamed, 2 skipped (created meanwhile, and left in old/).")
+    assert (count_of(client, "old/"), count_of(client, "new/")) == (2, 300)
+    assert client.get("new/0299").text == "updated"
+
+
+def test_a_copy_that_a_compaction_stops_reports_its_progress_and_can_be_repeated(
+    screen: Screen, member: dualmode.Member, client: Client
+) -> None:
+    fill(client, 300)
+    open_dialog(screen, member, "Copy to")
+    client.put("old/unseen", "v")
+    screen.intercept("request_put", 1)
+    submit(screen, "Copy")
+    screen.wait_for_interception()
+    write_and_compact(client)
+    screen.release()
+    screen.wait_for_text("dialog [role=alert]", "40 keys copied, then stopped", "compacted")
+    assert count_of(client, "new/") == 40
+    screen.press("Copy", "dialog")
+    screen.wait_for_text("#notice", "260 keys copied, 40 skipped (same value), 1 skipped (created meanwhile).")
+    assert count_of(client, "new/") == 300
+
+
+def test_a_cancelled_rename_says_where_the_keys_are(screen: Screen, member: dualmode.Member, client: Client) -> None:
+    fill(client, 100)
+    open_dialog(screen, member, "Rename")
+    screen.intercept("request_put", 2)
+    submit(screen, "Rename")
+    screen.wait_for_interception()
+    screen.press("Cancel", "dialog")
+    screen.release()
+    screen.wait_for_text("#notice", "80 keys renamed, then stopped: you cancelled", "other keys are still in old/")
+    assert (count_of(client, "old/"), count_of(client, "new/")) == (20, 80)
+
+
+def test_only_a_lost_write_is_reported_as_uncertain(screen: Screen, member: dualmode.Member, client: Client) -> None:
+    fill(client, 100)
+    open_dialog(screen, member, "Rename")
+    screen.intercept("request_put", 1)
+    submit(screen, "Rename")
+    screen.release("response lost")
+    screen.wait_for_text("dialog [role=alert]", "0 keys renamed, then stopped", "may still have been renamed")
+    assert count_of(client, "new/") == 40
+    screen.intercept('"limit":160', 1)  # the third page
+    screen.press("Rename", "dialog")
+    screen.release("request lost")
+    screen.wait_for_text("dialog [role=alert]", "40 keys renamed, then stopped: no connection", without="may still")
+    assert count_of(client, "new/") == 80
+
+
+def test_a_failed_refresh_is_not_reported_as_a_failed_write(
+    screen: Screen, member: dualmode.Member, client: Client
+) -> None:
+    fill(client, 3)
+    open_dialog(screen, member, "Delete")
+    screen.run("follow(() => { throw new ServerError(400, 'the refresh fails'); })")
+    screen.press("Delete 3 keys", "dialog")
+    screen.wait_for_text("#notice", "3 keys deleted.")
+
+
+def test_keys_may_take_the_names_of_other_renamed_keys(screen: Screen, member: dualmode.Member, client: Client) -> None:
+    names = ("a", "x", "b/a", "b/x", "b/b/x", "b/b/b/b/x")
+    client.transact(then=[Put(f"p/b/{name}", name) for name in names])
+    open_dialog(screen, member, "Rename", "p/b/")
+    submit(screen, "Rename", "")
+    screen.wait_for_text("dialog [role=alert]", "The new name is empty")
+    submit(screen, "Rename", "p/")
+    screen.wait_for_text("#notice", "6 keys renamed.")
+    assert contents(client) == {f"p/{name}".encode(): name.encode() for name in names}
+
+
+def test_a_repeated_export_saves_each_key_once(screen: Screen, member: dualmode.Member, client: Client) -> None:
+    fill(client, 100)
+    lease = client.lease(600)
+    lease.grant()
+    client.put("old/0000", "v", lease=lease)
+    open_dialog(screen, member, "Export")
+    screen.intercept('"limit":40', 1)  # the second page
+    screen.press("Export", "dialog")
+    screen.wait_for_interception()
+    write_and_compact(client)
+    screen.release()
+    screen.wait_for_text("dialog [role=alert]", "Not exported", "compacted")
+    screen.press("Export", "dialog")
+    screen.wait_for_text("#notice", "100 keys exported. 1 key had a lease")
+    file = wait_for_download(screen)
+    assert [entry["key"] for entry in json.loads(file.read_text())["keys"]] == [f"old/{n:04}" for n in range(100)]
+    file.unlink()
+
+
+def test_an_import_keeps_leases_and_concurrent_changes(
+    screen: Screen, member: dualmode.Member, client: Client, tmp_path: Path
+) -> None:
+    lease = client.lease(600)
+    lease.grant()
+    client.put("leased", "old", lease=lease)
+    for key, value in (("early", "old"), ("late", "old"), ("same", "new")):
+        client.put(key, value)
+    file = tmp_path / "keys.json"
+    keys = [{"key": key, "value": "new"} for key in ("early", "late", "leased", "missing", "same")]
+    file.write_text(json.dumps({"keys": keys}))
+    open_dialog(screen, member, "Import", "")
+    screen.element("dialog input[type=file]").send_keys(str(file))
+    screen.choose("dialog select", "overwrite")
+    screen.intercept("request_put", 1)
+    screen.intercept("ignore_lease", 1)
+    screen.press("Import", "dialog")
+    for key in ("early", "late"):
+        screen.wait_for_interception()
+        client.put(key, "theirs")
+        screen.release()
+    screen.wait_for_text("#notice", "2 keys written, 2 skipped (changed meanwhile), 1 skipped (same value).")
+    assert [kv.text for kv in client.get_prefix("")] == ["theirs", "theirs", "new", "new", "new"]
+    assert (client.get("leased").lease, client.get("same").version) == (lease.id, 1)
+
+
+@pytest.mark.parametrize("content", [b'{"keys": []}', b'{"header": {"revision": 1}}'])
+def test_an_empty_import_says_so(screen: Screen, member: dualmode.Member, tmp_path: Path, content: bytes) -> None:
+    import_file(screen, member, tmp_path / "keys.json", content)
+    screen.wait_for_text("dialog [role=alert]", "Nothing was imported: the file has no keys.")
