@@ -341,5 +341,12 @@ def joined(section: str, result: str) -> str:
     stores[store] = {f"{store}: {title}": {row[0]: row[index] for row in rows} for index, title in titles.items()}
     columns = {title: cells for one in stores.values() for title, cells in one.items()}
     lines = [[name, *(cells.get(name, "") for cells in columns.values())] for name in _PUBLISHED_ROWS]
-    notes = {line.split("; ")[1]: line for line in (*section.splitlines(), conditions) if line.startswith("dualmode ")}
-    return "\n\n".join([table([head[0], *columns], lines), *notes.values()])
+    # The columns name the stores, so stores that were measured alike share one caption.
+    captions = {store: conditions.replace(f"; {store}", "")}
+    for line in section.splitlines():
+        if line.startswith("dualmode "):
+            caption, _, names = line.partition(" Stores: ")
+            captions = dict.fromkeys(names.removesuffix(".").split("; ") if names else stores, caption) | captions
+    alike = {caption: [one for one in stores if captions[one] == caption] for caption in captions.values()}
+    notes = [caption if len(alike) == 1 else f"{caption} Stores: {'; '.join(alike[caption])}." for caption in alike]
+    return "\n\n".join([table([head[0], *columns], lines), *notes])

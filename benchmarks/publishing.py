@@ -81,7 +81,7 @@ def _python() -> str:
 def _show(record: dict[str, Any], save: bool) -> None:
     module = importlib.import_module(f"benchmarks.{BENCHMARKS[record['benchmark']][0]}")
     text = f"{module.render(record['figures'])}\n\n{record['conditions']}"
-    machine = record.get("machine", "")  # Files from 0.2.0 and earlier have it in their conditions.
+    machine = record.get("machine", "")
     with_machine = f"{text} {machine}".rstrip()
     click.echo(with_machine)
     if save:

@@ -55,7 +55,9 @@ def _measure(program: str, values: str, megabytes: int, turnovers: int, per_seco
             figures[f"{name}, CPU µs per update"] = (settled_cpu_seconds(pid) - before[name][0]) * 1e6 / updates
         updated_bytes = updates * VALUES[values].mean_bytes
         for name, pid in pids.items():
-            figures[f"{name}, dirtied cache per byte"] = (costs.written_bytes(pid) - before[name][1]) / updated_bytes
+            figures[f"{name}, page-cache bytes modified per byte written"] = (
+                costs.written_bytes(pid) - before[name][1]
+            ) / updated_bytes
         if device_bytes:
             os.sync()
             written_bytes = costs.device_written_bytes(Path(root)) - device_bytes

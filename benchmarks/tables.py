@@ -29,6 +29,16 @@ def _cell(value: str | float) -> str:
     return f"{value:,.{0 if value >= 100 or isinstance(value, int) else 1 if value >= 10 else 2}f}"
 
 
+def number_in(cell: str) -> float:
+    """Return the number that a cell shows."""
+    return float(cell.replace(",", ""))
+
+
+def _as_printed(figure: float) -> float:
+    """Round a figure as its cell does, unless that would leave less than two digits to compare."""
+    return number_in(_cell(figure)) if figure >= 0.1 else figure
+
+
 def ratio(name: str, row: Row, program: str) -> float | None:
     """Return how many times better `program` is than the baseline, or None unless both figures are positive."""
     baseline, figure = next(iter(row.values())), row[program]
@@ -48,21 +58,28 @@ def comparison(title: str, rows: Rows, has_median: bool = False, more_rows: Rows
 
 
 def comparison_of_runs(title: str, runs: list[Rows], has_median: bool, more_runs: list[Rows]) -> str:
-    """Return a `comparison` in which each cell is the median over the runs. Ratios are taken within each run."""
+    """Return a `comparison` in which each figure is the median over the runs. The ratios follow from those figures."""
     baseline, *others = next(iter(runs[0].values()))
 
-    def line(name: str, rows: list[Row]) -> list[str | float]:
-        cells: list[str | float] = [name, median(row[baseline] for row in rows)]
-        for other in others:
-            ratios = [found for row in rows if (found := ratio(name, row, other))]
-            cells += [median(row[other] for row in rows), median(ratios) if ratios else ""]
-        return cells
+    def medians(runs: list[Rows]) -> Rows:
+        return {
+            name: {program: median(run[name][program] for run in runs) for program in row}
+            for name, row in runs[0].items()
+        }
 
-    lines = [line(name, [run[name] for run in runs]) for name in runs[0]]
+    def shown_ratio(name: str, row: Row, other: str) -> float | None:
+        return ratio(name, {program: _as_printed(figure) for program, figure in row.items()}, other)
+
+    def line(name: str, row: Row) -> list[str | float]:
+        cells = (cell for other in others for cell in (row[other], shown_ratio(name, row, other) or ""))
+        return [name, row[baseline], *cells]
+
+    rows = medians(runs)
+    lines = [line(name, row) for name, row in rows.items()]
     if has_median and others:
-        medians = [median(median_ratio(run.items(), other) for run in runs) for other in others]
-        lines.append(["**Median**", "", *(cell for value in medians for cell in ("", f"**{value:.2f}**"))])
-    lines += [line(name, [run[name] for run in more_runs]) for name in more_runs[0]]
+        middle = (median(filter(None, (shown_ratio(name, rows[name], other) for name in rows))) for other in others)
+        lines.append(["**Median**", "", *(cell for value in middle for cell in ("", f"**{value:.2f}**"))])
+    lines += [line(name, row) for name, row in medians(more_runs).items()]
     return table([title, baseline, *(cell for other in others for cell in (other, "Ratio"))], lines)
 
 

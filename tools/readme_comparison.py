@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from benchmarks.kubernetes import CPU_ROW, MEMORY_ROW
-from benchmarks.tables import describe_runs, parse_table, section_of, table, with_section
+from benchmarks.tables import describe_runs, number_in, parse_table, section_of, table, with_section
 
 ROOT: Final = Path(__file__).parents[1]
 
@@ -64,7 +64,7 @@ def with_comparison(readme: str, benchmarks: str) -> str:
     if len(programs) != 2:
         raise ValueError(f"cannot compare {', '.join(programs)}: measure {', '.join(_SECTIONS)} again")
     rows = [
-        *_speed_rows(networks),
+        *_speed_rows(networks, programs[1]),
         *_failover_rows(failover, programs[1]),
         *_cost_rows(reference, _REQUEST_COSTS),
         *_cost_rows(kubernetes, _KUBERNETES_COSTS),
@@ -82,12 +82,12 @@ def _runs_of(section: str) -> str:
     return describe_runs(int(found[1]) if found else 1)
 
 
-def _speed_rows(section: str) -> Iterator[list[str]]:
+def _speed_rows(section: str, etcd: str) -> Iterator[list[str]]:
     head, *rows = parse_table(section)
     names = [row[0] for row in rows]
     cells = [row[head.index(_NETWORK)] for row in rows]
     for label, name in _LOADS.items():
-        etcd_row = names.index(name)
+        etcd_row = names.index(f"{name}: {etcd}")
         ratios = (cells[names.index(f"{build}, ratio", etcd_row)] for build in _BUILDS)
         yield [label.format(cells[etcd_row]), *(speed_in_words(float(ratio)) for ratio in ratios)]
 
@@ -102,9 +102,10 @@ def _cost_rows(section: str, names: dict[str, str]) -> Iterator[list[str]]:
     head, *rows = parse_table(section)
     cells = {row[0]: row for row in rows}
     for label, name in names.items():
-        # Only the ratios compare figures of the same run. The programs' medians can come from different runs.
-        ratios = (float(cells[name][head.index(build) + 1]) for build in _BUILDS)
-        yield [label.format(cells[name][1]), *map(cost_in_words, ratios)]
+        row, columns = cells[name], map(head.index, _BUILDS)
+        # A printed ratio is rounded, which would show in a percentage. The row of the median has only ratios.
+        ratios = (number_in(row[1]) / number_in(row[at]) if row[at] else number_in(row[at + 1]) for at in columns)
+        yield [label.format(row[1]), *map(cost_in_words, ratios)]
 
 
 if __name__ == "__main__":

@@ -177,12 +177,11 @@ def _condition_table(condition: str, rows: Rows) -> str:
     return comparison(condition, _timings(rows), more_rows={name: rows[name] for name in (ELECTIONS, FAILED)})
 
 
-def render(figures: list[dict[str, Rows]] | dict[str, Rows]) -> str:
+def render(runs: list[dict[str, Rows]]) -> str:
     """Return one table with a column per condition: the main rows, and all in which the baseline is ever better.
 
     Each cell is the median over the runs, with ratios taken within each run. Elections and failures are summed.
     """
-    runs = figures if isinstance(figures, list) else [figures]  # Files from 0.9.0 and earlier hold one run.
     columns = [[run[condition] for run in runs] for condition in runs[0]]
     baseline, *others = columns[0][0][FAILED]
 
@@ -192,7 +191,9 @@ def render(figures: list[dict[str, Rows]] | dict[str, Rows]) -> str:
     lines: list[list[str | float]] = []
     for name in _timings(columns[0][0]):
         if name in _MAIN_ROWS or any(min(ratios(name, program)) < 1 for program in others):
-            lines.append([f"**{name}**", *(median(rows[name][baseline] for rows in column) for column in columns)])
+            lines.append(
+                [f"**{name}: {baseline}**", *(median(rows[name][baseline] for rows in column) for column in columns)]
+            )
             lines += [[f"{program}, ratio", *(one or "" for one in ratios(name, program))] for program in others]
     for program in others:
         medians = (median(median_ratio(_timings(rows).items(), program) for rows in column) for column in columns)
@@ -203,4 +204,4 @@ def render(figures: list[dict[str, Rows]] | dict[str, Rows]) -> str:
     }
     counted = [[name, *cells] for name, cells in counts.items() if any(cells)]
     lines += counted or [["Elections and failed calls", *[0] * len(columns)]]
-    return table([f"{baseline} in the rows with bold names", *runs[0]], lines)
+    return table(["Load", *runs[0]], lines)

@@ -94,17 +94,16 @@ def _run(
     return {"loads": costs, "others": others}
 
 
-def render(figures: list[Run] | Run) -> str:
+def render(runs: list[Run]) -> str:
     """Return the table. If there are several runs, their median ratios follow it."""
-    runs = figures if isinstance(figures, list) else [figures]  # Files from 0.3.0 and earlier hold one run.
     loads = [run["loads"] for run in runs]
     text = comparison_of_runs("CPU µs per operation", loads, True, [run["others"] for run in runs])
     if len(runs) > 1:
-        text += f"\n\nEach cell is the median of {len(runs)} runs."
+        text += f"\n\nEach figure is the median of {len(runs)} runs."
         _, *others = next(iter(loads[0].values()))
         for program in others:
             ratios = ", ".join(f"{median_ratio(rows.items(), program):.2f}" for rows in loads)
-            text += f" {program} had the median ratios {ratios}."
+            text += f" The runs of {program} had the median ratios {ratios}."
     return text
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Callable
 from pathlib import Path
 
@@ -14,7 +15,7 @@ from benchmarks.load.result import percentile
 from benchmarks.networks import latency
 from benchmarks.reference.cpu import LOADS, render
 from benchmarks.sustained_writes import BACKLOG, DISK, FAILED, MEMORY, P50, P99, PUTS
-from benchmarks.tables import comparison
+from benchmarks.tables import comparison, number_in, parse_table
 
 
 def test_percentiles_use_the_nearest_rank() -> None:
@@ -40,16 +41,34 @@ def test_a_ratio_above_1_is_better_for_both_costs_and_rates() -> None:
     ]
 
 
-def test_several_runs_give_the_median_of_the_ratios_within_each_run() -> None:
-    """The ratio of the two median costs would be 0.75."""
+def test_several_runs_give_the_ratio_of_the_median_figures() -> None:
     runs = [{"loads": {"Put": {"etcd": a, "Plain": b}}, "others": {}} for a, b in ((3, 1), (8, 4), (2, 8))]
     assert render(runs).splitlines()[2:] == [
-        "| Put | 3 | 4 | 2.00 |",
-        "| **Median** |  |  | **2.00** |",
+        "| Put | 3 | 4 | 0.75 |",
+        "| **Median** |  |  | **0.75** |",
         "",
-        "Each cell is the median of 3 runs. Plain had the median ratios 3.00, 2.00, 0.25.",
+        "Each figure is the median of 3 runs. The runs of Plain had the median ratios 3.00, 2.00, 0.25.",
     ]
-    assert render(runs[0]).endswith("| **Median** |  |  | **3.00** |")
+    assert render(runs[:1]).endswith("| **Median** |  |  | **3.00** |")
+
+
+def test_a_ratio_follows_from_the_rounded_figures_unless_they_have_only_one_digit() -> None:
+    rows = {"Put": {"etcd": 128.4, "Plain": 10.04}, "Get": {"etcd": 0.014, "Plain": 0.007}}
+    assert comparison("Load", rows).splitlines()[2:] == ["| Put | 128 | 10.0 | 12.8 |", "| Get | 0.01 | 0.01 | 2.00 |"]
+
+
+def test_every_ratio_on_the_benchmarks_page_follows_from_the_figures_beside_it() -> None:
+    page = publishing.PAGE.read_text(encoding="utf-8")
+    tables = [text for text in re.findall(r"(?:^\|.*\n)+", page, re.MULTILINE) if "| Ratio |" in text]
+    assert len(tables) >= 3
+    for text in tables:
+        head, *lines = parse_table(text)
+        programs = {title: index for index, title in enumerate(head) if index and title != "Ratio"}
+        names = [line[0] for line in lines]
+        rows = [(line[0], {one: number_in(line[at] or "0") for one, at in programs.items()}) for line in lines]
+        end = names.index("Median") if "Median" in names else len(rows)
+        derived = comparison(head[0], dict(rows[:end]), end < len(rows), dict(rows[end + 1 :]))
+        assert parse_table(derived) == [head, *lines]
 
 
 def test_the_latency_table_has_the_median_of_the_runs_and_hides_no_loss_or_failure() -> None:
@@ -59,9 +78,9 @@ def test_the_latency_table_has_the_median_of_the_runs_and_hides_no_loss_or_failu
         return {"fast": {name: {"etcd": etcd, "Plain": plain} for name, (etcd, plain) in pairs.items()}}
 
     assert latency.render([run(6.0, 1.0, 0), run(4.0, 4.0, 1), run(9.0, 3.0, 0)]).splitlines()[2:] == [
-        "| **1 writer: Put, ms** | 6.00 |",
+        "| **1 writer: Put, ms: etcd** | 6.00 |",
         "| Plain, ratio | 3.00 |",
-        "| **Lost, ms** | 1.00 |",
+        "| **Lost, ms: etcd** | 1.00 |",
         "| Plain, ratio | 0.50 |",
         "| Plain, median ratio of all loads | 3.00 |",
         "| Failed calls, Plain | 1 |",
@@ -76,7 +95,12 @@ def test_a_large_store_replaces_only_its_own_columns_and_conditions(tmp_path, mo
         publishing._show(record | {"figures": {"Get, CPU µs": {"etcd": 8.0, "Plain": cost}}}, save=True)
     assert "| pods: etcd | pods: Plain, ratio | noise: etcd | noise: Plain, ratio |\n" in page.read_text()
     assert "| Get, CPU µs | 8.00 | 2.00 | 8.00 | 4.00 |\n" in page.read_text()
-    assert "|\n\ndualmode 0.10.0; pods; one run.\n\ndualmode 0.9.0; noise; one run.\n\n<" in page.read_text()
+    assert (
+        "|\n\ndualmode 0.10.0; one run. Stores: pods.\n\ndualmode 0.9.0; one run. Stores: noise.\n" in page.read_text()
+    )
+    record = {"benchmark": "large-store", "conditions": "dualmode 0.10.0; noise; one run."}
+    publishing._show(record | {"figures": {"Get, CPU µs": {"etcd": 8.0, "Plain": 2.0}}}, save=True)
+    assert "|\n\ndualmode 0.10.0; one run.\n\n<" in page.read_text()
 
 
 @pytest.mark.parametrize(

@@ -37,7 +37,7 @@ def test_each_build_gets_its_own_ratio() -> None:
 
 
 def test_a_speed_is_given_beside_etcds_figure_for_the_same_disk() -> None:
-    benchmarks = re.sub(r"(\| \*\*1 writer: Put, ms\*\* \|)[^|]+\|[^|]+", r"\1 3.00 | 9.00 ", BENCHMARKS)
+    benchmarks = re.sub(r"(\| \*\*1 writer: Put, ms: etcd [\d.]+\*\* \|)[^|]+\|[^|]+", r"\1 3.00 | 9.00 ", BENCHMARKS)
     assert re.findall(r"single client \(etcd: (\S+) ms\)", with_comparison(README, benchmarks)) == ["3.00"]
 
 
@@ -53,8 +53,8 @@ def test_a_failover_is_given_as_the_median_in_seconds() -> None:
     assert "freezes (etcd: 1.30 s) | 1.10 s | 1.20 s |" in readme
 
 
-def test_kubernetes_compares_figures_of_the_same_run_and_names_its_runs() -> None:
-    # The medians of etcd and the compiled build, 20 and 10, come from different runs.
+def test_kubernetes_compares_the_printed_figures_and_names_its_runs() -> None:
+    # The table shows the medians of etcd and the compiled build, 20 and 10.
     runs = [
         {
             kubernetes.CPU_ROW: {"etcd": etcd, "Compiled": compiled, "Plain": 1.1 * etcd},
@@ -64,9 +64,15 @@ def test_kubernetes_compares_figures_of_the_same_run_and_names_its_runs() -> Non
     ]
     section = f"{kubernetes.render(runs)}\n\nthe median of 33 runs"
     readme = with_comparison(README, with_section(BENCHMARKS, "kubernetes", section))
-    assert "control plane | About the same | 10% more, within the noise |" in readme
+    assert "control plane | 50% less | 10% more, within the noise |" in readme
     assert "(etcd: 50 MiB) | 100% more | 150% more |" in readme
     assert "Kubernetes' costs from the median of 33 runs" in " ".join(readme.split())
+
+
+def test_a_percentage_follows_from_the_figures_and_not_from_their_rounded_ratio() -> None:
+    row = f"| {kubernetes.CPU_ROW} | 8.38 | 7.68 | 1.09 | 10.1 | 0.83 |"
+    benchmarks = re.sub(rf"\| {kubernetes.CPU_ROW} \|.*", row, BENCHMARKS)
+    assert "control plane | 8% less, within the noise | 21% more," in with_comparison(README, benchmarks)
 
 
 def test_a_minor_version_can_have_two_digits() -> None:
