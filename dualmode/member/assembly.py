@@ -252,15 +252,15 @@ def make_calls(settings: CoreSettings, replica: Replica, state: ReplicatedState,
     scheduler, departed = StepScheduler(before_step=disk_sync.let_finish), DepartedClients()
     refusals = RefusalLog("refused a range that exceeds a limit")
     return Calls(
-        scheduler,
-        Hasher(state.store, turn=partial(scheduler.step, Party("", "hashes"))),
-        PrecheckingProposer(replica.pending, state),
-        RangeLimit(settings.max_range_keys, settings.max_range_bytes, refusals.record),
-        PacedViews(state.store, resident_bytes),
-        LeaderStreams(),
-        LeaderStreams(),
-        departed,
-        Waiters(departed),
+        scheduler=scheduler,
+        hasher=Hasher(state.store, turn=partial(scheduler.step, Party("", "hashes"))),
+        prechecks=PrecheckingProposer(replica.pending, state),
+        range_limit=RangeLimit(settings.max_range_keys, settings.max_range_bytes, refusals.record),
+        paced_views=PacedViews(state.store, resident_bytes),
+        leader_streams=LeaderStreams(),
+        keep_alive_streams=LeaderStreams(),
+        departed_clients=departed,
+        waiters=Waiters(departed),
     )
 
 
@@ -403,6 +403,7 @@ class Services(NamedTuple):
 
 
 def make_services(
+    *,
     resources: Resources,
     replica: Replica,
     state: ReplicatedState,
@@ -423,14 +424,18 @@ def make_services(
     passwords = Passwords(settings.auth.bcrypt_cost, VerifiedPasswords(secrets.token_bytes(32)))
     client = partial(LocalClient, local_client.Services(kv.range, kv.txn, kv.delete_range, lease.grant, hub))
     return Services(
-        kv,
-        WatchService(hub, calls.leader_streams, access.check_read, watches_turn, WatchRevoker(hub, access).check),
-        lease,
-        ClusterService(settings, replica, state, next_id, environment.unix_seconds, peers.active_since, peer_client),
-        MaintenanceService(settings, replica, state, guard, calls.prechecks.propose, calls.hasher, resources.epoch),
-        ElectionService(client, calls.waiters, calls.leader_streams),
-        LockService(client, calls.waiters),
-        SnapshotService(
+        kv=kv,
+        watch=WatchService(hub, calls.leader_streams, access.check_read, watches_turn, WatchRevoker(hub, access).check),
+        lease=lease,
+        cluster=ClusterService(
+            settings, replica, state, next_id, environment.unix_seconds, peers.active_since, peer_client
+        ),
+        maintenance=MaintenanceService(
+            settings, replica, state, guard, calls.prechecks.propose, calls.hasher, resources.epoch
+        ),
+        election=ElectionService(client, calls.waiters, calls.leader_streams),
+        lock=LockService(client, calls.waiters),
+        snapshot=SnapshotService(
             replica,
             state.membership,
             calls.paced_views,
@@ -439,6 +444,6 @@ def make_services(
             epoch=resources.epoch,
             kept_version=settings.kept_version,
         ),
-        AuthService(replica, state, access, passwords, announcer.has_old_members, lambda: etcd.has_etcd_peers),
-        LimitsService(quotas.prefixes, state.store, state.headers),
+        auth=AuthService(replica, state, access, passwords, announcer.has_old_members, lambda: etcd.has_etcd_peers),
+        limits=LimitsService(quotas.prefixes, state.store, state.headers),
     )
