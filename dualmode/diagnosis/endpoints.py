@@ -36,8 +36,8 @@ _FIX_PROXY_TLS: Final = (
 _REACHING: Final = {
     (True, True): "The member is running, but does not listen at the address that it advertises. Make its "
     "--listen-client-urls and --advertise-client-urls agree, and check that no firewall rejects that port.",
-    (True, False): "The member is running and its peers reach it, so its client port is blocked from this machine. "
-    "Open it in the firewall, or correct --advertise-client-urls if that address is wrong.",
+    (True, False): "The member is running and its peers reach it, but its client port did not respond to this "
+    "machine. Check the firewall and the member's load, or correct --advertise-client-urls if that address is wrong.",
     (False, True): "Nothing listens there. If the member has exited, the last line of its log has the cause "
     "(`journalctl -u dualmode`, `kubectl logs --previous`). If it is running, its --listen-client-urls lack that "
     "address; the default is only localhost.",

@@ -70,7 +70,7 @@ DOWN = finding(Problem.MEMBER_DOWN, "m2", "", "")
         ({"http://127.0.0.1:2": lone("http://localhost:1")}, "No problems"),
         ({"unix:///run/etcd": lone("http://localhost:1")}, "No problems"),
         ({"http://balancer:1": lone("http://m1:1")}, "No problems"),
-        ({"http://m0:1": lone("http://m1:1"), "http://m1:1": Failure("no response")}, "client port is blocked"),
+        ({"http://m0:1": lone("http://m1:1"), "http://m1:1": Failure("no response")}, "client port did not respond"),
         ({"http://m0:1": lone("http://m1:1"), "http://m1:1": Failure("Connection refused")}, "does not listen"),
         ({"http://m1:1": Failure("etcdserver: permission denied")}, "only to root"),
         ({"http://m1:1": Failure("Connection refused")}, "the last line of its log"),
