@@ -270,8 +270,8 @@ class Problem(StrEnum):
     )
     WATCH_LEAK = (
         "watches-leaking", NOTE, "slow", "a client seems to leak watches",
-        "One address holds 10,000 watches or more, and their number keeps growing. Or a stream's last 1,000 cover at "
-        "most 50 ranges",
+        "One address holds 10,000 watches or more, and their number keeps growing. Or one stream keeps creating the "
+        "same watches",
     )
     FREQUENT_LOGINS = (
         "frequent-logins", NOTE, "slow", "clients keep logging in instead of reusing a token",

@@ -23,8 +23,8 @@ from dualmode.ctl.output.report import counted, key_text
 #: etcd may send them all in one response, and each can have 1.5 MiB.
 _REVISIONS: Final = 100
 _FOLDER_DEPTH: Final = 4
-#: The sample counts only if a history of such revisions would have that share of the store's size. Otherwise it has
-#: caught only something like heartbeats.
+#: The newest revisions may hold only small, regular writes such as heartbeats, which do not explain a full store. So
+#: they are reported only if they would make up this share of the store's size, had all revisions been like them.
 _EXPLAINED_SHARE: Final = 0.25
 #: As both key and range_end, this selects all keys.
 _ALL: Final = b"\0"
