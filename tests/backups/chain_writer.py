@@ -9,7 +9,7 @@ from dualmode.backups.format.segments import Segment, encode
 from dualmode.backups.locations.directory import Directory
 from dualmode.backups.planning.relations import Origin
 from dualmode.backups.planning.retention import KeepRule
-from dualmode.backups.recording.follower import Follower, last_rows
+from dualmode.backups.recording.follower import Follower, read_start
 from dualmode.backups.recording.full_backup import BackupPlan, take
 from tests.backups.model_cluster import ModelUpstream
 
@@ -29,7 +29,7 @@ def back_up(directory, cluster, *keys, clock=time.time):
 
     def announce(record, path):
         first = Segment(record.stem, "1", 0, record.revision, record.revision)
-        followers.append(Follower(ModelUpstream(lambda: cluster), first, record.cluster_id, last_rows(path), clock))
+        followers.append(Follower(ModelUpstream(lambda: cluster), first, record.cluster_id, read_start(path), clock))
 
     take(BackupPlan(location, "", KeepRule()), saving(cluster), announce=announce)
     (follower,) = followers

@@ -115,3 +115,6 @@ class ModelUpstream:
 
     def epoch_id(self):
         return ""
+
+    def has_authentication(self, was_enabled):
+        return False

@@ -59,6 +59,11 @@ def compacted_revision(file: BboltFile) -> int:
     return max(1, meta.scheduled_compaction, meta.finished_compaction)
 
 
+def has_authentication(file: BboltFile) -> bool:
+    """Return whether authentication is enabled in a snapshot."""
+    return b"auth" in file.buckets() and (b"authEnabled", b"\x01") in file.items(b"auth")
+
+
 def live_rows(file: BboltFile, revision: int, progress: Progress) -> Iterator[Row]:
     """Yield the rows of the keys that exist at `revision`, oldest first."""
     end, finished = row_name(revision + 1), row_name(max(0, EtcdMeta.read(file).finished_compaction))

@@ -63,6 +63,8 @@ class Contents(NamedTuple):
     ttls: dict[int, int]
     #: Oldest first.
     former_ttls: Sequence[FormerTtl] = ()
+    #: Whether the cluster had authentication enabled.
+    has_authentication: bool = False
 
     def ttls_at(self, revision: int) -> dict[int, int]:
         """Return `ttls` as if the segment had ended at `revision`, after which a lease ID may be granted again."""
@@ -136,6 +138,8 @@ def encode(segment: Segment, contents: Contents, recipients: Sequence[Any]) -> t
     header: dict[str, object] = {"marks": contents.marks, "ttls": list(contents.ttls.items())}
     if contents.former_ttls:
         header["formerTtls"] = contents.former_ttls
+    if contents.has_authentication:
+        header["authEnabled"] = True
     parts = [json.dumps(header).encode(), b"\n"]
     for name, value in contents.rows:
         parts += _LENGTHS.pack(len(name), len(value)), name, value
@@ -170,4 +174,5 @@ def decode(segment: Segment, data: bytes, identity: Path | None, address: str) -
         position = start + value_bytes
         rows.append((data[start - name_bytes : start], data[start:position]))
     former_ttls = tuple(FormerTtl(*former) for former in header.get("formerTtls", ()))
-    return Contents(rows, [Mark(*mark) for mark in header["marks"]], dict(header["ttls"]), former_ttls)
+    marks = [Mark(*mark) for mark in header["marks"]]
+    return Contents(rows, marks, dict(header["ttls"]), former_ttls, header.get("authEnabled", False))

@@ -19,6 +19,10 @@ revision 120 instead. The events then count if all of this holds:
 A forced or restored cluster can have the same past, but its backups begin another history, in which no restore would
 look for this chain. So the epoch is compared too, for each new watch or term.
 
+A restore takes the users from the chain's backup. So events count only if, after their arrival, authentication is
+enabled or disabled as it is in that backup. If it was enabled and disabled again meanwhile, the cluster itself serves
+those revisions to every client.
+
 Whenever a comparison fails, the chain ends, and the job takes a snapshot.
 """
 
@@ -33,7 +37,7 @@ from typing import Final, NamedTuple, Protocol
 
 from dualmode.api import mvccpb
 from dualmode.backups.errors import BrokenChainError, CompactedReadError
-from dualmode.backups.format.folded_snapshots import Row, is_deletion, row_name
+from dualmode.backups.format.folded_snapshots import Row, has_authentication, is_deletion, row_name
 from dualmode.backups.format.names import Coverage
 from dualmode.backups.format.segments import Contents, FormerTtl, Mark, Segment
 from dualmode.storage.bbolt.files import open_mapped
@@ -80,14 +84,25 @@ class Upstream(Protocol):
     def epoch_id(self) -> str:
         """Return the cluster's epoch, or "" if it was never forced or restored, or the member does not say."""
 
+    def has_authentication(self, was_enabled: bool) -> bool:
+        """Return whether authentication is enabled. A member that cannot report its end returns `was_enabled`."""
 
-def last_rows(snapshot: Path) -> list[Row]:
-    """Return the last few writes in a verified snapshot, oldest first."""
+
+class ChainStart(NamedTuple):
+    """The parts of a backup with which its chain compares the cluster."""
+
+    #: The last few writes, oldest first.
+    rows: Sequence[Row] = ()
+    has_authentication: bool = False
+
+
+def read_start(snapshot: Path) -> ChainStart:
+    """Return the start of the chain that follows a verified snapshot."""
     rows: deque[Row] = deque(maxlen=_COMPARED_WRITES)
     with open_mapped(snapshot) as mapped:
         for leaf in deque(mapped.bbolt.leaf_locations(b"key"), maxlen=_COMPARED_WRITES):
             rows.extend(row for row in read_leaf(mapped.data, leaf).items() if row[1])
-    return list(rows)
+        return ChainStart(list(rows), has_authentication(mapped.bbolt))
 
 
 class _RecentWrites:
@@ -185,15 +200,16 @@ class Follower:
         upstream: Upstream,
         first: Segment,
         cluster_id: int,
-        rows: Sequence[Row],
+        start: ChainStart,
         clock: Callable[[], float],
         epoch_id: str = "",
     ) -> None:
-        """`first` is the chain's empty segment 0, `rows` are the last ones of its backup, and `clock` is Unix time."""
+        """`first` is the chain's empty segment 0, and `clock` is Unix time."""
         self._upstream = upstream
         self._sealed = first
         self._cluster_id = cluster_id
         self._epoch_id = epoch_id
+        self._has_authentication = start.has_authentication
         self._clock = clock
         #: The Raft term of the last successful comparison during the current watch.
         self._term: int | None = None
@@ -207,7 +223,7 @@ class Follower:
         self._former_ttls: list[FormerTtl] = []
         self._confirmed_bytes = 0
         #: They end at `_confirmed`.
-        self._recent = _RecentWrites({}).after(rows)
+        self._recent = _RecentWrites({}).after(start.rows)
         self._unconfirmed = _Unconfirmed(first.last)
         #: The cluster has reached at least this revision.
         self._cluster_revision = first.last
@@ -286,6 +302,8 @@ class Follower:
         now = int(self._clock() * 1000) / 1000
         # Events carry no TTL, and do not show that a lease was revoked and granted again, so every write needs this.
         ttls = self._upstream.granted_ttls(sorted(self._unconfirmed.lease_ids))
+        if self._unconfirmed.rows:  # etcd makes a log entry of each such query.
+            self._check_authentication()
         self._marks.add(Mark(now, reading.revision))
         self._accept(ttls)
         return reading.revision
@@ -311,6 +329,11 @@ class Follower:
             if self._upstream.epoch_id() not in ("", self._epoch_id):
                 raise BrokenChainError("the cluster has been forced or restored")
             self._term = reading.term
+
+    def _check_authentication(self) -> None:
+        was_enabled = self._has_authentication
+        if self._upstream.has_authentication(was_enabled) != was_enabled:
+            raise BrokenChainError(f"authentication has been {'disabled' if was_enabled else 'enabled'}")
 
     def _accept(self, ttls: dict[int, int]) -> None:
         """Move the unconfirmed rows, and the marks that they reach, into the next segment. This cannot fail."""
@@ -341,7 +364,8 @@ class Follower:
 
     def seal(self) -> tuple[Segment, Contents]:
         """Return the next segment, which has everything that has been confirmed since the previous one."""
-        previous, contents = self._sealed, self._contents._replace(former_ttls=self._former_ttls)
+        previous = self._sealed
+        contents = self._contents._replace(former_ttls=self._former_ttls, has_authentication=self._has_authentication)
         self._sealed = Segment(previous.stem, previous.chain_id, previous.number + 1, previous.last, self._confirmed)
         self._contents, self._confirmed_bytes = Contents([], contents.marks[-1:], {}), 0
         self._lease_ids, self._former_ttls = set(), []

@@ -101,6 +101,25 @@ class ClusterUpstream:
         request = pb.StatusRequest.FromString(EPOCH_REQUEST)
         return epochs_in(self._call("Maintenance/Status", request, pb.StatusResponse)).current_id
 
+    def has_authentication(self, was_enabled: bool) -> bool:
+        try:
+            return bool(self._call("Auth/AuthStatus", pb.AuthStatusRequest(), pb.AuthStatusResponse).enabled)
+        except CallError as error:
+            if error.code != Code.UNIMPLEMENTED:
+                raise
+        # etcd 3.4 reveals it only by the error of a login, and logs each failed one while authentication is enabled.
+        return was_enabled or self._checks_passwords()
+
+    def _checks_passwords(self) -> bool:
+        try:
+            self._call("Auth/Authenticate", pb.AuthenticateRequest(), pb.AuthenticateResponse)
+        except CallError as error:
+            if error.message == errors.AUTH_NOT_ENABLED.message:
+                return False
+            if error.message != errors.AUTH_FAILED.message:
+                raise
+        return True
+
     def auth_state(self) -> tuple[bool, int] | None:
         """Return a value that changes with the users and roles, or None if the cluster does not say."""
         with suppress(CallError):

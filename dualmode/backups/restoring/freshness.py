@@ -28,6 +28,8 @@ def check(past: Past, now: float, max_age_seconds: float, max_lag_seconds: float
         state = past.find(None, read_all=read_all)
     except DamagedBackupError as error:
         raise CheckFailedError(f"the newest backup is damaged: {error}") from None
+    if read_all:
+        past.check_authentication(state)
     lines = _describe_age(past.plan, state, now, max_age_seconds, max_lag_seconds)
     warnings = [f"Warning: {warning}" for warning in warnings_for(past.plan, state, is_newest=False)]
     return [*lines, *warnings, *stranded_notes(histories)]

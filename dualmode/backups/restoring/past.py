@@ -9,9 +9,9 @@ from pathlib import Path
 
 from dualmode.backups.catalogue import read_histories
 from dualmode.backups.errors import DamagedBackupError, LocationError, UnrestorablePointError, WrongKeyError
-from dualmode.backups.format.folded_snapshots import Folded, KeyCounts, Row, write_folded
+from dualmode.backups.format.folded_snapshots import Folded, KeyCounts, Row, has_authentication, write_folded
 from dualmode.backups.format.listing import Backup, RecordedBackup
-from dualmode.backups.locations.interface import Location, Progress, no_progress
+from dualmode.backups.locations.interface import Location, Progress, no_progress, shell_word
 from dualmode.backups.locations.scratch import private_scratch
 from dualmode.backups.planning.histories import Histories
 from dualmode.backups.planning.plan import Plan
@@ -197,10 +197,23 @@ class Past:
         """Return the rows of the keys that exist in `state`, oldest first."""
         return self._replay_of(state).rows(self.snapshot(state.entry.backup))
 
+    def check_authentication(self, state: PastState) -> None:
+        """Raise UnrestorablePointError if `state` would have authentication disabled for keys written under it."""
+        after = self._replay_of(state).authenticated_after
+        if after is not None and not has_authentication(self.snapshot(state.entry.backup)):
+            location, earlier = shell_word(self.location), state._replace(revision=after)
+            raise UnrestorablePointError(
+                f"cannot restore {state}: the keys after revision {after} were written with authentication enabled, "
+                "which that backup has disabled. Restore after "
+                f"`dualmode backup prepare {location} --to {earlier.exact_point}`, enable authentication, and load "
+                f'those keys with `dualmode ctl undo --prefix "" --backup {location} --to {state.exact_point} --apply`'
+            )
+
     def write(
         self, state: PastState, revision: int, target: Path, check_space: Callable[[int], None] | None = None
     ) -> KeyCounts:
         """Write `state` as a snapshot at `revision`, its own or a higher one, as `write_folded` does."""
+        self.check_authentication(state)
         base, is_whole = self.snapshot(state.entry.backup), state.revision == state.entry.record.revision
         ttls = self._replay_of(state).ttls
         folded = Folded(base, self.rows(state), ttls, is_whole, revision, revision > state.revision)

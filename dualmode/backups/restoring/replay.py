@@ -25,6 +25,8 @@ class Replay:
         self.state = state
         #: The TTL in seconds of each lease that the changes use.
         self.ttls: dict[int, int] = {}
+        #: The revision after which the changes were first written with authentication enabled, if any were.
+        self.authenticated_after: int | None = None
         self._survivors = survivors
         self._progress = progress
         self._changed: set[bytes] = set()
@@ -34,6 +36,8 @@ class Replay:
         for (_, after), contents in zip(needed, reader.segments(segment for segment, _ in needed), strict=True):
             start = row_name(after + 1)
             self._add_earlier([row for row in contents.rows if start <= row[0] < end])
+            if contents.has_authentication:
+                self.authenticated_after = after
             for lease_id, ttl_seconds in contents.ttls_at(state.revision).items():
                 self.ttls.setdefault(lease_id, ttl_seconds)
             progress(f"revisions read, of {state.revision - state.entry.record.revision}", state.revision - after)

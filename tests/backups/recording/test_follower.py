@@ -14,7 +14,7 @@ from dualmode.backups.format.segments import Segment, encode
 from dualmode.backups.locations.directory import Directory
 from dualmode.backups.planning.points import AtRevision
 from dualmode.backups.planning.retention import KeepRule
-from dualmode.backups.recording.follower import Follower
+from dualmode.backups.recording.follower import ChainStart, Follower
 from dualmode.backups.recording.full_backup import BackupPlan, take
 from dualmode.backups.restoring.past import Past
 from dualmode.storage.bbolt.files import open_mapped
@@ -24,7 +24,9 @@ from tests.backups.model_cluster import Cluster, ModelUpstream
 
 
 def following(clusters):
-    follower = Follower(ModelUpstream(lambda: clusters[0]), Segment("", "", 0, 1, 1), 7, [], count(1000).__next__)
+    follower = Follower(
+        ModelUpstream(lambda: clusters[0]), Segment("", "", 0, 1, 1), 7, ChainStart(), count(1000).__next__
+    )
     follower.connect()
     return follower
 
@@ -118,7 +120,7 @@ class Job:
         self.cluster, self._location = cluster_with(), Directory(directory)
         name = take(BackupPlan(self._location, "", KeepRule()), saving(self.cluster)).name
         self.follower = Follower(
-            ModelUpstream(lambda: self.cluster), Segment(stem_of(name), "1", 0, 1, 1), 7, [], time.time
+            ModelUpstream(lambda: self.cluster), Segment(stem_of(name), "1", 0, 1, 1), 7, ChainStart(), time.time
         )
         self.follower.connect()
 

@@ -9,7 +9,7 @@ pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'")
 
 from dualmode.backups.errors import BrokenChainError
 from dualmode.backups.format.segments import Segment
-from dualmode.backups.recording.follower import Follower
+from dualmode.backups.recording.follower import ChainStart, Follower
 from tests.backups.model_cluster import Cluster, ModelUpstream
 
 
@@ -21,7 +21,7 @@ def cluster():
 @pytest.fixture
 def follower(cluster):
     """A follower whose clock advances by 1 s with each confirmation."""
-    follower = Follower(ModelUpstream(lambda: cluster), Segment("", "", 0, 1, 1), 7, [], count(1000).__next__)
+    follower = Follower(ModelUpstream(lambda: cluster), Segment("", "", 0, 1, 1), 7, ChainStart(), count(1000).__next__)
     follower.connect()
     return follower
 
