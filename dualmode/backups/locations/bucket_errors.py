@@ -25,18 +25,31 @@ _SETTINGS: Final = {
     "az": _Settings("AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCOUNT_KEY", "AZURE_STORAGE_ACCOUNT_NAME"),
 }
 NOT_AN_OBJECT_STORE: Final = "the response does not come from an object store"
+TRUNCATED_LISTING: Final = "the server may have truncated the listing, and cannot continue it"
 #: Matches the request with which obstore deletes even a single object in S3.
 BULK_DELETION: Final = r"POST \S+\?delete "
 #: The first pattern that matches selects the explanation.
 _EXPLANATIONS: Final = (
     (NOT_AN_OBJECT_STORE, NOT_AN_OBJECT_STORE + "; check that the server is up, and {endpoint}"),
+    (
+        TRUNCATED_LISTING,
+        TRUNCATED_LISTING + "; use a server that supports ListObjectsV2, or copy the location to a directory",
+    ),
     ("Object Lock", "the bucket uses Object Lock; for uploads, set AWS_CHECKSUM_ALGORITHM=sha256"),
     ("NoSuchBucket|ContainerNotFound", "the bucket does not exist; create it, or correct its name"),
+    # Azure has one code for all failures of authentication, and names the cause only in its details.
+    (
+        "RequestTimeTooSkewed|Request date header too (old|new)",
+        "this machine's clock differs from the server's; correct it",
+    ),
+    (
+        "Signature not valid in the specified (key )?time frame|Signed expiry time",
+        "the SAS token has expired or is not valid yet; replace it",
+    ),
     (
         "InvalidAccessKeyId|SignatureDoesNotMatch|ExpiredToken|InvalidToken|AuthenticationFailed|401 Unauthorized",
         "the credentials were rejected; check {credentials}",
     ),
-    ("RequestTimeTooSkewed", "this machine's clock differs from the server's; correct it"),
     ("InvalidObjectState|BlobArchived", "the object is archived; retrieve it with the provider's tools, and try again"),
     (
         "kms:(Decrypt|GenerateDataKey)",
@@ -78,6 +91,7 @@ _EXPLANATIONS: Final = (
     ("HttpError", "the connection to the server failed; check that it is running, and {endpoint}"),
 )
 _INVALID_NAME: Final = re.compile("Encountered object with invalid path: (.*)", re.DOTALL)
+_REASON_TAGS: Final = ("Code", "Message", "Details", "AuthenticationErrorDetail")
 _MAX_CHARACTERS: Final = 600
 #: The variables whose values become part of a request. obstore panics if they are malformed.
 _REQUEST_VARIABLES: Final = {
@@ -104,7 +118,7 @@ def explain(scheme: str, message: str) -> str:
     text = message.partition("Debug source:")[0]
     if found := _INVALID_NAME.search(text):
         return f"an object has a name that cannot be listed ({_one_line(found[1])}); rename or delete that object"
-    fields = (re.search(f"<{tag}>(.*?)</{tag}>", text, re.DOTALL) for tag in ("Code", "Message", "Details"))
+    fields = (re.search(f"<{tag}>(.*?)</{tag}>", text, re.DOTALL) for tag in _REASON_TAGS)
     reason = _one_line(": ".join(html.unescape(field[1]) for field in fields if field))
     for pattern, explanation in _EXPLANATIONS:
         if re.search(pattern, message):

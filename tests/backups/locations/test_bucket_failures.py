@@ -4,17 +4,23 @@ from __future__ import annotations
 
 import os
 import re
+import signal
 import threading
+import time
 from datetime import timedelta
 from http.server import BaseHTTPRequestHandler, HTTPServer
+from urllib.parse import parse_qsl, urlsplit
 
 import pytest
 
 pytest.importorskip("obstore", reason="pip install 'dualmode[object-storage]'")
 
+from dualmode.backups.catalogue import read_histories
 from dualmode.backups.errors import LocationError
 from dualmode.backups.locations import bucket
 from dualmode.backups.locations.addresses import open_location
+from dualmode.backups.locations.bucket_errors import explain
+from dualmode.backups.locations.interface import no_progress
 from dualmode.errors import StartError
 
 URL = "s3://kms/etcd"
@@ -35,6 +41,9 @@ def serve(monkeypatch):
             self.wfile.write(body)
 
         def do_POST(self):
+            self.do_GET()
+
+        def do_PUT(self):
             self.do_GET()
 
     def start(respond):
@@ -116,3 +125,101 @@ def test_a_machine_without_ca_certificates_is_told_to_install_them(serve, monkey
     monkeypatch.setenv("SSL_CERT_DIR", str(tmp_path))
     with pytest.raises(StartError, match=r"no CA certificates.*install the package ca-certificates"):
         serve(None)
+
+
+def listing(names, page_objects, obeys_start):
+    """Return the `respond` of a server that truncates its listings without a continuation token."""
+
+    def respond(request):
+        query = dict(parse_qsl(urlsplit(request.path).query))
+        prefix, after = query["prefix"], query.get("start-after", "") if obeys_start else ""
+        found = {f"etcd/{name}" for name in names if f"etcd/{name}".startswith(prefix) and f"etcd/{name}" > after}
+        if "delimiter" in query:
+            found = {prefix + "".join(key.removeprefix(prefix).partition("/")[:2]) for key in found}
+        page = sorted(found)[:page_objects]
+        rest = "<Size>1</Size><LastModified>2027-01-01T00:00:00Z</LastModified>"
+        text = f"<IsTruncated>{str(len(found) > page_objects).lower()}</IsTruncated>"
+        text += "".join(f"<Contents><Key>{key}</Key>{rest}</Contents>" for key in page if key[-1] != "/")
+        text += "".join(f"<CommonPrefixes><Prefix>{key}</Prefix></CommonPrefixes>" for key in page if key[-1] == "/")
+        return 200, f"<ListBucketResult>{text}</ListBucketResult>".encode(), {}
+
+    return respond
+
+
+@pytest.mark.parametrize("folder", ["", "changes/"])
+def test_a_truncated_listing_that_cannot_be_continued_fails(serve, folder):
+    location = serve(listing([f"{folder}{number:04}" for number in range(1001)], 1000, obeys_start=False))
+    with pytest.raises(LocationError, match=r"truncated the listing.*ListObjectsV2"):
+        read_histories(location)
+
+
+@pytest.mark.parametrize(("page_objects", "obeys_start"), [(1, True), (2, True), (3, True), (1000, False)])
+def test_a_listing_is_complete_if_it_is_short_or_can_be_continued(serve, page_objects, obeys_start):
+    names = ["a", "b", "changes/1", "changes/2", "changes/3", "changes/4", "d", "other/e"]
+    location = serve(listing(names, page_objects, obeys_start))
+    assert location.sizes() == {"a": 1, "b": 1, "changes": 0, "d": 1}
+    assert location.names_in("changes") == ["1", "2", "3", "4"]
+
+
+@pytest.mark.slow
+def test_a_large_segment_may_take_longer_to_send_than_the_read_timeout(serve, monkeypatch):
+    monkeypatch.setitem(bucket._TIMEOUTS, "read_timeout", "50ms")
+    received = []
+
+    def respond(request):
+        time.sleep(0.3)  # the slow link
+        received.append(len(request.rfile.read(int(request.headers["Content-Length"]))))
+        return 200, b"", {}
+
+    serve(respond).write("changes/segment", bytes(1 << 20))
+    assert received == [1 << 20]
+
+
+@pytest.mark.parametrize("operation", ["store", "mark", "sizes", "delete", "download"])
+def test_a_signal_ends_the_wait_for_a_stalled_request(serve, tmp_path, operation):
+    is_handled, was_stalled = threading.Event(), []
+
+    def handle(*_):
+        is_handled.set()
+        raise SystemExit
+
+    def respond(_):
+        if not was_stalled:
+            signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR1)
+            was_stalled.append(not is_handled.wait(20))
+        return refusal("AccessDenied", "Too late")
+
+    (file := tmp_path / "file").write_bytes(DATA)
+    location, former = serve(respond), signal.signal(signal.SIGUSR1, handle)
+    calls = {
+        "store": lambda: location.store(file, "name", no_progress),
+        "mark": lambda: location.mark("name"),
+        "sizes": location.sizes,
+        "delete": lambda: location.delete("name"),
+        "download": lambda: location.local_file("name", tmp_path, no_progress).__enter__(),
+    }
+    try:
+        with pytest.raises(SystemExit):
+            calls[operation]()
+    finally:
+        signal.signal(signal.SIGUSR1, former)
+    assert True not in was_stalled
+
+
+@pytest.mark.parametrize(
+    ("detail", "remedy"),
+    [
+        ("Request date header too old: 'Tue, 05 Jan 2027 09:00:00 GMT'", "clock"),
+        ("Signature not valid in the specified time frame: Start [Mon] - Expiry [Tue] - Current [Wed]", "SAS token"),
+        ("The MAC signature found in the HTTP request 'x' is not the same as any computed signature.", "ACCOUNT_KEY"),
+    ],
+)
+def test_azures_own_reason_selects_the_remedy(detail, remedy):
+    text = explain(
+        "az",
+        "<Error><Code>AuthenticationFailed</Code><Message>Server failed to authenticate the request.</Message>"
+        f"<AuthenticationErrorDetail>{detail}</AuthenticationErrorDetail></Error>",
+    )
+    assert detail in text
+    assert remedy in text
+    assert ("ACCOUNT_KEY" in text) == (remedy == "ACCOUNT_KEY")
