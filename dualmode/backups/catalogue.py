@@ -3,19 +3,24 @@
 from __future__ import annotations
 
 import errno
-from collections.abc import Collection
+import time
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from typing import Final
 
 from dualmode.backups.errors import LocationError
 from dualmode.backups.format.listing import Listing, read_listing
-from dualmode.backups.format.names import Marker, Record, Upload
+from dualmode.backups.format.names import Marker, Record, Upload, first_stem_in
 from dualmode.backups.locations.interface import CHANGES_FOLDER, Location, Progress
 from dualmode.backups.planning.deletions import late_confirmations, leftover_files
 from dualmode.backups.planning.histories import Histories
 from dualmode.backups.planning.placement import acceptance
+
+#: A location whose failed deletions have taken this long is probably unreachable, and must not delay the next backup.
+_MAX_FAILED_SECONDS: Final = 30.0
 
 
 def _listing(location: Location) -> Listing:
@@ -90,6 +95,36 @@ def accept(location: Location, name: str, now: float) -> None:
         write_once(location, marker.file_name)
 
 
+class Deleter:
+    """A series of deletions that outlasts a failure, because a hold on one file says nothing about the others."""
+
+    def __init__(self, location: Location) -> None:
+        self._location = location
+        self._failed_seconds = 0.0
+        #: The first failure, or "".
+        self.error_text = ""
+
+    def delete(self, name: str) -> bool:
+        """Delete the file `name`, and return whether it is gone. Raises nothing."""
+        return self._attempt(partial(self._location.delete, name))
+
+    def delete_all(self, names: list[str]) -> bool:
+        """Delete the files `names` with as few requests as possible, and return whether all are gone."""
+        return self._attempt(partial(self._location.delete_all, names))
+
+    def _attempt(self, deletion: Callable[[], None]) -> bool:
+        if self._failed_seconds >= _MAX_FAILED_SECONDS:
+            return False
+        started = time.monotonic()
+        try:
+            deletion()
+        except LocationError as error:
+            self._failed_seconds += time.monotonic() - started
+            self.error_text = self.error_text or str(error)
+            return False
+        return True
+
+
 def tidy(location: Location, now: float, pruned: Collection[str] = ()) -> None:
     """Deal with the files left by interrupted and deleted backups, as far as the credentials allow. Raises nothing."""
     with suppress(LocationError):
@@ -97,5 +132,8 @@ def tidy(location: Location, now: float, pruned: Collection[str] = ()) -> None:
         for upload in late_confirmations(listing, now):
             with suppress(LocationError):
                 location.mark(upload.file_name)
+        deleter, blocked = Deleter(location), set[str]()
         for name in leftover_files(listing, now, pruned):
-            location.delete(name)
+            stem = first_stem_in(name)  # The order matters only among the files of one backup.
+            if stem not in blocked and not deleter.delete(name):
+                blocked.add(stem)

@@ -178,6 +178,11 @@ def stem_of(name: str) -> str:
     return name.partition(".")[0]
 
 
+def first_stem_in(name: str) -> str:
+    """Return the first stem in the name of a backup or a marker, or ""."""
+    return found[0] if (found := re.search(_STEM, name)) else ""
+
+
 def parse_name(name: str) -> ParsedName | None:
     """Return the parts of `name`, or None if it does not start with the name of a backup."""
     match = _NAME.fullmatch(name)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import tempfile
+import time
 from contextlib import nullcontext
 
 import pytest
@@ -12,13 +13,14 @@ pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'")
 
 import pyrage
 
-from dualmode.backups.errors import DiskFullError
+from dualmode.backups.errors import DiskFullError, LocationError
 from dualmode.backups.format.names import SourceHealth
 from dualmode.backups.locations.directory import Directory
 from dualmode.backups.planning.retention import KeepRule
 from dualmode.backups.recording import cleanup
-from dualmode.backups.recording.full_backup import BackupPlan
+from dualmode.backups.recording.full_backup import BackupPlan, take
 from dualmode.runtime import platform
+from tests.backups.chain_writer import saving
 from tests.backups.commands import run_backup
 from tests.backups.scripted import flip_bit
 
@@ -169,3 +171,47 @@ def test_nothing_is_deleted_for_a_shortage_if_no_backup_can_be_verified(site):
     with pytest.raises(DiskFullError, match=f"cannot verify the encrypted {files[-1].name}"):
         cleanup.make_space(Directory(site.directory), shortage, cleanup.KeylessVerifier(), KeepRule(1), 100, site.now)
     assert all(file.exists() for file in files)
+
+
+def hold(monkeypatch, is_held):
+    """Make directories refuse to delete the files whose names `is_held` accepts, and return the refused names."""
+    delete, refused = Directory.delete, []
+
+    def refuse(location, name):
+        if is_held(name):
+            refused.append(name)
+            raise LocationError(f"{name} is on hold")
+        delete(location, name)
+
+    monkeypatch.setattr(Directory, "delete", refuse)
+    return refused
+
+
+@pytest.mark.parametrize("held", ["backups", "changes", "markers"])
+def test_files_on_hold_do_not_stop_the_pruning_of_the_others(site, monkeypatch, held):
+    chains = []
+    for letter in "abcdefgh":
+        chains.append(site.begin_chain())
+        site.write(letter, chains[-1])
+    start = {"backups": "", "changes": "changes/", "markers": ".record_"}[held]
+    hold(monkeypatch, lambda name: name.startswith(tuple(start + chain.backup.stem for chain in chains[:6])))
+    site.now += 7200
+    taken = take(job(site, ()), saving(site.cluster))
+    assert ("is on hold" in taken.pruning_error) == (held != "markers")
+    assert [chain.backup.exists() for chain in chains] == [held != "markers"] * 6 + [False] * 2
+    assert [chain.files[0].exists() for chain in chains] == [held == "changes"] * 6 + [False] * 2
+    assert [any(site.directory.glob(f".record_{one.backup.stem}_*")) for one in chains] == [True] * 6 + [False] * 2
+
+
+def test_pruning_gives_up_on_a_location_whose_deletions_time_out(site, monkeypatch):
+    def times_out(name):
+        site.now += 20
+        return True
+
+    for _ in range(5):
+        site.take()
+    site.now += 7200
+    monkeypatch.setattr(time, "monotonic", time.time)
+    refused = hold(monkeypatch, times_out)
+    site.take_with(job(site, ()))
+    assert len(refused) == 2
