@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Final
 
 from dualmode.api import etcdserverpb as pb
@@ -42,9 +41,9 @@ async def _call(etcd: EtcdClient, action: int, member_id: int = 0, alarm: int = 
     return response
 
 
-async def raised_alarms(etcd: EtcdClient) -> Sequence[pb.AlarmMember]:
-    """Return the active alarms of all members."""
-    return (await _call(etcd, _GET)).alarms
+async def list_alarms(etcd: EtcdClient) -> pb.AlarmResponse:
+    """Return the response that lists the active alarms of all members."""
+    return await _call(etcd, _GET)
 
 
 @command
@@ -52,7 +51,7 @@ async def list_all(session: Session, words: tuple[str, ...]) -> None:
     """List the active alarms of all members."""
     check_count(words, 0, "alarm list command accepts no arguments")
     async with session.client() as etcd:
-        session.show(format_alarms(await _call(etcd, _GET)))
+        session.show(format_alarms(await list_alarms(etcd)))
 
 
 @command
@@ -61,7 +60,7 @@ async def disarm(session: Session, words: tuple[str, ...]) -> None:
     check_count(words, 0, "alarm disarm command accepts no arguments")
     disarmed = pb.AlarmResponse()
     async with session.client() as etcd:
-        for alarm in await raised_alarms(etcd):
+        for alarm in (await list_alarms(etcd)).alarms:
             disarmed.alarms.extend((await _call(etcd, _DISARM, alarm.memberID, alarm.alarm)).alarms)
     session.show(format_alarms(disarmed))
 
