@@ -55,6 +55,10 @@ class UnrestorablePointError(StorageError):
     """No backup has the state at the requested point in the past."""
 
 
+class CutOffError(StorageError):
+    """A member has no quorum although another one has, so its snapshot would be out of date."""
+
+
 class BrokenChainError(DualmodeError):
     """A continuous backup cannot be sure that the cluster's next changes continue those that it has recorded."""
 

@@ -8,8 +8,6 @@ from typing import Any
 
 import pytest
 
-from dualmode.api.snapshot_epochs import NO_EPOCHS
-from dualmode.client.core.snapshots import Saved
 from dualmode.ctl.program import main
 from dualmode.ctl.terminal.progress import ProgressPrinter
 from dualmode.errors import StartError
@@ -171,15 +169,14 @@ def test_help_lists_the_subcommands(capsys: pytest.CaptureFixture[str]) -> None:
 
 def test_save_reads_etcdctl_environment_variables(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     calls: list[tuple[Any, ...]] = []
-    monkeypatch.setattr(
-        "dualmode.ctl.backup.snapshot_save.save", lambda *arguments: calls.append(arguments) or Saved(5, NO_EPOCHS)
-    )
+    monkeypatch.setattr("dualmode.ctl.backup.snapshot_save.save_current", lambda *given: calls.append(given) or 5)
     monkeypatch.setenv("ETCDCTL_ENDPOINTS", '"https://10.0.0.1:2379"')
     monkeypatch.setenv("ETCDCTL_CACERT", "/ca.crt")
     monkeypatch.setenv("ETCDCTL_USER", "root")
     monkeypatch.setenv("ETCDCTL_PASSWORD", "secret")
     file = tmp_path / "s.db"
     assert FakeOfflineTools().run("save", str(file), "--cacert=/other.crt") == 0
-    ((options, *arguments),) = calls
+    ((session, *arguments),) = calls
+    options = session.options
     assert arguments == [file, "https://10.0.0.1:2379"]
     assert (options.cacert, options.user, options.password) == ("/other.crt", "root", "secret")

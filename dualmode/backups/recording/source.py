@@ -11,10 +11,11 @@ from pathlib import Path
 from typing import Final
 
 from dualmode.api import etcdserverpb as pb
-from dualmode.backups.errors import DiskFullError
+from dualmode.backups.errors import CutOffError, DiskFullError
 from dualmode.backups.format.names import SourceHealth
 from dualmode.backups.locations.space import require_space
 from dualmode.backups.planning.relations import Origin
+from dualmode.backups.recording.currency import CurrencyCheck
 from dualmode.backups.recording.upstream import ClusterUpstream
 from dualmode.client.core.cluster import Cluster
 from dualmode.client.core.link import finish
@@ -31,7 +32,7 @@ _BEST_FIRST: Final = (SourceHealth.SOUND, SourceHealth.ISOLATED, SourceHealth.CO
 
 
 class Source:
-    """The endpoints of a cluster.
+    """The endpoints of a cluster, as URLs.
 
     `cluster(link, *endpoints)` connects to the given ones, by default all. `download(path, endpoint, check_space)`
     saves a snapshot as `save_snapshot` does, and leaves `reserve_bytes` free as `require_space` describes.
@@ -69,12 +70,17 @@ class Source:
             time.sleep(1)
 
     def save(self, path: Path) -> Origin:
-        """Save a snapshot to `path`, and describe the member that supplied it. Raises DualmodeError if none does."""
+        """Save a snapshot to `path`, and describe the member that supplied it. Raises DualmodeError if none does.
+
+        A member without a quorum supplies it only if no member is known to have one.
+        """
         failure: DualmodeError | None = None
         for endpoint, origin in self._healthiest_first():
             try:
+                if origin.health is SourceHealth.ISOLATED and origin.cluster_id:
+                    CurrencyCheck(self._cluster, endpoint).rules_out_quorum()  # Its record reports any other doubt.
                 return self._save_from(endpoint, origin, path)
-            except DiskFullError:
+            except (CutOffError, DiskFullError):
                 raise
             except DualmodeError as error:
                 failure = failure or error

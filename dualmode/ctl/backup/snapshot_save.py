@@ -10,11 +10,13 @@ from typing import Final
 import trio
 
 from dualmode.backups.locations.interface import Progress
+from dualmode.backups.recording.currency import CurrencyCheck
 from dualmode.client.core.snapshots import Saved, save_snapshot
 from dualmode.client.status import CallError
 from dualmode.ctl.errors import innermost
 from dualmode.ctl.invocation.concurrent_session import ConcurrentSession
 from dualmode.ctl.invocation.global_flags import GlobalOptions
+from dualmode.ctl.invocation.session import Session
 from dualmode.ctl.terminal.progress import PROGRESS_SECONDS, ProgressPrinter
 from dualmode.errors import StorageError
 
@@ -49,6 +51,29 @@ def save(
     except CallError as error:
         remedy = "; use a user that has the role root" if "permission denied" in error.message else ""
         raise StorageError(f"cannot take a snapshot from {session.url_of(endpoint)}: {error}{remedy}") from None
+
+
+def save_current(session: Session, file: Path, endpoint: str) -> int:
+    """Save a snapshot with every acknowledged write, or the one that a cluster without a quorum has. Return its size.
+
+    Raises CutOffError, and the errors of `save`. If the writes of other members cannot be ruled out, it saves the file
+    before it raises StorageError.
+    """
+    url = session.url_of(endpoint)
+    check = CurrencyCheck(session.cluster, url)
+    check.wait()
+    if check.error and check.error.is_outage and not check.error.may_have_left:
+        raise StorageError(f"cannot take a snapshot from {url}: {check.error}")
+    is_rescue = check.error is not None and check.rules_out_quorum()
+    size_bytes = save(session.options, file, endpoint).size_bytes
+    if is_rescue:
+        session.warn("warning: no member has a quorum, and another one may have later writes than this snapshot")
+    elif check.error:
+        raise StorageError(
+            f"{file} was saved, but may lack acknowledged writes, because {url} cannot confirm that it has them "
+            f"({check.error}). Save it from a voter at which `dualmode ctl endpoint health` succeeds, if there is one"
+        )
+    return size_bytes
 
 
 async def _report_size(part: trio.Path, progress: Progress) -> None:

@@ -79,7 +79,7 @@ def _take(
     logged = RunProgress(_log)
     progress = ProgressPrinter() if not every and sys.stderr.isatty() else logged
     download = partial(save, session.options, progress=progress)
-    source = Source(session.endpoints, session.cluster, download, reserve_bytes)
+    source = Source([session.url_of(one) for one in session.endpoints], session.cluster, download, reserve_bytes)
     take_one = partial(take, plan, source.save, progress)
     certificates = OwnCertificates(session)
     certificates.warn(_log)

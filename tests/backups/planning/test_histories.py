@@ -20,6 +20,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.backups.format.names import SourceHealth, backup_name
 from dualmode.backups.locations.directory import Directory
 from dualmode.backups.planning.relations import Origin
+from dualmode.backups.recording.currency import CurrencyCheck
 from dualmode.backups.recording.source import Source
 from dualmode.ctl.backup.snapshot_save import save
 from tests.backups.commands import run_backup
@@ -224,10 +225,11 @@ def test_the_healthiest_endpoint_supplies_the_backup(member, tmp_path, monkeypat
     tried, origins = [], {name: Origin(1, SourceHealth(word)) for name, word in zip("abc", health.split(), strict=True)}
 
     def save_from(options, path, endpoint, check_space, progress):
-        tried.append(endpoint)
+        tried.append(endpoint.removeprefix("http://"))
         return save(options, path, member.url)
 
-    monkeypatch.setattr(Source, "examine", lambda source, endpoint, **_: origins[endpoint])
+    monkeypatch.setattr(Source, "examine", lambda source, endpoint, **_: origins[endpoint.removeprefix("http://")])
+    monkeypatch.setattr(CurrencyCheck, "rules_out_quorum", lambda check: True)
     monkeypatch.setattr("dualmode.ctl.backup.take.save", save_from)
     assert run_backup("take", tmp_path, "--endpoints", "a,b,c") == status
     assert tried == [expected]

@@ -163,6 +163,8 @@ class Server:
                     raise CallError(Code.DEADLINE_EXCEEDED, "no quorum")
                 alarms = [pb.AlarmMember(memberID=1, alarm=pb.CORRUPT)] * (self.health is SourceHealth.CORRUPT)
                 response = pb.AlarmResponse(header=header, alarms=alarms)
+            case "MemberList":
+                response = pb.MemberListResponse(header=header, members=[pb.Member(ID=1)])
             case "Status":
                 response = pb.StatusResponse(header=header)
                 extension = life.epochs.encode() if self.reports_epoch and message == EPOCH_REQUEST else b""

@@ -1,0 +1,92 @@
+"""Find out whether a member's snapshot will have every acknowledged write, and which member's would."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+from urllib.parse import urlsplit
+
+from dualmode.api import etcdserverpb as pb
+from dualmode.backups.errors import CutOffError
+from dualmode.client.core.cluster import Cluster
+from dualmode.client.core.link import finish
+from dualmode.client.drivers.blocking import BlockingLink
+from dualmode.client.status import CONNECTION_REFUSED, CallError
+from dualmode.errors import StartError
+from dualmode.raft.quorum import quorum_of
+
+
+class CurrencyCheck:
+    """The check of the member at `url`. `cluster(link, url)` connects to one member."""
+
+    def __init__(self, cluster: Callable[..., Cluster], url: str) -> None:
+        self._cluster = cluster
+        self._url = url
+        #: Why the member did not confirm in the last `wait` that it has every acknowledged write.
+        self.error: CallError | None = None
+
+    def wait(self) -> None:
+        """Wait until the member has applied every acknowledged write, or else set `error`."""
+        self.error = None
+        try:
+            self._read(self._url)
+        except CallError as error:
+            self.error = error
+
+    def rules_out_quorum(self) -> bool:
+        """Return whether so many voters are stopped or without a quorum that no member can be acknowledging writes.
+
+        Raises CutOffError if another member has a quorum. A voter that is silent may be beyond a partition. One that
+        refuses connections counts as stopped, which is wrong if a firewall or a wrong client URL is the cause.
+        """
+        try:
+            listed = self._call(self._url, "Cluster/MemberList", pb.MemberListRequest(), pb.MemberListResponse)
+        except CallError:
+            return False
+        voters = [member for member in listed.members if not member.isLearner]
+        others = [member for member in voters if listed.header.member_id != member.ID]
+        with ThreadPoolExecutor(max(1, len(others))) as threads:
+            found = list(threads.map(lambda member: self._examine(member, listed.header.cluster_id), others))
+        if url := next(filter(None, found), None):
+            self.wait()  # An election may have ended meanwhile.
+            if self.error and self.error.is_outage:
+                raise CutOffError(
+                    f"{self._url} is cut off from the other members, so it may lack their latest writes: "
+                    f"use --endpoints {url}"
+                )
+            return False
+        return found.count(None) < quorum_of(len(voters))
+
+    def _examine(self, member: pb.Member, cluster_id: int) -> str | None:
+        """Return a URL at which `member` has a quorum, or "" if it has none, or None if that is unknown."""
+        result: str | None = None
+        for url in member.clientURLs:
+            if _uses_tls(self._url) and not _uses_tls(url):  # The call can carry a password.
+                continue
+            has_responded = False
+            try:
+                header = self._call(url, "Maintenance/Status", pb.StatusRequest(), pb.StatusResponse).header
+                if has_responded := (header.cluster_id, header.member_id) == (cluster_id, member.ID):
+                    self._read(url)
+                    return str(url)
+            except CallError as error:
+                if (has_responded and error.is_outage) or CONNECTION_REFUSED in error.message:
+                    result = ""
+            except StartError:  # This machine cannot use such a URL.
+                continue
+        return result
+
+    def _read(self, url: str) -> None:
+        self._call(url, "KV/Range", pb.RangeRequest(key=b"health", count_only=True), pb.RangeResponse)
+
+    def _call(self, url: str, method: str, request: Any, response_class: Any) -> Any:
+        link, path = BlockingLink(), f"/etcdserverpb.{method}"
+        try:
+            return finish(self._cluster(link, url).call(path, request, response_class, repeatable=True))
+        finally:
+            finish(link.close())
+
+
+def _uses_tls(url: str) -> bool:
+    return urlsplit(url).scheme in ("https", "unixs")
