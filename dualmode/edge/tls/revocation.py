@@ -67,11 +67,15 @@ def _entries(revoked: x509.CertificateRevocationList) -> Iterator[CertificateId]
 
 
 def _issuer_of(signed: x509.Certificate | x509.CertificateRevocationList) -> str:
-    """Return the issuer's name without the differences in case, spacing and encoding that RFC 5280 ignores."""
     try:
-        parts = [f"{part.oid.dotted_string}={' '.join(str(part.value).split())}" for part in signed.issuer]
+        return normalized_name(signed.issuer)
     except PARSE_ERRORS:
         return _ANY_ISSUER
+
+
+def normalized_name(name: x509.Name) -> str:
+    """Return a name without the differences in case, spacing and encoding that RFC 5280 ignores."""
+    parts = [f"{part.oid.dotted_string}={' '.join(str(part.value).split())}" for part in name]
     return ",".join(sorted(part.casefold() for part in parts))
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 import ssl
 from collections.abc import Callable
@@ -74,6 +75,17 @@ class TlsServerFiles:
         except PeerError as error:
             return str(error)
         return ""
+
+
+def test_an_open_connection_outlives_its_certificates_expiry_unless_that_is_checked(tmp_path: Path) -> None:
+    files = TlsServerFiles(tmp_path, crl(ISSUING, 1001))
+    tls = ServerTls(files.tls.settings, print, wall_clock=lambda: math.inf)
+    options = ClientTlsOptions(cert_file=files.write("client", ALICE.key_pem + ALICE.pem), insecure_skip_verify=True)
+    session = tls.session(0.0)
+    handshake(ClientTls(options).session(0.0, "server"), session)
+    tls.check_open_session(session, 0.0, checks_expiry=False)
+    with pytest.raises(PeerError, match="expired"):
+        tls.check_open_session(session, 0.0, checks_expiry=True)
 
 
 def handshake(client: TlsSession, server: TlsSession) -> None:
