@@ -97,7 +97,17 @@ function showEmptiness() {
 
 // --- Signing in ---------------------------------------------------------------------------------------------------
 
+// Load the page afresh, so that the next user of the tab finds nothing that this one has read.
+function forgetEverything() {
+  editors.clear(); // or the browser would offer to stay
+  document.body.replaceChildren();
+  history.replaceState(null, "", location.pathname + location.search); // the fragment names a key
+  location.reload();
+}
+
 function showSignIn(error) {
+  // A denial ends no login, and would recur after the reload.
+  if (session.token || (session.hasReadKeys && !isDenied(error))) return forgetEverything();
   byId("sign-in").querySelector("[role=alert]").textContent = isDenied(error) ? "Permission denied without a user and password." : "";
   byId("sign-in").hidden = false;
   byId("main").hidden = true;
@@ -116,7 +126,7 @@ byId("sign-in").querySelector("form").onsubmit = async event => {
     alert.textContent = "";
     byId("sign-in").hidden = true;
     byId("main").hidden = false;
-    byId("who").replaceChildren(name + " ", button("Sign out", () => location.reload(), { className: "small" }));
+    byId("who").replaceChildren(name + " ", button("Sign out", forgetEverything, { className: "small" }));
     tree.root = null;
   } catch (error) { alert.textContent = capital(error.message); }
 };

@@ -29,6 +29,8 @@ _BROWSER_FLAGS = (
     "disable-background-networking",
     "disable-component-update",
     "disable-sync",
+    "host-resolver-rules=MAP *.test 127.0.0.1",
+    "ignore-certificate-errors",  # The tests' CAs are not installed.
 )
 #: Generous, so that tests do not depend on the machine's speed.
 _TIMEOUT_SECONDS = 30

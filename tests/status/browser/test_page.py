@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from threading import Thread
 
+import pytest
 from selenium.webdriver.common.keys import Keys
 from selenium.webdriver.support.wait import WebDriverWait
 
 import dualmode
 from dualmode import Client
 from dualmode.status.browser_page import browser_page
+from tests.harness.processes import free_port
 from tests.status.browser.screen import Screen, needs_browser
 
 
@@ -59,37 +62,80 @@ def test_names_values_and_links_are_copied(screen: Screen, member: dualmode.Memb
         assert copied in screen.run("return document.querySelector('#find input').value")
 
 
-class AnotherSite(BaseHTTPRequestHandler):
-    """A cross-origin page that sends the kind of request that any form may send."""
-
-    target = ""
+class EmptyPage(BaseHTTPRequestHandler):
+    """The page of another server."""
 
     def do_GET(self) -> None:
-        script = (
-            f"fetch('{self.target}/v3/kv/put', {{method: 'POST', mode: 'no-cors', body: '{{\"key\":\"ZXZpbA==\"}}'}})"
-        )
-        body = f"<title>sending</title><script>{script}.finally(() => document.title = 'sent')</script>".encode()
         self.send_response(200)
         self.send_header("content-type", "text/html")
-        self.send_header("content-length", str(len(body)))
+        self.send_header("content-length", "0")
         self.end_headers()
-        self.wfile.write(body)
 
     def log_message(self, *_: object) -> None:
         """Suppress request logging."""
 
 
-@needs_browser
-def test_a_cross_origin_page_cannot_write(screen: Screen, member: dualmode.Member, client: Client) -> None:
-    """`AnotherSite` serves a page whose script posts a put of the key "evil" to the member, then sets its title."""
-    AnotherSite.target = member.url
+#: A script that tries to use the member at a URL, and returns the attempts that have given it a result.
+_USE_MEMBER = """
+    const [url, done] = arguments, body = '{"key":"ZXZpbA=="}';
+    const isOk = (path, options) => fetch(url + path, options).then(response => response.ok, () => false);
+    const attempts = {
+        write: isOk("/v3/kv/put", {method: "POST", mode: "no-cors", body}),
+        read: isOk("/v3/kv/range", {method: "POST", body}),
+        snapshot: isOk("/v3/maintenance/snapshot", {method: "POST", body: "{}"}),
+        watches: isOk("/status/watches"),
+        metrics: isOk("/metrics"),
+        watch: new Promise(end => Object.assign(new WebSocket(url.replace("http", "ws") + "/v3/watch"), {
+            onopen: event => { event.target.close(); end(true); }, onerror: () => end(false),
+        })),
+    };
+    Promise.all(Object.values(attempts)).then(results => done(Object.keys(attempts).filter((_, at) => results[at])));
+"""
+
+
+@pytest.fixture
+def other_port() -> Iterator[int]:
     # Browsers open idle connections in advance, so each connection needs its own thread.
-    with ThreadingHTTPServer(("127.0.0.1", 0), AnotherSite) as site:
+    with ThreadingHTTPServer(("127.0.0.1", 0), EmptyPage) as site:
         Thread(target=site.serve_forever, daemon=True).start()
-        screen.driver.get(f"http://localhost:{site.server_port}/")  # a different host is a different origin
-        WebDriverWait(screen.driver, 30, 0.1).until(lambda driver: driver.title == "sent")
+        yield site.server_port
         site.shutdown()
+
+
+@needs_browser
+@pytest.mark.parametrize(
+    ("page_host", "member_host"),
+    [("localhost", "127.0.0.1"), ("127.0.0.1", "127.0.0.1"), ("news.test", "127.0.0.1"), ("news.test", "news.test")],
+)
+def test_a_page_of_another_origin_gets_nothing(
+    screen: Screen, member: dualmode.Member, client: Client, other_port: int, page_host: str, member_host: str
+) -> None:
+    screen.open(f"http://{page_host}:{other_port}/")
+    assert screen.driver.execute_async_script(_USE_MEMBER, member.url.replace("127.0.0.1", member_host)) == []
     assert client.get(b"evil") is None
+
+
+@needs_browser
+def test_a_page_at_a_rebound_name_gets_nothing(screen: Screen, member: dualmode.Member, client: Client) -> None:
+    """The script runs in the member's refusal, which has the origin that a page has after its name was rebound."""
+    url = member.url.replace("127.0.0.1", "news.test")
+    screen.open(url)
+    screen.wait_for_text("body", "--host-whitelist")
+    assert screen.driver.execute_async_script(_USE_MEMBER, url) == []
+    assert client.get(b"evil") is None
+
+
+@needs_browser
+def test_a_listed_origin_and_an_advertised_name_have_access(browser: Screen, other_port: int) -> None:
+    page, port = f"http://127.0.0.1:{other_port}", free_port()
+    urls = {"listen_client_urls": f"http://127.0.0.1:{port}", "advertise_client_urls": f"http://m1.test:{port}"}
+    with dualmode.Member(cors=page, **urls):  # type: ignore[arg-type]
+        browser.open(page)
+        results = browser.driver.execute_async_script(_USE_MEMBER, urls["listen_client_urls"])
+        assert results == ["read", "snapshot", "watches", "metrics", "watch"]
+        browser.open(urls["advertise_client_urls"])
+        browser.wait_for_text("#tree", "evil")
+        browser.wait_for_text("#health", "healthy")
 
 
 @needs_browser

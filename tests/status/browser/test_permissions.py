@@ -102,3 +102,39 @@ def test_the_tree_follows_a_change_of_permissions(screen: Screen, member: dualmo
         root.users.grant_permission("readers", "secret/", access="read", prefix=True)
     screen.wait_for_text("#tree", "secret/", without="solo")
     screen.wait_for_text("#value", "Permission denied")
+
+
+@pytest.mark.usefixtures("with_users")
+@pytest.mark.parametrize("end", ["sign-out", "new password", "deleted user"])
+def test_the_page_forgets_everything_when_its_login_ends(screen: Screen, member: dualmode.Member, end: str) -> None:
+    """An expired token gets the same response as that of a user who has a new password or was deleted."""
+    sign_in(screen, f"{member.url}/#key=secret/a", "admin")
+    screen.press("Edit", "#value")  # An open editor must not delay the reload.
+    screen.element("#accounts summary").click()
+    screen.wait_for_text("#accounts", "nobody")
+    screen.fill("#find [name=text]", "secret")
+    screen.press("Find")
+    screen.wait_for_text("#keys", "secret/a")
+    if end == "sign-out":
+        screen.press("Sign out")
+    else:
+        login = httpx.post(f"{member.url}/v3/auth/authenticate", json={"name": "root", "password": "p"}).json()
+        method, fields = ("changepw", {"password": "new"}) if end == "new password" else ("delete", {})
+        headers = {"authorization": login["token"]}
+        url = f"{member.url}/v3/auth/user/{method}"
+        httpx.post(url, json={"name": "admin", **fields}, headers=headers).raise_for_status()
+    screen.wait_for_text("#sign-in", "Password")
+    left = screen.run("return [location.href, main.textContent, who.textContent, document.forms.find.text.value]")
+    assert not [word for word in ("secret", "nobody", "admin") if word in str(left)]
+
+
+def test_the_page_forgets_what_it_has_shown_before_authentication_was_enabled(browser: Screen) -> None:
+    with dualmode.Member(bcrypt_cost=4) as member, member.client() as client:
+        client.put("secret", "v")
+        browser.open(member.url)
+        browser.wait_for_text("#tree", "secret")
+        client.users.add("root", "p")
+        client.users.grant_role("root", "root")
+        client.users.enable()
+        browser.wait_for_text("#sign-in", "Password")
+        assert "secret" not in browser.run("return main.textContent")

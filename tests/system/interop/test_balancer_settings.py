@@ -15,6 +15,7 @@ from tests.harness.grpc_client import Client, connect, error_of
 from tests.harness.processes import ServerProcess, environment, free_port, is_listening
 from tests.harness.servers import make_certificates, start_dualmode
 from tests.harness.waiting import eventually
+from tests.status.browser.screen import Screen, needs_browser, start_browser
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow, pytest.mark.full]
 
@@ -100,6 +101,21 @@ def test_an_anonymous_caller_does_not_get_the_member_list(balancer, member):
     else:
         with pytest.raises(httpx.TransportError):
             post()
+
+
+@needs_browser
+def test_the_status_page_works_under_the_balancers_name(balancer, tmp_path):
+    if not balancer.terminates_tls:
+        pytest.skip("the browser has no client certificate")
+    with start_browser(tmp_path) as driver:
+        screen = Screen(driver, tmp_path)
+        screen.open(f"https://{balancer.target.replace('127.0.0.1', 'front.test')}")
+        screen.wait_for_text("#sign-in", "Password")
+        screen.fill("[name=user]", "root")
+        screen.fill("[name=password]", "secret")
+        screen.press("Sign in")
+        screen.wait_for_text("#health", "healthy")
+        screen.wait_for_text("#value", "key")
 
 
 @pytest.mark.parametrize("patroni", PATRONIS)

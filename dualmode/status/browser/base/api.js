@@ -2,7 +2,7 @@
 // Requests to the JSON gateway and the status endpoints, as the signed-in user. Every request has a timeout.
 
 // The timeout is just above etcd's own request timeout of 7 s.
-const session = { user: decodeURIComponent(document.body.dataset.user), token: "", isSerializable: false, timeoutSeconds: 8 };
+const session = { user: decodeURIComponent(document.body.dataset.user), token: "", hasReadKeys: false, isSerializable: false, timeoutSeconds: 8 };
 
 // An error response from the server.
 class ServerError extends Error {
@@ -22,6 +22,7 @@ async function send(path, options, seconds) {
   const controller = new AbortController(), timer = setTimeout(() => controller.abort(), 1000 * seconds);
   try {
     const response = await fetch(path, { ...options, headers: requestHeaders(), signal: controller.signal });
+    session.hasReadKeys ||= response.ok && path.startsWith("/v3/kv/");
     return { status: response.status, text: await response.text() };
   } catch {
     throw new NoResponse(controller.signal.aborted ? `no response within ${seconds} s` : "no connection to the server");
