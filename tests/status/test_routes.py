@@ -78,11 +78,11 @@ async def test_metrics_include_the_health_check_counters() -> None:
     )
 
 
-async def test_debug_vars_reports_the_command_line_raft_status_and_descriptor_limit() -> None:
+async def test_debug_vars_reports_the_program_raft_status_and_descriptor_limit() -> None:
     response = await get(b"/debug/vars")
     assert response.field(b"content-type") == b"application/json; charset=utf-8"
     shown = json.loads(response.body)
-    assert shown["cmdline"] == ["dualmode", "member"]
+    assert shown["cmdline"] == ["dualmode"]
     assert shown["raft.status"] == {"id": 1}
     assert shown["file_descriptor_limit"] > 0
 
