@@ -101,7 +101,10 @@ def _run_server(config_file: str, notices: tuple[str, ...], settings: MemberSett
         for notice in notices:
             log.warning(notice)
         settings = replace(settings, ineffective_options=(*settings.ineffective_options, *notices))
-        settings = bitnami.with_findings(settings, config_file, os.environ)
+        try:
+            settings = bitnami.with_findings(settings, config_file, os.environ)
+        except StartError as error:
+            sys.exit(f"dualmode: {error}")
     has_workers = isinstance(settings, ProxySettings) and settings.workers > 1  # They cannot share a Unix socket.
     with suppress(OSError):
         path = socket_path()

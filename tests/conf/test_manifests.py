@@ -64,7 +64,7 @@ POD_SETTINGS = {
         ({"proxy": {"enabled": True, "securityContext": {"enabled": True}}}, "securityContext has no field enabled"),
         ({"extraEnv": [{"name": "ETCD_FORCE_NEW_CLUSTER", "value": "true"}]}, "only the one pod"),
         ({"extraEnv": [{"name": "DUALMODE_FORCE_NEW_CLUSTER", "value": "true"}]}, "only the one pod"),
-        ({"extraEnv": [{"name": "ETCD_ROOT_PASSWORD", "value": "secret"}]}, "does not enable authentication"),
+        ({"extraEnv": [{"name": "ETCD_ROOT_PASSWORD", "value": "secret"}]}, "root logs in by certificate"),
         ({"replicaCount": 5}, "replicaCount"),
         ({"backup": {"location": "/backups"}}, "location"),
     ],

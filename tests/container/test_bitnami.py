@@ -75,3 +75,28 @@ def test_a_configuration_file_is_reported_until_it_is_used():
     [notice] = bitnami.with_findings(settings(), "", {}).ineffective_options
     assert f"ETCD_CONFIG_FILE={file}" in notice
     assert bitnami.with_findings(settings(), str(file), {}).ineffective_options == ()
+
+
+def test_a_configuration_file_that_enables_tls_is_used_or_refused():
+    file = Path("conf/etcd.yaml").absolute()
+    file.parent.mkdir()
+    file.write_text("client-transport-security: {auto-tls: true}")
+    with pytest.raises(StartError, match=f"ETCD_CONFIG_FILE={file}"):
+        bitnami.with_findings(settings(), "", {})
+    assert bitnami.with_findings(settings(), str(file), {}).ineffective_options == ()
+
+
+def test_the_root_password_comes_from_its_file_or_else_from_its_variable():
+    def password(**environ):
+        found = bitnami.with_findings(settings(), "", environ).root_password
+        return found and found.password
+
+    assert password(ETCD_ROOT_PASSWORD="", ETCD_ROOT_PASSWORD_FILE="") is None
+    assert password(ETCD_ROOT_PASSWORD="given") == "given"
+    with pytest.raises(StartError, match=r"cannot read .* ETCD_ROOT_PASSWORD_FILE"):
+        password(ETCD_ROOT_PASSWORD="given", ETCD_ROOT_PASSWORD_FILE="file")
+    Path("file").write_text("\n")
+    with pytest.raises(StartError, match="is empty"):
+        password(ETCD_ROOT_PASSWORD_FILE="file")
+    Path("file").write_text(" two words\r\n")
+    assert password(ETCD_ROOT_PASSWORD="given", ETCD_ROOT_PASSWORD_FILE="file") == " two words"

@@ -17,7 +17,7 @@
 {{- if has .name (list "ETCD_FORCE_NEW_CLUSTER" "DUALMODE_FORCE_NEW_CLUSTER") }}
 {{- fail (printf "extraEnv cannot set %s: annotate only the one pod to force" .name) }}
 {{- else if has .name (list "ETCD_ROOT_PASSWORD" "ETCD_ROOT_PASSWORD_FILE") }}
-{{- fail (printf "%s does not enable authentication: remove it from extraEnv, and see docs/kubernetes.md#installing" .name) }}
+{{- fail (printf "%s is not supported, because root logs in by certificate: remove it from extraEnv, and see docs/kubernetes.md#installing" .name) }}
 {{- end }}
 {{- end }}
 {{- $credentials := $restore.credentialsSecretName | default .Values.backup.credentialsSecretName }}

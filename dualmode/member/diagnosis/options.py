@@ -7,7 +7,7 @@ from typing import Final
 import trio
 
 from dualmode.config.ineffective import HarmlessNotice
-from dualmode.config.settings import MemberSettings
+from dualmode.config.settings import MemberSettings, RootPassword
 from dualmode.member.cluster.peer_urls import unserved_urls
 from dualmode.member.server import MemberServer
 from dualmode.member.state.cluster.membership import Membership
@@ -42,7 +42,7 @@ async def compare_with_members(settings: MemberSettings, member: MemberServer, t
     while True:
         await trio.sleep(CHECK_SECONDS)
         _check_initial_cluster(settings, membership)
-        _check_password_variable(settings.password_variable, member.access.is_on)
+        _check_password_variable(settings.root_password, member.access.is_on)
         # Addresses may be forwarded or translated, so one counts as wrong only while no peer arrives through it.
         if transport.peers and not any(peer.is_calling for peer in transport.peers.values()):
             await _check_peer_urls(settings, membership, transport.identity.member_id)
@@ -50,10 +50,10 @@ async def compare_with_members(settings: MemberSettings, member: MemberServer, t
             conditions.release(Problem.PEER_ADDRESS)
 
 
-def _check_password_variable(variable: str, is_auth_enabled: bool) -> None:
-    if variable and not is_auth_enabled:
-        evidence = f"{variable} is ignored and authentication is disabled, so every client has full access"
-        remedy = "Run `dualmode ctl user add root` and `dualmode ctl auth enable`, or remove the variable."
+def _check_password_variable(root: RootPassword | None, is_auth_enabled: bool) -> None:
+    if root is not None and not is_auth_enabled:
+        evidence = f"{root.variable} is set but authentication has been disabled, so every client has full access"
+        remedy = "Before the next start, run `dualmode ctl auth enable`, or remove the variable."
         conditions.hold(Problem.AUTH_DISABLED, evidence, remedy)
     else:
         conditions.release(Problem.AUTH_DISABLED)

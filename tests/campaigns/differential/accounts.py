@@ -169,6 +169,8 @@ class AuthGenerator:
     def _change_password(self) -> Requests:
         name = self._user()
         password = self._password_for(name)
+        if name == "cert":  # dualmode refuses a password that etcd would discard.
+            password = ""
         return [("UserChangePassword", etcdserverpb.AuthUserChangePasswordRequest(name=name, password=password))]
 
     def _grant_role(self) -> Requests:

@@ -33,7 +33,7 @@ from dualmode.rpc.local_calls import LOCAL, LocalCall
 from dualmode.rpc.metadata import CallMetadata
 from dualmode.runtime import log
 from dualmode.runtime.log_limiter import LINES_PER_PERIOD
-from tests.member.auth.harness import READ, READWRITE, WRITE, permission
+from tests.member.auth.harness import READ, READWRITE, WRITE, password_hash, permission
 from tests.member.harness import running_member
 from tests.member.watch.fakes import FakeStream
 
@@ -263,6 +263,14 @@ async def test_an_empty_password_works_at_creation_but_not_after_a_change(root: 
     assert (await root.log_in("bob", "")).token
     await root("Auth.UserChangePassword", name="alice", password="")
     assert await root.error("Auth.Authenticate", name="alice", password="") == errors.AUTH_FAILED
+
+
+@pytest.mark.parametrize("fields", [{"password": "new"}, {"hashedPassword": password_hash("new")}])
+async def test_a_password_that_would_be_discarded_is_refused_with_a_remedy(root: Client, fields: Any) -> None:
+    await root("Auth.UserAdd", name="certified", options={"no_password": True})
+    error = await root.error("Auth.UserChangePassword", name="certified", **fields)
+    assert error is not None
+    assert (error.code, "user add" in error.message) == (Code.FAILED_PRECONDITION, True)
 
 
 async def test_unauthorized_password_requests_do_not_run_bcrypt(root: Client) -> None:

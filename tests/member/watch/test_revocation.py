@@ -1,0 +1,80 @@
+"""Watches end when their user loses the permission to read them, and only then."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+import trio
+
+from dualmode.api import etcdserverpb as pb
+from dualmode.member.watch.revocation import WatchRevoker
+from tests.member.auth.harness import READ, permission
+from tests.member.auth.test_service import FAST_BCRYPT, Client, set_up_users
+from tests.member.harness import running_member
+from tests.member.watch.fakes import FakeStream, WatchHarness
+
+
+def watch(client: Client, *keys: bytes) -> FakeStream:
+    """Watch `keys` on a new stream, with the IDs 0, 1 and so on."""
+    hub, transport = client.member.watch_hub, FakeStream()
+    transport.metadata = client.metadata()
+    stream = hub.open_stream(transport)
+    for key in keys:
+        hub.create(stream, pb.WatchCreateRequest(key=key), trio.current_time())
+    assert len(transport.take_responses()) == len(keys)
+    return transport
+
+
+def cancelled(stream: FakeStream) -> list[int]:
+    responses = stream.take_responses()
+    assert all(response.canceled and "permission denied" in response.cancel_reason for response in responses)
+    return [response.watch_id for response in responses]
+
+
+async def until_checked(stream: FakeStream) -> None:
+    """Wait until the watch on `stream` is cancelled. Older streams are checked first."""
+    with trio.fail_after(30):
+        while not stream.sent:  # noqa: ASYNC110
+            await trio.sleep(0.01)
+
+
+async def test_a_change_of_one_role_cancels_only_the_watches_that_have_lost_their_permission(tmp_path):
+    async with running_member(tmp_path, auth=FAST_BCRYPT) as member:
+        anonymous = watch(Client(member), b"r")
+        root = await set_up_users(Client(member))
+        await until_checked(anonymous)
+        assert cancelled(anonymous) == [0]
+
+        alice, keys = await root.log_in("alice", "wonder"), [b"r", b"b"] * 50
+        of_root, of_alice = ([watch(user, *keys) for _ in range(50)] for user in (root, alice))
+        last = watch(alice, b"r")
+        await root("Auth.UserChangePassword", name="alice", password="which ends her token")
+        await root("Auth.RoleGrantPermission", name="reader", perm=permission(READ, b"more"))
+        await root("Auth.RoleRevokePermission", role="reader", key=b"r", range_end=b"s")
+        await until_checked(last)
+        assert [cancelled(stream) for stream in of_alice] == [list(range(0, 100, 2))] * 50
+        assert member.watch_hub.watchers == 7_500
+
+        await root("Auth.UserDelete", name="alice")
+        await until_checked(of_alice[-1])
+        assert not any(stream.sent for stream in of_root)
+
+
+async def test_a_watch_is_checked_once_per_change_even_if_it_began_after_that():
+    """A lock is authorized before it watches, so the change can come in between."""
+    checked = []
+    permissions: Any = SimpleNamespace(
+        enabled_revision=5,
+        name_of=lambda call: "alice",
+        may_read=lambda user, key, end: checked.append(key) or key == b"kept",
+    )
+    watches = WatchHarness()
+    revoker = WatchRevoker(watches.hub, permissions)
+    for key in (b"kept", b"lost"):
+        watches.create(watches.open()[1], key=key)
+        await revoker.check()
+    assert (checked, watches.hub.watchers) == ([b"kept", b"lost"], 1)
+    watches.hub.open_streams()[0].auth_revision = 0  # A visit would now check it again.
+    await revoker.check()
+    assert len(checked) == 2
