@@ -247,14 +247,16 @@ class Calls:
     waiters: Waiters
 
 
-def make_calls(settings: CoreSettings, replica: Replica, state: ReplicatedState, disk_sync: DiskSyncing) -> Calls:
+def make_calls(
+    settings: CoreSettings, replica: Replica, state: ReplicatedState, disk_sync: DiskSyncing, etcd: EtcdMembers
+) -> Calls:
     """Create the parts that the services share."""
     scheduler, departed = StepScheduler(before_step=disk_sync.let_finish), DepartedClients()
     refusals = RefusalLog("refused a range that exceeds a limit")
     return Calls(
         scheduler=scheduler,
         hasher=Hasher(state.store, turn=partial(scheduler.step, Party("", "hashes"))),
-        prechecks=PrecheckingProposer(replica.pending, state),
+        prechecks=PrecheckingProposer(replica.pending, state, lambda: etcd.has_etcd_peers),
         range_limit=RangeLimit(settings.max_range_keys, settings.max_range_bytes, refusals.record),
         paced_views=PacedViews(state.store, resident_bytes),
         leader_streams=LeaderStreams(),

@@ -1,15 +1,18 @@
 """Check requests before proposing them while etcd members omit checks at apply time (`state.missing_checks`).
 
 A request that dualmode would refuse but those members would apply must not reach the log. Nor must a write while the
-members' data differs, because a restarted etcd 3.4 can apply it after the alarm has been disarmed.
+members' data differs, because a restarted etcd 3.4 can apply it after the alarm has been disarmed. Nor must one
+that those members might refuse (`withdrawn_access.py`).
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 from dualmode.api import etcdserverpb
 from dualmode.errors import Code, RpcError, copy_of, fixed_error
+from dualmode.member.mixed.withdrawn_access import WithdrawnAccess
 from dualmode.member.replica.pending_requests import PendingRequests
 from dualmode.member.state import requests
 from dualmode.member.state.alarms import CORRUPT
@@ -33,15 +36,22 @@ _UNKNOWN_ALARM: Final = fixed_error(
 class PrecheckingProposer:
     """A wrapper around `PendingRequests.propose` that first makes the checks that etcd members omit."""
 
-    def __init__(self, pending: PendingRequests, state: ReplicatedState) -> None:
+    def __init__(self, pending: PendingRequests, state: ReplicatedState, has_etcd_peers: Callable[[], bool]) -> None:
         self._pending = pending
         self._state = state
         self._authorizer = Authorizer(state.accounts, state.store.leases)
+        self._has_etcd_peers = has_etcd_peers
+        self._withdrawn = WithdrawnAccess(state)
 
     def propose(self, message: bytes, request: Request, reply: Reply, caller: Caller = ANONYMOUS) -> None:
         """Propose a request like `PendingRequests.propose`, or raise the error with which it would be refused."""
-        if not (self._state.missing_checks.for_proposals or self._state.alarms.is_corrupt):
+        may_differ = self._may_differ(caller)
+        if not (may_differ or self._state.missing_checks.for_proposals or self._state.alarms.is_corrupt):
             self._pending.propose(message, request, reply, caller)
+            return
+        if may_differ and caller.auth_revision > self._state.accounts.revision:
+            # The token is from after a grant that this member has yet to apply, and would still be valid then.
+            self._pending.when_readable(lambda: self._check_again(message, request, reply, caller), reply)
             return
         try:
             self._check(request, caller)
@@ -52,6 +62,10 @@ class PrecheckingProposer:
             self._pending.when_readable(lambda: self._check_again(message, request, reply, caller), reply)
         else:
             self._propose(message, request, reply, caller)
+
+    def _may_differ(self, caller: Caller) -> bool:
+        accounts = self._state.accounts
+        return accounts.is_enabled and accounts.may_differ_on_etcd(caller) and self._has_etcd_peers()
 
     def _check_again(self, message: bytes, request: Request, reply: Reply, caller: Caller) -> None:
         self._check(request, caller)
@@ -69,6 +83,8 @@ class PrecheckingProposer:
                 raise copy_of(refusal)
         if state.accounts.is_enabled:
             self._authorizer.check(request, caller)
+        if self._may_differ(caller):
+            self._withdrawn.check(request, caller)
 
     def _propose(self, message: bytes, request: Request, reply: Reply, caller: Caller) -> None:
         state = self._state

@@ -17,6 +17,7 @@ from google.protobuf.message import Message
 
 from dualmode.api import authpb
 from dualmode.member.state import names
+from dualmode.member.state.auth.caller import Caller
 from dualmode.member.state.auth.user_permissions import UserPermissions, permissions_of
 from dualmode.member.state.buckets import BucketRows
 
@@ -81,6 +82,11 @@ class Accounts:
             found = [role for role in map(self.role, user.roles) if role is not None]
             permissions = self._permissions[name] = permissions_of(user, found)
         return permissions
+
+    def may_differ_on_etcd(self, caller: Caller) -> bool:
+        """Return whether etcd members might have other permissions for `caller` (`member.mixed.withdrawn_access`)."""
+        permissions = self.user_permissions(caller.username)
+        return caller.auth_revision > self.revision or (permissions is not None and permissions.has_shared_start)
 
     # --- Changes, during an apply batch --------------------------------------------------------------------------
 

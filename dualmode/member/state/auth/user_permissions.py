@@ -97,6 +97,8 @@ class UserPermissions:
     is_root: bool
     readable: KeySet
     writable: KeySet
+    #: Whether a role has several permissions that start at one key, which etcd members may have in another order.
+    has_shared_start: bool = False
 
 
 _NO_KEYS: Final = KeySet(())
@@ -109,7 +111,9 @@ def permissions_of(user: authpb.User, roles: Iterable[authpb.Role]) -> UserPermi
         return _ROOT_PERMISSIONS
     readable: list[Interval] = []
     writable: list[Interval] = []
+    has_shared_start = False
     for role in roles:
+        has_shared_start |= len({permission.key for permission in role.keyPermission}) < len(role.keyPermission)
         for permission in role.keyPermission:
             if not is_permission_range(permission.key, permission.range_end):
                 continue  # an invalid range that an older etcd accepted grants nothing
@@ -118,7 +122,7 @@ def permissions_of(user: authpb.User, roles: Iterable[authpb.Role]) -> UserPermi
                 readable.append(keys)
             if permission.permType in (WRITE, READWRITE):
                 writable.append(keys)
-    return UserPermissions(False, KeySet(readable), KeySet(writable))
+    return UserPermissions(False, KeySet(readable), KeySet(writable), has_shared_start)
 
 
 def is_permission_range(key: bytes, range_end: bytes) -> bool:
