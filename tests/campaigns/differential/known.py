@@ -175,6 +175,8 @@ NOT_GENERATED: Final = {
     "progress requests without watches, or with one at a future revision": "3.6 delays the response",
     "nested Txns, and prev_kv or leases in a Txn's puts, for users other than root": "3.5.1 does not check them",
     "open-ended watches for users other than root": "3.5.1 checks only the first key",
+    "a watch that outlives its permission": "only dualmode cancels it",
+    "a password for a user without one": "etcd discards it, and dualmode refuses it",
     "a duplicate watch ID without permission": "the refusal silences a 3.5.1's older watch",
     "reversed ranges for users other than root": "the result depends on the shape of etcd's interval tree",
     "more than 6 permissions in a role": "which of those with equal keys is replaced depends on etcd's unstable sort",

@@ -9,6 +9,8 @@ from dataclasses import dataclass, field, replace
 from random import Random
 from typing import Any, Final
 
+from dualmode.api import etcdserverpb
+from tests.campaigns.differential.accounts import ROOT
 from tests.campaigns.differential.compare import Comparison, Outcome, abbreviate, differences
 from tests.campaigns.differential.history import line_of
 from tests.campaigns.differential.known import explanation
@@ -62,6 +64,10 @@ class Report:
         yield from map(line_of, self.history)
 
 
+#: The methods that can take a permission away. A grant can replace a wider one.
+_WITHDRAWALS: Final = ("UserDelete", "UserRevokeRole", "RoleDelete", "RoleGrantPermission", "RoleRevokePermission")
+
+
 class Run:
     """One run on two empty servers that are compacted at the same revision, as `reset_servers` leaves them."""
 
@@ -111,6 +117,8 @@ class Run:
     def step(self, operation: Operation) -> None:
         if operation.method == "Observe" and not self.state.has_leader:
             return  # it would block until there is a leader
+        if operation.method == "AuthEnable" or (self.state.accounts.enabled and operation.method in _WITHDRAWALS):
+            self._cancel_revocable_watches()
         index = len(self.report.history)
         self.report.history.append(operation)
         if operation.method.startswith("Watch"):
@@ -138,6 +146,13 @@ class Run:
         self._learn(operation, a, b)
         if index % CHECKPOINT_OPERATIONS == CHECKPOINT_OPERATIONS - 1:
             self.compare_watches()
+
+    def _cancel_revocable_watches(self) -> None:
+        """Cancel the watches that could lose their permission, because only dualmode would then end them."""
+        of_root = {one.stream for one in self.report.history if one.method == "WatchCreate" and one.user == ROOT}
+        for stream, watch_id in list(self.state.watches):
+            if stream not in of_root and self.report.difference is None:
+                self.step(Operation("WatchCancel", etcdserverpb.WatchCancelRequest(watch_id=watch_id), stream))
 
     def _send_to_both(self, operation: Operation) -> tuple[Outcome, Outcome]:
         """Send an operation to both servers concurrently."""

@@ -48,6 +48,8 @@ class RandomWatch(WatchCheck):
         self._oracle = oracle
         self._wants_previous = rng.random() < 0.5
         self._received: list[bytes] = []
+        #: The member's applied index when the watch was last requested.
+        self.requested_index = 0
 
     def twin(self, rng: random.Random) -> RandomWatch:
         """Return an equal watch from a nearby revision. A member serves equal watches together."""
@@ -63,7 +65,7 @@ class RandomWatch(WatchCheck):
         return request
 
     def is_permitted(self, state: State, identity: Identity) -> bool:
-        """Return whether the user may create this watch."""
+        """Return whether the user may create or keep this watch."""
         return state.accounts.may(identity.user, READ, self._key, self._range_end)
 
     def take_creation(self, response: Any, oldest_revision: int) -> None:
@@ -168,6 +170,7 @@ class WatchClient:
     def _watch(self, stream: ClientStream, check: RandomWatch) -> None:
         watch_id = self._rng.choice((0, next(self._ids)))
         self._requested.append((check, watch_id, stream.applied_index))
+        check.requested_index = stream.applied_index
         stream.request(check.request(watch_id))
 
     def _on_response(self, message: bytes) -> None:
@@ -213,6 +216,11 @@ class WatchClient:
             self._cancelled.remove(response.watch_id)
         elif check is None:
             raise Violation(f"{brief(response)} is for a watch that does not exist")
+        elif "permission denied" in response.cancel_reason:
+            states = self._oracle.states_since(check.requested_index)
+            if all(check.is_permitted(state, self._identity) for state in states):
+                raise Violation(f"{check} is cancelled, although {self._identity.user} has kept the permission")
+            self._checks.remove(check)
         else:
             check.take(response)
             if check in self._checks and self._stream is not None:

@@ -16,7 +16,7 @@ from dualmode.peer.codec import encode_message
 from dualmode.raft import Entry, EntryType, Message, MessageType
 from tests.harness.cluster import Cluster
 from tests.harness.grpc_client import connect, error_of
-from tests.harness.servers import start_dualmode, start_proxy
+from tests.harness.servers import make_certificates, start_dualmode, start_proxy
 from tests.harness.waiting import eventually
 from tests.system.options.servers import free_url, member_settings, running_member
 
@@ -184,3 +184,12 @@ async def test_with_a_root_password_the_first_request_needs_a_user(tmp_path):
     async with running_member(settings), httpx.AsyncClient(base_url=url, trust_env=False, timeout=30) as client:
         assert "user name is empty" in (await client.post("/v3/kv/put", json={"key": "YQ=="})).text
         assert "token" in (await client.post("/v3/auth/authenticate", json={"name": "root", "password": SECRET})).json()
+
+
+def test_the_remedy_for_a_lost_login_works_for_a_root_without_a_password(tmp_path):
+    tls = make_certificates(tmp_path / "certs").for_user("root")
+    with start_dualmode(tmp_path, tls, ("--bcrypt-cost=4",)) as member:
+        ctl = ["ctl", f"--endpoints={member.url}", *tls.client_flags()]
+        for line in ("user add root --no-password", "auth enable", "user add admin:new", "user grant-role admin root"):
+            assert main([*ctl, *line.split()], {}) == 0
+        assert main([*ctl, *tls.without_user().client_flags(), "--user=admin:new", "user", "list"], {}) == 0
