@@ -11,29 +11,20 @@ from __future__ import annotations
 
 import hashlib
 import tempfile
-import time
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from dualmode.config.settings import AuthSettings
+from dualmode.config.settings import CoreSettings
 from dualmode.errors import StartError, StorageError
-from dualmode.member.auth.assembly import make_management
 from dualmode.member.directory.kept_version import version_to_pass_on
 from dualmode.member.directory.open_member import OpenMember
-from dualmode.member.lease.lessor import AppliedLeases, Lessor, minimum_ttl_seconds
+from dualmode.member.log_replay import apply_log
 from dualmode.member.offline.copying import open_copy
 from dualmode.member.offline.restoring import ProgressCallback, check_file
 from dualmode.member.snapshots.conf_state import encode_conf_state
-from dualmode.member.state import requests
-from dualmode.member.state.alarms import Alarms
-from dualmode.member.state.applier import Applier
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.member.state.doubts import Doubts
-from dualmode.member.state.headers import ResponseHeaders
-from dualmode.member.state.missing_checks import MissingChecks
-from dualmode.member.state.replicated import ReplicatedState
-from dualmode.raft import EntryType
 from dualmode.runtime import platform
 from dualmode.runtime.directories import sync_directory
 from dualmode.storage.bbolt.dump import OLDEST_RESTORING_RELEASE, Dump
@@ -41,10 +32,7 @@ from dualmode.storage.bbolt.files import open_mapped
 from dualmode.storage.bbolt.writer import Writer
 from dualmode.storage.mvcc import rows
 
-#: Entries per apply batch.
-_BATCH_ENTRIES: Final = 1000
-#: The default. It determines the minimum TTL of the leases that the remaining entries grant.
-_ELECTION_TIMEOUT_SECONDS: Final = 1.0
+_APPLYING: Final = "applying the write-ahead log"
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,7 +83,8 @@ def export_member(
                 applied, last = opened.store.applied_index, opened.raft_storage.last_index()
                 is_sole_voter = opened.conf_state.voters == (opened.member_id,)
                 committed = last if is_sole_voter else max(applied, opened.raft_storage.initial_state()[0].commit)
-                _apply_log(opened, progress)
+                progress(_APPLYING, None)
+                apply_log(opened, CoreSettings(member_dir.parent), lambda index: progress(_APPLYING, index - applied))
                 if accepts_damaged_keys:
                     _drop_digest(opened)
                 kept_version = version_to_pass_on(member_dir, Membership(opened.store).cluster_version)
@@ -114,34 +103,6 @@ def _drop_digest(opened: OpenMember) -> None:
     batch = opened.backend.new_batch()
     batch.delete(rows.DIGEST)
     opened.backend.write(batch)
-
-
-def _apply_log(opened: OpenMember, progress: ProgressCallback) -> None:
-    """Apply the requests that the store lacks. Membership changes are skipped, since a restore discards the members."""
-    store, log = opened.store, opened.raft_storage
-    lessor = Lessor(minimum_ttl_seconds(_ELECTION_TIMEOUT_SECONDS), None)
-    lessor.load(store.leases.all())
-    state = ReplicatedState(
-        store,
-        AppliedLeases(lessor, time.monotonic),
-        Alarms(store),
-        Membership(store),
-        ResponseHeaders(opened.cluster_id, opened.member_id),
-        make_management(store, AuthSettings(), time.monotonic),
-        MissingChecks(store),
-    )
-    applier = Applier(state)
-    first, end = store.applied_index + 1, log.last_index() + 1
-    progress("applying the write-ahead log", None)
-    for index in range(first, end, _BATCH_ENTRIES):
-        entries = log.entries(index, min(index + _BATCH_ENTRIES, end))
-        store.begin_batch()
-        for entry in entries:
-            if entry.type == EntryType.NORMAL and entry.data:
-                decoded = requests.decode(entry.data)
-                applier.apply(decoded.request, decoded.caller, entry.index)
-        store.end_batch(entries[-1].index, entries[-1].term)
-        progress("applying the write-ahead log", store.applied_index - first + 1)
 
 
 def write_database(
