@@ -14,6 +14,7 @@ from dualmode.config.settings import MemberSettings
 from dualmode.diagnosis.waits import WaitKind
 from dualmode.errors import OtherHistoryError, RpcError
 from dualmode.member.cluster.absence_clock import AbsenceClock
+from dualmode.member.directory import origin_record
 from dualmode.member.directory.vote_floor import is_election, unused_term
 from dualmode.member.peering import Peering
 from dualmode.member.server import MemberServer
@@ -89,6 +90,9 @@ class Supervisor:
         self._sized_names: frozenset[str] = frozenset()
         #: None once the member has caught up, and so has everything that it may have forgotten.
         self._floor = start.floor if start else None
+        self._is_copy = origin_record.is_copy(settings.member_dir)
+        self._has_caught_up = False
+        self._confirming = trio.Lock()
         #: A term that no absent member can have used, or 0 if the witnesses know all used ones.
         self._unused_term = 0
         if start:
@@ -148,7 +152,15 @@ class Supervisor:
                 await trio.sleep(_POLL_SECONDS)
             if replica.is_leader and replica.node.term == term:  # A later term starts the expiry itself.
                 expiry.on_term_begun()
+        self._has_caught_up = True
+        await self._confirm_files()
         process.end_wait()
+
+    async def _confirm_files(self) -> None:
+        """Make every earlier copy of the files recognisable. A copy stays one until the member has caught up."""
+        if self._has_caught_up:
+            async with self._confirming:
+                await trio.to_thread.run_sync(origin_record.confirm, self._settings.member_dir)
 
     async def run(self, peering: Peering) -> None:
         """Survey the members until cancelled. Raises `OtherHistoryError` or `SupersededError` to end the run."""
@@ -203,6 +215,7 @@ class Supervisor:
     async def _save(self) -> None:
         if await self._progress.save(self._refresh(Survey()).epoch):
             self._saved_at = trio.current_time()
+            await self._confirm_files()
 
     async def _note_sized_names(self) -> None:
         members, size, sized = self._member.state.membership.members(), self._process.empty.size, set()
@@ -256,7 +269,8 @@ class Supervisor:
             if any(report.state is State.UNKNOWN and report.is_from(member) for report in survey.reports):
                 self._process.hosts.trust(member.client_urls)
         has_timed_out = self._clock.now() - self._leader_seen_at >= self._process.witness_timeout_seconds
-        if self._floor and isinstance(decision := decide(own, survey, Circumstances(has_timed_out)), Start):
+        circumstances = Circumstances(has_timed_out, is_copy=self._is_copy)
+        if self._floor and isinstance(decision := decide(own, survey, circumstances), Start):
             self._follow(decision)
 
     def _explain(self, own: Report, survey: Survey) -> None:

@@ -19,6 +19,7 @@ import random
 import sys
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from itertools import count
 from typing import Any
 
 #: The possible sizes of a disk's atomic writes.
@@ -38,6 +39,8 @@ class File:
     lost: list[tuple[int, int]] = field(default_factory=list)
     #: The shortest length to which the file was truncated since its length was last persisted.
     truncated_to: int = sys.maxsize
+    #: The creation time, which survives a crash and a snapshot of the volume. Each new file has its own.
+    created_at_ns: int = field(default_factory=count(1).__next__)
     #: The holder of the file's lock.
     holder: object = None
 
@@ -83,11 +86,11 @@ class File:
     def surviving(self, rng: random.Random) -> File:
         """Return the file as a power failure leaves it."""
         if not self.dirty and not self.lost and len(self.disk) == len(self.data):
-            return File(bytearray(self.disk), bytearray(self.disk))
+            return File(bytearray(self.disk), bytearray(self.disk), created_at_ns=self.created_at_ns)
         if rng.random() < 0.5:  # The length is persisted separately from the data.
             self._persist_length()
         self._persist_some_sectors(rng)
-        return File(bytearray(self.disk), bytearray(self.disk))
+        return File(bytearray(self.disk), bytearray(self.disk), created_at_ns=self.created_at_ns)
 
     def _persist_some_sectors(self, rng: random.Random) -> list[tuple[int, int]]:
         """Persist some of the dirty blocks, and return the others."""
@@ -113,7 +116,8 @@ class File:
 
     def copy(self) -> File:
         """Return the file as a killed process leaves it: unchanged, but unlocked."""
-        return File(bytearray(self.data), bytearray(self.disk), list(self.dirty), list(self.lost), self.truncated_to)
+        data, disk = bytearray(self.data), bytearray(self.disk)
+        return File(data, disk, list(self.dirty), list(self.lost), self.truncated_to, self.created_at_ns)
 
 
 @dataclass(slots=True, eq=False)

@@ -21,6 +21,7 @@ from types import SimpleNamespace
 from typing import Any, Final
 
 from dualmode.member.replica.free_space import reserve_of
+from dualmode.runtime import platform
 from dualmode.storage.engines.rocksdb.memtable_flushing import FlushControl
 from tests.campaigns.sim.files import Directory, File, FileSystem
 
@@ -278,7 +279,9 @@ def _wrap_descriptor(descriptor: int, mode: str, encoding: str | None = None) ->
     raw = _Stream(descriptor)
     if mode[0] == "a":
         raw.seek(0, 2)
-    buffered: Any = io.BufferedReader(raw) if mode[0] == "r" else io.BufferedWriter(raw)
+    buffered: Any = (io.BufferedRandom if "+" in mode else io.BufferedReader if mode[0] == "r" else io.BufferedWriter)(
+        raw
+    )
     return buffered if "b" in mode else io.TextIOWrapper(buffered, encoding or "utf-8")
 
 
@@ -313,6 +316,7 @@ _BY_DESCRIPTOR: Final[tuple[tuple[Any, str, Callable[..., Any]], ...]] = (
     (os, "fdatasync", _sync),
     (os, "fstat", lambda descriptor: _status(_file(descriptor)[1])),
     (os, "fstatvfs", lambda descriptor: _statvfs(_descriptors[descriptor].files)),
+    (platform, "creation_time_ns", lambda descriptor: _file(descriptor)[1].created_at_ns),
     (fcntl, "fcntl", _lock),
     (fcntl, "flock", _lock),
     (fcntl, "lockf", _lock),
