@@ -11,6 +11,7 @@ from dualmode.config.settings import MemberSettings
 from dualmode.datadir import claim
 from dualmode.member.directory.open_member import Bootstrap, OpenMember, open_member
 from dualmode.member.replica.free_space import WAL_SMALLEST_SEGMENT_BYTES, segment_bytes
+from dualmode.member.startup import revision_raising
 from dualmode.member.startup.data_dir_tracker import DataDirTracker, StartRecord
 from dualmode.member.startup.joining import check_is_restored_with_others
 from dualmode.member.state.cluster.membership import Membership
@@ -50,6 +51,8 @@ async def open_data(
     # Verifying a store can take minutes, during which an unattended member responds to its liveness probe.
     member = await trio.to_thread.run_sync(open_it) if cluster.unattended else open_it()
     try:
+        if revision_raising.is_due(settings.member_dir):
+            await trio.to_thread.run_sync(revision_raising.complete, settings, member)
         if record.is_fresh:
             await check_is_restored_with_others(member.member_id, Membership(member.store).members(), client)
         tracker = record.begin(is_new=member.is_new, has_joined=joined is not None)

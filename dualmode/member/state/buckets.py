@@ -20,7 +20,8 @@ class BucketRows(Protocol):
 class ScratchRows:
     """A copy of other `BucketRows` that keeps its changes in memory, for working out what entries would do."""
 
-    def __init__(self, original: BucketRows) -> None:
+    def __init__(self, original: BucketRows | None = None) -> None:
+        """Without `original`, the rows start empty."""
         self._original = original
         #: The changed rows by bucket and key. None stands for a deleted row.
         self._changes: dict[bytes, dict[bytes, bytes | None]] = {}
@@ -33,8 +34,11 @@ class ScratchRows:
 
     def bucket_get(self, bucket: bytes, key: bytes) -> bytes | None:
         changes = self._changes.get(bucket, {})
-        return changes[key] if key in changes else self._original.bucket_get(bucket, key)
+        if key in changes or self._original is None:
+            return changes.get(key)
+        return self._original.bucket_get(bucket, key)
 
     def bucket_rows(self, bucket: bytes) -> list[tuple[bytes, bytes]]:
-        rows = {**dict(self._original.bucket_rows(bucket)), **self._changes.get(bucket, {})}
+        original = [] if self._original is None else self._original.bucket_rows(bucket)
+        rows = {**dict(original), **self._changes.get(bucket, {})}
         return sorted((key, value) for key, value in rows.items() if value is not None)

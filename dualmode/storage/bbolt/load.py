@@ -19,6 +19,7 @@ from dualmode.storage.bbolt.summary import revision_of
 from dualmode.storage.leases import decode_lease
 from dualmode.storage.mvcc import keyvalue, large_records, rows
 from dualmode.storage.mvcc.digest import Digest, checksum_of
+from dualmode.storage.mvcc.skipping import mark_revision
 
 #: The size of one write batch during a restore.
 RESTORE_BATCH_BYTES: Final = 4 * 1024 * 1024
@@ -101,7 +102,7 @@ def load(
     compacted = max(meta.scheduled_compaction, meta.finished_compaction)
     if bump_revision:
         newest = compacted = newest + bump_revision
-        _mark_revision(writer, state, newest)
+        mark_revision(writer.put, state, newest)
     for name in COPIED_BUCKETS:
         prefix = rows.bucket_prefix(name)
         for key, value in file.items(name):
@@ -114,15 +115,6 @@ def load(
         notes_file.delete()
     _set_compaction(state, meta, compacted)
     return loaded
-
-
-def _mark_revision(writer: _BatchWriter, state: rows.StoreState, main: int) -> None:
-    """Write a record with an empty key and value at revision `main`, as etcdutl does."""
-    row = rows.revision_row(main, 0)
-    writer.put(row, b"")
-    writer.put(rows.history_row(b"", main, 0), b"")
-    state.record_count += 1
-    state.record_bytes += len(row) - 1 + rows.RECORD_OVERHEAD_BYTES
 
 
 def _set_compaction(state: rows.StoreState, meta: EtcdMeta, compacted: int) -> None:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dualmode.backups.planning.revisions import new_revision
+from dualmode.backups.planning.revisions import forced_revision, new_revision
 
 NOW = 1_800_000_000
 #: At 50,000 per second.
@@ -43,3 +43,16 @@ def test_a_restore_of_an_old_backup_passes_that_of_a_backup_which_followed_a_res
 @pytest.mark.parametrize(("taken_at", "now"), [(0, NOW), (NOW, 0), (NOW, 3 * NOW)])
 def test_a_wrong_clock_gives_a_higher_revision_of_at_most_14_digits(taken_at, now):
     assert 10**12 < new_revision([(10**12, taken_at)], now) < 10**14
+
+
+@pytest.mark.parametrize("revision", [5, restored_revision(5, 0), restored_revision(restored_revision(5, 0), 0)])
+def test_forcing_a_second_survivor_passes_all_writes_since_the_first_was_forced(revision):
+    first = forced_revision(revision + 10, NOW + 60)
+    assert first >= revision + 1_000_000_000
+    assert forced_revision(revision, NOW + 120) > first + WRITES_PER_MINUTE
+    assert restored_revision(revision, 0, 180) > first + WRITES_PER_MINUTE
+
+
+@pytest.mark.parametrize("now", [0, 2 * NOW])
+def test_forcing_with_a_clock_that_is_wrong_by_decades_still_raises_the_revision(now):
+    assert 1_000_000_005 <= forced_revision(5, now) < 10**10

@@ -20,6 +20,7 @@ import grpc
 import pytest
 
 from dualmode.member.directory import store_directories
+from dualmode.member.directory.open_member import Bootstrap, open_member
 from dualmode.member.directory.start_checks import StoredState
 from dualmode.member.offline import data_dirs
 from dualmode.storage.backend import Backend
@@ -125,11 +126,16 @@ def test_an_archived_data_dir_of_a_three_member_cluster_keeps_its_data_and_needs
 ) -> None:
     """The directory of one member, written by an earlier release, cannot elect itself without its peers.
 
-    With --force-new-cluster, it becomes the only member and serves the data that the release recorded.
+    Once those are removed, it serves the data that the release recorded. --force-new-cluster also compacts the history.
     """
     expected = recorded_facts(name)
     assert not elects_itself(name, tmp_path / "alone")
     with running_member(name, tmp_path / "forced", "--force-new-cluster") as connection:
+        assert as_json(all_facts(connection, []))["keys"] == expected["keys"]
+    process, port = unstarted_member(name, tmp_path, lambda port, _: is_http_ok("127.0.0.1", port, "/version"))
+    member_dir = tmp_path / name / "member"
+    open_member(member_dir, member_dir / "wal", Bootstrap("", {}, ""), forced_peer_urls=()).close()
+    with process, MemberConnection(f"127.0.0.1:{port}") as connection:
         found = as_json(all_facts(connection, covered_revisions(expected)))
     assert [one[0] for one in found.pop("members")] == [expected["member"]]
     assert found == {name: expected[name] for name in found}

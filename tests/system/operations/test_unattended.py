@@ -15,10 +15,12 @@ import pytest
 
 import dualmode
 from dualmode.api import etcdserverpb
+from dualmode.member.directory import origin_record
 from tests.harness.namespaces import unshare_command
 from tests.harness.processes import environment, free_port
 from tests.harness.servers import DUALMODE, make_certificates
 from tests.harness.site import Site, open_site, until
+from tests.member.directory.creation_times import needs_creation_times
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
 FORCE = ("--force-new-cluster",)
@@ -264,8 +266,11 @@ def test_a_cluster_started_from_copies_runs_apart_from_the_original(site: Site, 
         assert urls == {member.peer_url for member in site.members[:3]}
 
 
-def roll_m1_back_while_m2_has_the_last_write(site: Site) -> dict[str, int]:
-    """Leave all members stopped. m1 has forgotten the key "last" and its term, and m0 never had them."""
+def roll_m1_back_while_m2_has_the_last_write(site: Site, is_snapshot: bool = True) -> dict[str, int]:
+    """Leave all members stopped. m1 has forgotten the key "last" and its term, and m0 never had them.
+
+    Unlike a copy of its files, a snapshot of its volume gives m1 no evidence of that.
+    """
     ids = site.bootstrap()
     site.kill(0, 1)
     shutil.copytree(site.data_dir(1), site.directory / "copy")
@@ -275,7 +280,24 @@ def roll_m1_back_while_m2_has_the_last_write(site: Site) -> dict[str, int]:
     site.stop(2)
     shutil.rmtree(site.data_dir(1))
     (site.directory / "copy").rename(site.data_dir(1))
+    if is_snapshot:
+        origin_record.confirm(site.data_dir(1) / "member")
     return ids
+
+
+@pytest.mark.full
+@needs_creation_times
+def test_a_member_on_a_copy_of_its_files_waits_for_the_member_that_has_its_last_write(site: Site) -> None:
+    roll_m1_back_while_m2_has_the_last_write(site, is_snapshot=False)
+    site.launch(0, 1, flags=("--cluster-witness-timeout=1ms",))
+    site.wait_for_reason(0, "no leader")
+    site.wait_for_reason(1, "files have been copied or restored")
+    site.launch(2)
+    assert site.has(0, "last")
+    site.wait_for_voters(0, 1, 2)
+    site.kill(0, 1, 2)
+    site.launch(0, 1)
+    assert site.has(1, "last"), "the files are its own again"
 
 
 @pytest.mark.full

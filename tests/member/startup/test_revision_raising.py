@@ -1,0 +1,126 @@
+"""A forced cluster never uses the revisions of writes that it may have lost."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Sequence
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from dualmode.api import etcdserverpb as pb
+from dualmode.api import mvccpb
+from dualmode.config.load import load
+from dualmode.config.option import Mode
+from dualmode.member.directory import origin_record
+from dualmode.member.directory.open_member import Bootstrap, OpenMember, open_member
+from dualmode.member.startup import revision_raising
+from dualmode.member.startup.forcing import begin_epoch, inspect_data
+from dualmode.member.startup.opening import open_data
+from dualmode.member.state.cluster.conf_changes import add_member_entry
+from dualmode.peer.client import PeerClient
+from dualmode.peer.member import Member
+from dualmode.raft import Entry, HardState
+from dualmode.raft.log_end import LogEnd
+from tests.member.directory.creation_times import needs_creation_times, wait_for_later_creation_times
+from tests.member.startup.reports import empty_report
+
+pytestmark = pytest.mark.slow
+FORCE = "--force-new-cluster"
+RAISED = 10**9
+PUTS = [pb.InternalRaftRequest(put={"key": key, "value": b"1"}) for key in (b"a", b"b")]
+
+
+def settings_of(data_dir: Path, *flags: str):
+    return load("member", [f"--data-dir={data_dir}", "--wal-segment-bytes=1", *flags], {}).settings(Mode.MEMBER)
+
+
+def open_directly(data_dir: Path, size: int = 0, **options) -> OpenMember:
+    members = {f"m{number}": (f"http://m{number}:2380",) for number in range(size)}
+    (member_dir := data_dir / "member").mkdir(parents=True, exist_ok=True)
+    return open_member(member_dir, member_dir / "wal", Bootstrap("m0", members, ""), segment_bytes=0, **options)
+
+
+def crash_with(data_dir: Path, size: int, requests: Sequence = PUTS, adds_voter: bool = False) -> None:
+    """Leave a member whose store is empty, and whose log has committed all `requests` but the last."""
+    with closing(open_directly(data_dir, size)) as opened:
+        data = [b"", *(request.SerializeToString() for request in requests)]
+        entries = [Entry(term=2, index=index, data=one) for index, one in enumerate(data, size + 1)]
+        if adds_voter:
+            entries.append(add_member_entry(entries[-1].index + 1, 2, Member(7, ("http://typo:2380",))))
+        opened.wal.append(entries, HardState(2, 0, entries[-1].index - (not adds_voter)))
+        opened.wal.sync()
+
+
+async def start(data_dir: Path, *flags: str) -> closing[OpenMember]:
+    settings = settings_of(data_dir, *flags)
+    if FORCE in flags:
+        begin_epoch(settings, empty_report(0), LogEnd())
+    return closing((await open_data(settings, PeerClient(None), Bootstrap("", {}, ""))).member)
+
+
+async def test_the_whole_log_is_applied_at_its_own_revisions_before_the_revision_is_raised(tmp_path):
+    crash_with(tmp_path, 3)
+    with await start(tmp_path, FORCE) as forced:
+        revision = forced.store.revision
+        assert forced.conf_state.voters == (forced.member_id,)
+        assert forced.raft_storage.first_index() > forced.store.applied_index, "a new member gets a snapshot"
+    with await start(tmp_path) as restarted:
+        store = restarted.store
+        assert store.compacted == store.revision == revision > RAISED
+        assert [mvccpb.KeyValue.FromString(store.get(key)).mod_revision for key in (b"a", b"b")] == [2, 3]
+        assert store.digest.is_complete
+        assert restarted.raft_storage.first_index() > store.applied_index
+        store.verify(lambda rows: None)
+
+
+async def test_a_deletion_that_exceeds_a_batch_is_applied_too(tmp_path):
+    puts = [pb.InternalRaftRequest(put={"key": b"k%d" % number}) for number in range(3000)]
+    crash_with(tmp_path, 3, [*puts, pb.InternalRaftRequest(delete_range={"key": b"k", "range_end": b"l"}), *PUTS])
+    with await start(tmp_path, FORCE) as forced:
+        assert len(forced.store.select(b"a", b"z")) == 2
+
+
+@pytest.mark.parametrize(("size", "adds_voter"), [(1, False), (1, True), (2, False)])
+async def test_a_member_that_was_in_every_quorum_keeps_its_history(tmp_path, size, adds_voter):
+    crash_with(tmp_path, size, adds_voter=adds_voter)
+    with await start(tmp_path, FORCE) as forced:
+        assert (forced.store.revision, forced.store.compacted) == (1, -1)
+
+
+@needs_creation_times
+async def test_a_copy_of_a_sole_voter_may_lack_writes(tmp_path):
+    crash_with(tmp_path / "original", 1)
+    origin_record.confirm(tmp_path / "original" / "member")
+    wait_for_later_creation_times()
+    with await start(shutil.copytree(tmp_path / "original", tmp_path / "copy"), FORCE) as forced:
+        assert forced.store.revision > RAISED
+
+
+async def test_a_sole_voter_whose_log_has_lost_its_end_lacks_writes_even_after_that_was_accepted(tmp_path):
+    crash_with(tmp_path, 1, [*PUTS, pb.InternalRaftRequest(put={"key": b"acknowledged"})])
+    (segment,) = (tmp_path / "member" / "wal").glob("*.wal")
+    segment.write_bytes(segment.read_bytes().partition(b"acknowledged")[0])
+    begin_epoch(settings_of(tmp_path, FORCE), empty_report(0), LogEnd())
+    open_directly(tmp_path, accepts_lost_end=True).close()  # The start is interrupted here.
+    with await start(tmp_path, FORCE) as forced:
+        assert forced.store.revision > RAISED
+
+
+@pytest.mark.parametrize("has_removed_others", [False, True])
+async def test_a_start_without_the_flag_completes_an_interrupted_forcing_only_if_that_has_taken_effect(
+    tmp_path, has_removed_others
+):
+    crash_with(tmp_path, 3)
+    begin_epoch(settings_of(tmp_path, FORCE), empty_report(0), LogEnd())
+    if has_removed_others:
+        open_directly(tmp_path, forced_peer_urls=("http://m0:2380",)).close()
+    with await start(tmp_path) as opened:
+        assert (opened.store.revision > RAISED) is has_removed_others
+    assert not revision_raising.is_due(tmp_path / "member")
+
+
+def test_the_members_to_ask_include_those_that_only_the_log_lists(tmp_path):
+    crash_with(tmp_path, 3)
+    assert len(inspect_data(settings_of(tmp_path, FORCE), empty_report(0)).voter_ids) == 3
