@@ -109,8 +109,7 @@ def test_a_directory_is_searched_restored_and_checked(tmp_path, capsys):
     assert f"revision 5 of {format_time(until)}" in capsys.readouterr().err
     with dualmode.Member(data_dir=tmp_path / "restored") as restored:
         assert rows(restored.url, capsys) == expected
-        assert '"Revision" : 6' in ctl(restored.url, capsys, "put c 1 -w fields")
-        assert ctl(restored.url, capsys, "get b --rev 5") == "b\nz\n"
+        assert '"ModRevision" : 4' in ctl(restored.url, capsys, "get b -w fields")
 
     next(backups.glob("changes/*_3-4_*")).unlink()
     assert run_backup("check", backups) == 1
