@@ -72,8 +72,13 @@ class Checker:
             operation = Operation(number, make_request(number), self.seen_revision, self._compacted)
             self._open[number] = operation
             if isinstance(operation.request, pb.CompactionRequest):
-                self._requested_compaction = max(self._requested_compaction, operation.request.revision)
+                self.note_compaction(operation.request.revision)
             return operation
+
+    def note_compaction(self, revision: int) -> None:
+        """Record that the history may be compacted up to this revision from now on."""
+        with self.lock:
+            self._requested_compaction = max(self._requested_compaction, revision)
 
     def done(self, operation: Operation, response: Any) -> None:
         """Record a response."""

@@ -7,7 +7,7 @@ to recipes, and are checked by the applications that use them.
 from __future__ import annotations
 
 import math
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from itertools import groupby
 from typing import Any, Final
 
@@ -162,7 +162,7 @@ class History:
                 break
             for revision, events in groupby(response.events, lambda event: event.kv.mod_revision):
                 self.check_header(response.header)
-                self._record(revision, tuple(map(self._change_of, events)))
+                self.record_events(revision, events)
         if self.is_settled(KERNEL.now):
             raise Violation(f"{what} was ended in a healthy cluster")
 
@@ -170,7 +170,9 @@ class History:
         event.kv.key = event.kv.key.removeprefix(self._world.plan.namespace)
         return event.kv.key, event.type == mvccpb.Event.DELETE, event.kv.SerializeToString()
 
-    def _record(self, revision: int, changes: Changes) -> None:
+    def record_events(self, revision: int, events: Iterable[Any]) -> None:
+        """Record the events of one revision. Raises Violation if it is known to have others."""
+        changes: Changes = tuple(map(self._change_of, events))
         self.checker.record_revision(revision, tuple(one for one in changes if one[0].startswith(CHECKED)))
         if revision > self.store.revision:
             self.store.append(changes)

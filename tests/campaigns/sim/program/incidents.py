@@ -7,8 +7,9 @@ steps in only where etcd would need that too.
 from __future__ import annotations
 
 from base64 import b64encode
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from itertools import count, product
 from pathlib import Path
 from typing import Final
@@ -18,10 +19,13 @@ import trio
 
 from dualmode import EtcdError
 from dualmode.member.directory import dropped_writes
+from tests.campaigns.sim.files import Directory, File
 from tests.campaigns.sim.program.faults import Faults
 from tests.campaigns.sim.program.liveness import QUORUM_SECONDS, check_quorum_serves, keep_trying
 from tests.campaigns.sim.program.procedures import FORCE, Operator, log_end
+from tests.campaigns.sim.program.revisions import SeenRevisions, check_is_compacted
 from tests.campaigns.sim.program.system.disks import Volume
+from tests.campaigns.sim.program.system.kernel import KERNEL
 from tests.campaigns.sim.program.system.network import Host
 from tests.campaigns.sim.program.world import Machine, World, until
 from tests.campaigns.sim.trace import Violation
@@ -31,6 +35,10 @@ _OBSERVATION_SECONDS: Final = 15.0
 #: The wait for witnesses, and some elections. A supervisor's delay and a connection attempt each add up to 2 s.
 _BLACKOUT_SECONDS: Final = 15.0
 _HAS_LOST_WRITES: Final = "\ndualmode_member_has_lost_writes 1"
+#: Longer than a start takes that needs no other member.
+_START_SECONDS: Final = 6.0
+#: One of this many file operations of a recovery is interrupted.
+_STRIDE: Final = 5
 _BACKUP_JOBS: Final = 3
 _BACKUP_ROUNDS: Final = 3
 
@@ -45,6 +53,7 @@ class Incidents:
         self._rng = world.plan.fork("incident")
         self._members = self._rng.sample(world.members, world.size)
         self._quorum_size = world.size // 2 + 1
+        self._seen = SeenRevisions()
 
     async def run(self) -> None:
         """Run the incident, and wait until the cluster is whole."""
@@ -58,8 +67,9 @@ class Incidents:
 
     async def _write(self, machine: Machine, key: str, times: int = 1) -> None:
         async with self._world.client(machine.url, timeout=1) as client:
+            put = partial(self._seen.put, client, key)
             for _ in range(times):
-                await keep_trying(f"{machine.name} accepts no write", QUORUM_SECONDS, lambda: client.put(key, ""))
+                await keep_trying(f"{machine.name} accepts no write", QUORUM_SECONDS, put)
 
     async def _has(self, machine: Machine, key: str) -> bool:
         async with self._world.client(machine.url, timeout=1) as client:
@@ -143,6 +153,7 @@ class Incidents:
             self._faults.isolate(holder)
         _cut_power(self._members if absence == "down" else quorum)
         rolled_back.volume.mount(copy)
+        self._seen.forget()
         _start(quorum)
         await check_quorum_serves(world, quorum)
         await self._write(rolled_back, "new", times=self._rng.choice((1, 20, 80)))
@@ -199,6 +210,26 @@ class Incidents:
         if lost and not holders and not all(_is_among_dropped_writes(key, self._members) for key in lost):
             raise Violation(f"the acknowledged writes {lost} are lost, and no member says so")
         await self._join_anyway(holders)
+
+    async def _start_copied_files(self) -> None:
+        """Put back a copy of a member's files while the other holders of its last writes are down. It must wait."""
+        quorum, holders = self._members[: self._quorum_size], self._members[self._quorum_size :]
+        copied, *lagging = quorum
+        self._operator.allow_new_ids([copied])
+        _cut_power(lagging)
+        copy = copied.volume.files.after_kill()
+        _renew_files(copy.root)
+        await self._write(holders[0], "last", times=3)
+        _cut_power(self._members)
+        copied.volume.mount(copy)
+        for _ in range(2):
+            _start(quorum)
+            if await until(lambda: any(one.is_ready for one in quorum), _OBSERVATION_SECONDS):
+                raise Violation(f"{copied.name} runs on a copy of its files, and has not waited for its witnesses")
+            _cut_power([copied])
+        _start(self._members)
+        if not await self._has(copied, "last"):
+            raise Violation("a copy of a member's files has lost an acknowledged write")
 
     async def _check_keeps_lost_writes(self, machine: Machine) -> None:
         reason, metrics = [await _get(machine, path) for path in ("/readyz", "/metrics")]
@@ -288,6 +319,7 @@ class Incidents:
         await self._write(others[0], "later", times=10)
         _cut_power(self._members)
         forced.volume.mount(copy)
+        self._seen.forget()
         _start([forced])
         await self._write(forced, "alone", times=self._rng.choice((1, 60)))
         _start(others)
@@ -350,6 +382,145 @@ class Incidents:
         await check_quorum_serves(self._world, [wrong])
         holder.create_file("join-anyway")
 
+    async def _force_in_running_cluster(self) -> None:
+        """Give the flag by mistake to a manual member that has been down. It must rejoin the others."""
+        wrong, *others = self._members
+        _cut_power([wrong])
+        await self._write(others[0], "last", times=3)
+        wrong.flags.append(FORCE)
+        _start([wrong])
+        if not await self._has(wrong, "last"):
+            raise Violation(f"{wrong.name} was forced beside a quorum, and serves without its last write")
+
+    async def _interrupt_forcing(self) -> None:
+        """Force a member that lacks writes, with a crash or a full disk at each of many steps, and then continue."""
+        world, (survivor, *lost) = self._world, self._members
+        await self._write(survivor, "kept")
+        _cut_power([survivor])
+        await self._write(lost[0], "lost", times=5)
+        lost_revision, original = self._seen.newest, survivor.volume.files
+        _destroy(lost)
+        self._operator.allow_new_ids(lost)
+        world.excuse_all()
+        for step in count(self._rng.randrange(_STRIDE), _STRIDE):
+            survivor.volume.mount(original.after_kill())
+            survivor.flags.append(FORCE)
+            is_interrupted = await self._start_until(survivor, step)
+            if self._rng.random() < 0.5:  # The operator starts it without the flag first.
+                survivor.flags.remove(FORCE)
+                _start([survivor])
+                if not await until(lambda: survivor.is_ready, _START_SECONDS):
+                    _cut_power([survivor])
+                survivor.flags.append(FORCE)
+            _start([survivor])
+            await self._check_recovered(survivor, lost_revision)
+            survivor.flags.remove(FORCE)
+            if not is_interrupted:
+                break
+            _cut_power([survivor])
+        for machine in lost if not world.plan.is_unattended else ():
+            await self._operator.add(machine)
+
+    async def _interrupt_restore(self) -> None:
+        """Lose the cluster after a backup, and restore it with a crash or a full disk at each of many steps."""
+        world, first = self._world, self._world.members[0]
+        await self._write(first, "kept")
+        await self._command("backup", "take", world.backups, f"--endpoints={first.url}")
+        await self._write(first, "lost", times=5)
+        lost_revision = self._seen.newest
+        self._operator.allow_new_ids(self._members)
+        world.excuse_all()
+        for machine in self._members if world.plan.is_unattended else ():
+            machine.flags.append(f"--restore-from={world.backups}")
+        for step in count(self._rng.randrange(_STRIDE), _STRIDE * (5 if world.plan.is_unattended else 2)):
+            _destroy(self._members)
+            if world.plan.is_unattended:
+                _start(self._members)
+                is_interrupted = await self._start_until(first, step)
+            else:
+                is_interrupted = await self._restore_alone_until(first, step)
+            _start([first])
+            await self._check_recovered(first, lost_revision)
+            if not is_interrupted:
+                break
+        if not world.plan.is_unattended:
+            _destroy(self._members)
+            await self._restore_all()
+            _start(self._members)
+            await self._check_recovered(first, lost_revision)
+
+    def _interrupt(self, machine: Machine, step: int, crash: Callable[[bool], None]) -> trio.Event:
+        """Crash, or fill the disk, before a number of file operations has passed. The event is set at that moment."""
+        files, steps, has_struck = machine.volume.files, count(), trio.Event()
+        fault = self._rng.choice(("kill", "power cut", "full disk"))
+
+        def strike() -> None:
+            if next(steps) == step:
+                self._world.trace.note("interrupted recovery", f"{fault} at step {step}")
+                has_struck.set()
+                if fault == "full disk":
+                    files.is_full = True
+                else:
+                    crash(fault == "power cut")
+
+        files.before_change = strike
+        return has_struck
+
+    async def _start_until(self, machine: Machine, step: int) -> bool:
+        """Start a member, and return whether it was interrupted at `step`. If so, it is left stopped."""
+
+        def crash(is_power_cut: bool) -> None:
+            machine.is_wanted = False
+            machine.crash(is_power_cut)
+
+        has_struck = self._interrupt(machine, step, crash)
+        _start([machine])
+        if not await until(lambda: machine.is_ready or has_struck.is_set(), QUORUM_SECONDS):
+            raise Violation(f"{machine.name} does not recover")
+        machine.volume.files.before_change = None
+        if has_struck.is_set():
+            await until(lambda: machine.process is None, _START_SECONDS)
+            _cut_power([machine])
+            machine.volume.files.is_full = False
+        return has_struck.is_set()
+
+    async def _restore_alone_until(self, machine: Machine, step: int) -> bool:
+        """Restore a cluster of one, and return whether that was interrupted at `step`. If so, repeat it as needed."""
+        volume, arguments = machine.volume, self._restore_arguments(machine, [machine])
+
+        def crash(is_power_cut: bool) -> None:
+            volume.mount(volume.files.after_power_cut() if is_power_cut else volume.files.after_kill())
+            KERNEL.running.process.kill()
+
+        has_struck = self._interrupt(machine, step, crash)
+        await self._world.run_command(*arguments)
+        volume.files.before_change, volume.files.is_full = None, False
+        _start([machine])  # An incomplete restore must not serve.
+        if not await until(lambda: machine.is_ready, _START_SECONDS):
+            _destroy([machine])
+            await self._command(*arguments)
+        return has_struck.is_set()
+
+    def _restore_arguments(self, machine: Machine, members: Sequence[Machine]) -> tuple[str, ...]:
+        own = (f"--name={machine.name}", f"--initial-advertise-peer-urls={machine.peer_url}")
+        flags = (f"--data-dir={machine.data_dir}", *own, *self._world.membership_flags(members))
+        return "backup", "restore", self._world.backups, *flags
+
+    async def _restore_all(self) -> None:
+        """Restore each member of a manual cluster. The operator prepares the backup only when told to."""
+        for machine in self._members:
+            arguments = self._restore_arguments(machine, self._world.members)
+            if await self._world.run_command(*arguments):
+                await self._command("backup", "prepare", self._world.backups)
+                await self._command(*arguments)
+
+    async def _check_recovered(self, machine: Machine, lost_revision: int) -> None:
+        await self._write(machine, "new", times=3)
+        if not await self._has(machine, "kept") or await self._has(machine, "lost"):
+            raise Violation(f"{machine.name} has recovered other keys than it should")
+        async with self._world.client(machine.url) as client:
+            await check_is_compacted(client, lost_revision)
+
     async def _restore_with_leftover_flag(self) -> None:
         """Restore a manual cluster, one of whose unit files still has the flag of an earlier forced recovery."""
         world, (forced, *others) = self._world, self._members
@@ -359,10 +530,7 @@ class Incidents:
         forced.flags.append(FORCE)
         _destroy(self._members)
         self._operator.allow_new_ids(self._members)
-        for machine in self._members:
-            own = (f"--name={machine.name}", f"--initial-advertise-peer-urls={machine.peer_url}")
-            flags = (f"--data-dir={machine.data_dir}", *own, *world.membership_flags(world.members))
-            await self._command("backup", "restore", world.backups, *flags)
+        await self._restore_all()
         _start(others if self._rng.random() < 0.7 else self._members)
         await self._write(others[0], "restored")
         _start([forced])
@@ -438,6 +606,15 @@ def _destroy(machines: Sequence[Machine]) -> None:
     _cut_power(machines)
     for machine in machines:
         machine.erase()
+
+
+def _renew_files(directory: Directory) -> None:
+    """Give each file a new creation time, as `cp -a` does."""
+    for inode in directory.names.values():
+        if isinstance(inode, File):
+            inode.created_at_ns = File().created_at_ns
+        else:
+            _renew_files(inode)
 
 
 def _is_among_dropped_writes(key: str, machines: Sequence[Machine]) -> bool:

@@ -44,11 +44,15 @@ _UNATTENDED_PROCEDURES: Final = (
     *_MANUAL_PROCEDURES,
     *("roll_back", "forget_last_writes", "damage", "copy_volumes", "start_afresh", "alternate_outages"),
 )
-MANUAL_INCIDENTS: Final = ("restore_with_leftover_flag",)
+MANUAL_INCIDENTS: Final = ("restore_with_leftover_flag", "force_in_running_cluster")
+#: These strike manual and unattended clusters alike.
+COMMON_INCIDENTS: Final = ("interrupt_forcing", "interrupt_restore")
 INCIDENTS: Final = (
     *("blackout", "drain_nodes", "fork_log", "restart_forced_survivor", "force_wrong_member"),
     *(
         *MANUAL_INCIDENTS,
+        *COMMON_INCIDENTS,
+        "start_copied_files",
         "list_wrong_host",
         "back_up_simultaneously",
         "force_beside_quorum",
@@ -323,7 +327,8 @@ def _life_cycle(plan: Plan, rng: random.Random, procedures: tuple[str, ...], is_
 def _incident(plan: Plan, rng: random.Random) -> Plan:
     """Focus on one outage or mistake, after a moment of light load."""
     incident = rng.choice(INCIDENTS)
-    plan = _life_cycle(plan, rng, (), is_unattended=incident not in MANUAL_INCIDENTS)
+    is_unattended = rng.random() < 0.5 if incident in COMMON_INCIDENTS else incident not in MANUAL_INCIDENTS
+    plan = _life_cycle(plan, rng, (), is_unattended=is_unattended)
     if incident == "roll_back_under_faults":
         plan = replace(plan, faults=OUTAGES, seconds_between_faults=1.0, fault_durations_seconds=(1.0, 4.0, 10.0))
     return replace(plan, incident=incident, has_auth=False, fault_seconds=1.0, aimed_faults=0.0)

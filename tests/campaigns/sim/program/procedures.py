@@ -206,7 +206,7 @@ class Operator:
         await self._change(f"remove {machine.name}", remove)
         await machine.retire()
 
-    async def _add(self, machine: Machine) -> None:
+    async def add(self, machine: Machine) -> None:
         """Add an empty member to a manual cluster as a learner, start it and promote it."""
         world = self._world
 
@@ -282,7 +282,7 @@ class Operator:
         world.excused.update(one.name for one in surplus)  # They are stopped for good, so they are no witnesses.
         if not self._plan.is_unattended:
             for machine in added:
-                await self._add(machine)
+                await self.add(machine)
             for machine in surplus:
                 await self.remove(machine)
             return
@@ -310,7 +310,7 @@ class Operator:
         else:
             victim.is_wanted = False
             await self.remove(victim)
-            await self._add(victim)
+            await self.add(victim)
 
     async def _interrupt_replacement(self) -> None:
         """Lose a manual member's volume, and then its power between the two changes of --replace-lost-member."""
@@ -451,7 +451,7 @@ class Operator:
             if self._plan.is_unattended:
                 machine.is_wanted = True
             else:
-                await self._add(machine)
+                await self.add(machine)
         await self.wait_until_whole()
         survivor.flags.remove(FORCE)
         await self._restart(survivor)  # The flag takes effect again only after a start without it.

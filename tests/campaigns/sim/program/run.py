@@ -22,6 +22,7 @@ from tests.campaigns.sim.program.liveness import check_quorum_serves
 from tests.campaigns.sim.program.plan import make_plan
 from tests.campaigns.sim.program.procedures import Operator
 from tests.campaigns.sim.program.relays import noting_interrupted_relays
+from tests.campaigns.sim.program.revisions import following_forcings
 from tests.campaigns.sim.program.servers import Servers, memory_limits, used_by_proxy
 from tests.campaigns.sim.program.synced_writes import checking_synced_writes
 from tests.campaigns.sim.program.system.install import seed_system
@@ -110,7 +111,8 @@ async def _use(world: World, operator: Operator, faults: Faults | None) -> Histo
         applications = Applications(world, history)
         if faults is not None:
             await trio.sleep(world.plan.calm_seconds)
-            await _disturb(world, operator, faults)
+            with following_forcings(history):
+                await _disturb(world, operator, faults)
         else:
             await trio.sleep(_CALM_SECONDS / 2)
         await operator.check_cluster(history)

@@ -6,7 +6,7 @@ import pytest
 
 from tests.campaigns.sim.__main__ import describe_failure
 from tests.campaigns.sim.program import run_seed
-from tests.campaigns.sim.program.plan import INCIDENTS, MANUAL_INCIDENTS, OUTAGES
+from tests.campaigns.sim.program.plan import COMMON_INCIDENTS, INCIDENTS, MANUAL_INCIDENTS, OUTAGES
 from tests.campaigns.sim.program.short_plan import SHORT
 from tests.tiers import full_except
 
@@ -38,7 +38,17 @@ _FIRST_TIER = (
 
 @pytest.mark.parametrize("incident", full_except(INCIDENTS, *_FIRST_TIER))
 def test_a_cluster_recovers_from_an_incident(incident: str) -> None:
-    plan = {"incident": incident, "is_unattended": incident not in MANUAL_INCIDENTS} | _NEEDS.get(incident, {})
+    _check_incident(incident, is_unattended=incident not in MANUAL_INCIDENTS)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("incident", COMMON_INCIDENTS)
+def test_a_manual_cluster_recovers_from_an_interrupted_recovery(incident: str) -> None:
+    _check_incident(incident, is_unattended=False)
+
+
+def _check_incident(incident: str, is_unattended: bool) -> None:
+    plan = {"incident": incident, "is_unattended": is_unattended} | _NEEDS.get(incident, {})
     outcome = run_seed(_SEED, **_IDLE | plan)
     assert outcome.violation is None, describe_failure(outcome, "program")
     assert outcome.counts["healthy phase"] == 1
