@@ -3,6 +3,10 @@
 It is in WAL mode, so that reads never wait for a flush. One connection writes and checkpoints, which rules out both
 SQLITE_BUSY between writers and races between checkpoints. The other only reads, one statement at a time, so that it
 never holds up a checkpoint. Every commit is synced, and then copied into the database file, which empties SQLite's log.
+
+SQLite normally maps the index of its log from a `-shm` file. A copy-on-write file system needs a new block for a write
+to that mapping, and kills the process with SIGBUS if it has none. The VFS `unix-excl` keeps the index in the process's
+own memory instead, and so locks other processes out while the database is open for writing.
 """
 
 from __future__ import annotations
@@ -46,7 +50,7 @@ _HEADER: Final = b"SQLite format 3\x00" + _PAGE_BYTES.to_bytes(2, "big") + b"\x0
 STATEMENT_BLOCKS: Final = 64
 #: Blocks are read as the columns of one row, because each row releases the GIL. Damage can change a value's type.
 _BLOCK_COLUMN: Final = "(SELECT CAST(data AS BLOB) FROM blocks WHERE id = ?)"
-#: How long a checkpoint waits for a read, which another program may have left open.
+#: How long a checkpoint waits for a read of the other connection.
 _BUSY_SECONDS: Final = 1.0
 _PROBE_BYTES: Final = 64 * 1024
 #: The statements are fixed and the IDs unique, so a syntax error or a violated constraint means damage too.
@@ -222,7 +226,7 @@ class Database:
 
 def _connect(path: Path, mode: str) -> sqlite3.Connection:
     connection = sqlite3.connect(
-        f"{path.absolute().as_uri()}?mode={mode}",
+        f"{path.absolute().as_uri()}?mode={mode}&vfs=unix-excl",
         timeout=_BUSY_SECONDS,
         isolation_level=None,
         check_same_thread=False,

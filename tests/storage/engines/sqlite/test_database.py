@@ -94,6 +94,15 @@ def test_blocks_that_a_view_kept_are_deleted_after_a_restart(file):
     assert read_all(file.parent) == ROWS
 
 
+def test_an_open_store_maps_no_file(file):
+    """On a copy-on-write file system without space, a write to a mapping would kill the process with SIGBUS."""
+    with closing(Backend.open(file.parent)) as backend:
+        put_rows(backend, {b"K000": b"new"})
+        backend.flush()
+        assert dict(backend.scan(b"", b"\xff")) == ROWS | {b"K000": b"new"}
+        assert [one.name for one in sorted(file.parent.glob("rows.*"))] == ["rows.sqlite", "rows.sqlite-wal"]
+
+
 def test_blocks_never_pass_through_text(file, monkeypatch):
     """SQLite's operations on text are undefined for zero bytes. In version 3.34, `group_concat` stops at the first."""
 
