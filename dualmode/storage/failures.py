@@ -46,7 +46,8 @@ DAMAGED_KEYS_ADVICE: Final = (
 )
 
 # The RocksDB binding raises plain exceptions, so their text is all there is to go by.
-_NO_SPACE_TEXTS: Final = ("No space left on device", "Disk quota exceeded")
+QUOTA_TEXT: Final = "Disk quota exceeded"
+_NO_SPACE_TEXTS: Final = ("No space left on device", QUOTA_TEXT)
 _LOCKED_TEXTS: Final = ("No locks available", "Resource temporarily unavailable")
 _NOT_WRITABLE_TEXTS: Final = ("Permission denied", "Read-only file system")
 _DEVICE_ERROR_TEXT: Final = "Input/output error"

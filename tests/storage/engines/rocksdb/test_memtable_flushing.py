@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import errno
 import os
 from pathlib import Path
 
 import pytest
 
-from dualmode.errors import NoSpaceError
+from dualmode.errors import NoSpaceError, StorageError
+from dualmode.limits import FREE_SPACE_BYTES
+from dualmode.runtime import platform
 from dualmode.storage.engines.rocksdb.memtable_flushing import (
+    QUOTA_TEST_SECONDS,
     STORE_AMPLE_SPACE_BYTES,
     STORE_HELD_MEMTABLE_BYTES,
     STORE_MEMTABLE_BYTES,
@@ -28,6 +32,7 @@ class FakeDatabase:
     def __init__(self) -> None:
         self.memory_bytes = self.running_flushes = self.errors = self.flushes = 0
         self.is_stopped = False
+        self.stop_error = errno.ENOSPC
         self.filter_changes: list[bool] = []
 
     def property_int_value(self, name: str) -> int | None:
@@ -52,7 +57,7 @@ class FakeDatabase:
 
     def delete(self, key: bytes) -> None:
         if self.is_stopped:
-            raise RuntimeError("IO error: No space left on device")
+            raise RuntimeError(f"IO error: {os.strerror(self.stop_error)}")
 
 
 class FlushHarness:
@@ -126,6 +131,35 @@ def test_after_a_failed_flush_writes_wait_for_rocksdb_to_recover() -> None:
     assert not harness.flushing.can_write
     harness.database.is_stopped = False
     assert harness.flushing.can_write
+
+
+@pytest.mark.parametrize(("stop_error", "needs_restart"), [(errno.EDQUOT, True), (errno.ENOSPC, False)])
+def test_an_exceeded_quota_stops_the_member_once_the_reserve_fits_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, stop_error: int, needs_restart: bool
+) -> None:
+    """RocksDB would refuse writes for good, but a restart without space would only fail in the same way."""
+    now, left_bytes, tests = 0.0, FREE_SPACE_BYTES - 1, []
+
+    def allocate(descriptor: int, size_bytes: int) -> None:
+        tests.append(now)
+        if size_bytes > left_bytes:
+            raise OSError(errno.EDQUOT, os.strerror(errno.EDQUOT))
+
+    monkeypatch.setattr(platform, "allocate", allocate)
+    database, failures = FakeDatabase(), FailureLatch(tmp_path)
+    flushing = FlushControl(database, tmp_path, failures, FlushHarness().statvfs, lambda: now)
+    database.errors, database.is_stopped, database.stop_error = 1, True, stop_error
+    for now in (0, QUOTA_TEST_SECONDS - 0.1, QUOTA_TEST_SECONDS):  # noqa: B007
+        assert not flushing.has_recovered
+    assert tests == ([0, QUOTA_TEST_SECONDS] if needs_restart else [])
+    now, left_bytes = 2 * QUOTA_TEST_SECONDS, FREE_SPACE_BYTES
+    if needs_restart:
+        with pytest.raises(StorageError, match=r"file system quota.*start the member again") as raised:
+            _ = flushing.has_recovered
+        assert not isinstance(raised.value, NoSpaceError)
+    else:
+        assert not flushing.has_recovered
+    assert (failures.has_failed, list(tmp_path.iterdir())) == (needs_restart, [])
 
 
 def test_no_flush_is_requested_while_the_store_waits_for_disk_space() -> None:
