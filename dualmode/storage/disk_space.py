@@ -34,9 +34,11 @@ def reserve_share(status: os.statvfs_result) -> float:
 def usable_share(status: os.statvfs_result) -> float:
     """Return the space for work that ends soon, as a share of a large disk's reserve.
 
-    That is half of the free space, and at least the disk's own reserve. The other half allows for concurrent writes.
+    That is half of the free space, because the other half allows for concurrent writes. Those stop at the disk's own
+    reserve, so all that is left of it counts. The result is at least a third of that reserve, so that work continues.
     """
-    return max(reserve_share(status), free_bytes(status) / 2 / limits.FREE_SPACE_BYTES)
+    reserve, free = reserve_share(status), free_bytes(status) / limits.FREE_SPACE_BYTES
+    return max(free / 2, min(free, reserve), reserve / 3)
 
 
 def snapshot_space_bytes(status: os.statvfs_result, replaced_bytes: int, held_bytes: int = 0) -> int:

@@ -106,13 +106,16 @@ def delete_scattered_rows(backend):
             backend.write(batch)
 
 
-def test_writes_wait_once_a_few_scattered_deletions_would_rewrite_more_than_the_reserve(backend, monkeypatch):
+@pytest.mark.parametrize(("free_share", "usable_share"), [(1, 1), (1 / 2, 1 / 2), (0, 1 / 3)])
+def test_writes_wait_once_a_few_scattered_deletions_would_rewrite_more_than_is_left_of_the_reserve(
+    backend, monkeypatch, free_share, usable_share
+):
     monkeypatch.setattr(engine, "HELD_MEMTABLE_BYTES", 100_000)
-    set_free_space(backend, monkeypatch, FREE_SPACE_BYTES)
+    set_free_space(backend, monkeypatch, int(free_share * FREE_SPACE_BYTES))
     before_bytes = backend.size_bytes()
     delete_scattered_rows(backend)
     backend.flush()
-    assert 0 < backend.size_bytes() - before_bytes < 250_000
+    assert 100_000 * usable_share < backend.size_bytes() - before_bytes < 250_000 * usable_share
 
 
 def test_scattered_changes_are_flushed_only_once_the_free_space_shrinks(backend, monkeypatch):
