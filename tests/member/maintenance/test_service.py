@@ -188,6 +188,26 @@ async def test_a_defragmentation_continues_where_it_has_paused_for_reads_but_doe
         assert starts[:5] == [b"K", b"Kmiddle", b"Kmiddle", b"Kmiddle", b"R"]
 
 
+async def test_each_pause_of_a_defragmentation_has_its_own_time_limit(
+    member: MemberServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """With a limit of 0, a second failure at the same row ends the call, but a pause at a later row does not."""
+    starts, pauses = [], [b"K1", b"K2", b"K3", b"K3"]
+
+    def compact(_: object, low: bytes, high: bytes) -> None:
+        error = FilesInUseError("in use")
+        error.next_row = pauses[len(starts)]
+        starts.append(low)
+        raise error
+
+    monkeypatch.setattr("dualmode.member.maintenance.service._FILES_IN_USE_POLL_SECONDS", 0.001)
+    monkeypatch.setattr("dualmode.member.maintenance.service.FILES_IN_USE_SECONDS", 0)
+    monkeypatch.setattr(type(member.store.backend._engine), "compact", compact)
+    with pytest.raises(RpcError, match="in use"):
+        await call(member, "Defragment")
+    assert starts == [b"K", b"K1", b"K2", b"K3"]
+
+
 async def test_move_leader_in_a_single_member_cluster_accepts_only_its_own_id(member: MemberServer) -> None:
     own_id = member.opened.member_id
     assert await expect_error(member, "MoveLeader", targetID=own_id + 1) == errors.BAD_LEADER_TRANSFEREE

@@ -193,6 +193,22 @@ async def test_neither_writes_nor_reads_keep_all_threads(tmp_path, is_write_last
         assert done.is_set()
 
 
+@pytest.mark.parametrize(("is_write", "share"), [(True, 3 / 4), (False, 1 / 4)])
+async def test_writes_get_three_quarters_of_a_busy_disk_and_reads_the_rest(tmp_path, is_write, share):
+    """A job has 8 targets, so the second prefetch needs 60 jobs of its own."""
+    held, done, client = [], trio.Event(), Party("user", "connection")
+    async with slow_member(tmp_path, lambda work, on_done: held.append(on_done)) as (member, _):
+        member.resources.prefetcher.start([b"Kmany"] * 10_000, client if is_write else None)
+        await trio.testing.wait_all_tasks_blocked()
+        member.resources.prefetcher.start([b"Ksome"] * 480, None if is_write else client).on_done = done.set
+        jobs = -THREADS  # These were running already.
+        while not done.is_set():
+            held.pop(0)()
+            await trio.testing.wait_all_tasks_blocked()
+            jobs += 1
+        assert jobs == pytest.approx(60 / share, abs=3)
+
+
 async def test_slow_reads_turn_prefetching_on_and_one_confirms_it_after_each_period(tmp_path):
     async with slow_member(tmp_path) as (member, reads):
         totals = []
