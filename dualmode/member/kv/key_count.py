@@ -70,7 +70,9 @@ async def finish_count(counts: Counts, pending: CountIncompleteError, turn: Turn
         while not counts.advance(pending):
             if time.perf_counter() - began > counts.bounds.step_seconds:
                 await turn()
-                if counts.setbacks != setbacks and pending.past is None:  # A count of an old revision has its own view.
+                # Counted blocks have been discarded meanwhile, so a count of the current keys might never end. A count
+                # of an old revision has its own view, and can continue.
+                if counts.setbacks != setbacks and pending.past is None:
                     raise ReadTooLargeError
                 began = time.perf_counter()
     finally:

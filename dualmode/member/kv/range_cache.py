@@ -127,7 +127,9 @@ class RangeCache:
             if is_past:
                 try:
                     chunk, count, rest = self._old_part_of(segment, position, high, maximum - total, revision)
-                except ReadTooLargeError:  # What the history yields is not cached, so no attempt would get further.
+                except ReadTooLargeError:
+                    # Records from the history are not cached, so another attempt would stop at the same place. The list
+                    # is remembered, and its other pages are not attempted.
                     self._large_list = high, limit, revision
                     raise
             else:

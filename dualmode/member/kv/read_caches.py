@@ -56,7 +56,8 @@ class ReadCaches:
             if UnreadDeletion in set(map(type, page.changes)):
                 self.past.forget(page.revision)
             else:
-                # Undoing a change that has not taken effect restores the current value, so the log may have it early.
+                # The undo log gets this change before it has taken effect. Undoing it then restores the value that the
+                # key still has, which is harmless.
                 self.past.on_change([page], is_idle=not (self.records.size_bytes or self.keys.size_bytes))
         self.records.on_staged(page)
         self.keys.on_staged(page)

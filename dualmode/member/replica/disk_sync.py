@@ -179,7 +179,9 @@ class DiskSync:
         try:
             self._loop_end.recv(1)
         except BlockingIOError:
-            return  # A busy poller calls urgent sockets without checking them.
+            # A busy poller calls back urgent sockets without checking that they are readable. The sync is then still
+            # running.
+            return
         on_done, failure, started_at = self._on_done, self._failure, self._sync_started_at
         assert on_done is not None
         self._on_done = self._failure = self._sync_started_at = None

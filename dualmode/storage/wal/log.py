@@ -306,7 +306,9 @@ class WriteAheadLog:
             for number, segment in enumerate(self._segments):
                 if segment.index <= index:
                     needed = number
-            for _ in range(needed):  # closed even if they are kept, or --max-wals 0 would use up the descriptors
+            # With --max-wals 0, released segments are never deleted. They are closed in any case, because they would
+            # otherwise use up the file descriptors.
+            for _ in range(needed):
                 self._released.append(self._close_oldest())
             count = min(len(self._released), len(self._released) + len(self._segments) - keep)
             deleted = []

@@ -150,7 +150,9 @@ class Replay:
         The first release, when stopped on a full disk, could record a commit index for entries that it had not written.
         """
         term, vote, commit = state
-        if commit <= self.last_index or not self._has_entries:  # before any entry, it refers to earlier segments
+        # A hard state that precedes the first entry refers to entries in earlier segments. It cannot be checked, so it
+        # is accepted.
+        if commit <= self.last_index or not self._has_entries:
             return state
         return term, vote, self.hard_state[2] if self.hard_state else 0
 
@@ -162,7 +164,9 @@ class Replay:
         if entry.index == self.snapshot_index:
             self.snapshot_term = entry.term
         if entry.index <= self.snapshot_index:
-            self.entries.clear()  # they all follow the entry that this one replaces
+            # This entry replaces an earlier one at or before the snapshot. All collected entries followed that one, so
+            # they are replaced too.
+            self.entries.clear()
             return
         if not self._keep_entries:
             return

@@ -20,7 +20,8 @@ from dualmode.storage.wal.disk_calls import DiskCalls
 
 #: A larger chunk makes the sync that includes it slower; a smaller one makes such syncs more frequent.
 ZEROS_AHEAD_BYTES: Final = 256 * 1024
-#: A write of this size gets no zeros. They would double the bytes written, to spare only a few syncs their update.
+#: A write of this size fills the zeroed region within a few syncs, so zeros would spare only those syncs their update
+#: of the metadata. They would also double the bytes written, so such a write gets none.
 _LARGE_WRITE_BYTES: Final = ZEROS_AHEAD_BYTES // 4
 _ZEROS: Final = bytes(ZEROS_AHEAD_BYTES)
 

@@ -65,7 +65,9 @@ def _follow_chain(segment: bytes, offset: int, committed: int) -> tuple[bool, in
             crc = record.crc if crc is None else chained_crc(record, crc)
             if record.type == ENTRY:
                 if record.data is None or decode_entry(record).index <= committed:
-                    break  # not part of this log: a stored value can contain anything
+                    # A stored value can contain bytes that look like records. This log would not repeat a committed
+                    # entry, so these records are not its own.
+                    break
                 if has_state:
                     return True, offset
             elif record.type == STATE:
@@ -79,7 +81,8 @@ def _follow_chain(segment: bytes, offset: int, committed: int) -> tuple[bool, in
 def _looks_unwritten(segment: bytes, damage: Damage, running_crc: int) -> bool:
     offset = damage.offset
     end = damage.record_end
-    if end is None:  # the length field is invalid, so its own sector decides
+    # The length field is invalid, so the record's end is unknown. Only the sector that holds the field is examined.
+    if end is None:
         end = offset - offset % SECTOR_BYTES + SECTOR_BYTES
         if offset + 8 == end and is_zero(segment, offset, end):
             return True
