@@ -57,7 +57,7 @@ class Member:
         self.check = DeletionCheck(harness.store, self.space, self, self, StepScheduler(), Flusher())
 
     def set_space(self, margin_bytes, share_bytes=0):
-        self.space.store_margin_bytes, self.space.store_free_bytes = margin_bytes, 4 * share_bytes
+        self.space.deletion_margin_bytes, self.space.deletion_reserve_bytes = margin_bytes, share_bytes
 
     def when_readable(self, respond, reply):
         if self.read_error:
@@ -216,30 +216,57 @@ async def test_a_compaction_renews_the_share_of_the_reserve(member):
         assert await member.accepts(ALL)
 
 
-async def test_only_the_log_denies_the_deletion_of_a_key_and_a_put_needs_no_space(member):
+async def test_only_the_log_denies_the_deletion_of_a_key(member):
     async with running(member):
-        assert (await member.accepts(PUT), await member.accepts(ONE)) == (True, False)
+        assert not await member.accepts(ONE)
         member.write_error = errors.PERMISSION_DENIED()
         assert (await member.refusal(ONE), await member.refusal(ALL)) == (None, errors.PERMISSION_DENIED)
 
 
 @pytest.mark.parametrize("end", ["proposed", "too large", "cancelled", "no read", "stopped"])
-async def test_the_later_writes_of_a_connection_follow_its_deletion_however_that_ends(member, end):
-    member.set_space(size_of(KEYS) - (end == "too large"))
+async def test_a_count_delays_no_later_deletion_and_holds_nothing_once_it_has_ended(member, end):
+    member.set_space(size_of(KEYS) + size_of(KEYS[:1]) - (end == "too large"))
     member.read_error = errors.TOO_MANY_REQUESTS() if end == "no read" else None
-    others, last = pb.PutRequest(key=b"another connection's"), pb.PutRequest(key=b"last")
     async with running(member):
-        deletion, *_ = member.start(ALL), member.start(PUT), member.start(last)
-        member.start(others, PeerIdentity("other:1", is_tls=False))
+        deletion, _ = member.start(ALL), member.start(ONE)
+        assert [request for request, _ in member.proposed] == [ONE]
         deletion.is_awaited = end != "cancelled"
         if end != "stopped":
             await wait_all_tasks_blocked()
-    expected = {"proposed": [others, ALL, PUT, last], "no read": [PUT, last, others]}.get(end, [others, PUT, last])
-    assert [request for request, _ in member.proposed] == expected
+    assert [request for request, _ in member.proposed] == ([ONE, ALL] if end == "proposed" else [ONE])
     assert deletion.is_over == (end != "proposed")
-    if error := {"cancelled": errors.REQUEST_CANCELED, "no read": member.read_error, "stopped": errors.STOPPED}.get(
-        end
-    ):
-        assert await outcome(deletion) == error
-    member.start(PUT)
-    assert len(member.proposed) == len(expected) + 1
+    expected = {"cancelled": errors.REQUEST_CANCELED, "no read": member.read_error, "stopped": errors.STOPPED}.get(end)
+    if expected:
+        assert await outcome(deletion) == expected
+    while member.proposed:
+        member.proposed.pop()[1].reply(b"")
+    assert not member.check._counting
+    assert member.check._available_bytes() == member.space.deletion_margin_bytes
+
+
+@pytest.fixture
+def pages(member, monkeypatch):
+    """The bounds of the pages that have been read."""
+    engine, read = member.harness.store.backend._engine, []
+    keys = engine.keys
+    monkeypatch.setattr(type(engine), "keys", lambda _, *bounds: read.append(bounds) or keys(*bounds))
+    return read
+
+
+async def test_a_count_ends_with_the_first_page_that_does_not_fit(member, pages):
+    member.set_space(size_of(KEYS[:4]))
+    async with running(member):
+        assert not await member.accepts(ALL)
+    assert len(pages) == 2
+
+
+async def test_a_short_count_waits_for_one_page_of_another_connections_counts(member, pages):
+    member.set_space(100 * size_of(KEYS))
+    short = pb.DeleteRangeRequest(key=b"k00", range_end=b"k01")
+    async with running(member):
+        for _ in range(10):
+            member.start(ALL)
+        member.start(short, PeerIdentity("other:1", is_tls=False))
+        await wait_all_tasks_blocked()
+    assert [request for request, _ in member.proposed] == [short] + [ALL] * 10
+    assert [high[1:] for _, high, *_ in pages].index(b"k01") <= 1

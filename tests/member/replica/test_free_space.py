@@ -20,7 +20,7 @@ def disk(size: int, free: int) -> os.statvfs_result:
 
 def test_has_space_tracks_the_free_disk_space(tmp_path: Path) -> None:
     """The reserve is 10 bytes of a 500-byte disk. `on_short` is called when the free space falls to the reserve."""
-    free_blocks = iter((50, 10, 11))
+    free_blocks = iter((50, 50, 10, 11))  # The constructor takes the first.
     has_space, reported = [], []
     space = FreeSpace(
         [tmp_path], 10, lambda _: disk(500, next(free_blocks)), on_short=lambda: reported.append(space.has_space)
@@ -84,13 +84,68 @@ def test_log_snapshots_are_further_apart_than_small_segments(tmp_path: Path, siz
 
 @pytest.mark.parametrize(
     ("store_free", "log_free", "is_writable", "expected"),
-    [(300, 40, True, (30, 290, 300)), (5, 40, True, (-5, -5, 5)), (300, 40, False, (0, 0, 10))],
+    [(300, 40, True, (30, 290, 300, 2)), (5, 40, True, (-5, -5, 5, 2)), (300, 40, False, (0, 0, 10, 0))],
 )
 def test_the_report_tells_the_stores_disk_from_the_logs(store_free, log_free, is_writable, expected) -> None:
     """Tombstones go only to the store, so a small volume for the log must refuse no deletion."""
     free = {"/": store_free, "/proc": log_free}
     space = FreeSpace(map(Path, free), 10, lambda path: disk(500, free[str(path)]), lambda: is_writable)
     assert space.check(7) == SpaceReport(7, *expected)
+
+
+@pytest.mark.parametrize(("store_free", "log_free", "lent_margin"), [(900, 10, 2), (90, 900, 15), (76, 10, 1)])
+def test_each_disk_lends_a_quarter_of_its_own_reserve(store_free, log_free, lent_margin) -> None:
+    """The store's reserve is 100, and the log's is 10."""
+    disks = {"store": disk(1000, store_free), "log": disk(100, log_free)}
+    report = FreeSpace(map(Path, disks), 1000, lambda path: disks[path.name]).check()
+    assert report.margin_bytes + report.loan_bytes == lent_margin
+
+
+@pytest.mark.parametrize("full", ["store", "log"])
+def test_two_directories_on_one_device_are_measured_separately(tmp_path: Path, full: str) -> None:
+    """Each can have a project quota, which `statvfs` shows."""
+    directories = [tmp_path / "store", tmp_path / "log"]
+    for directory in directories:
+        directory.mkdir()
+    space = FreeSpace(directories, 10, lambda path: disk(500, 5 if path.name == full else 300))
+    report = space.check()
+    assert (space.has_space, report.margin_bytes) == (False, -5)
+    assert report.store_free_bytes == (5 if full == "store" else 300)
+
+
+def on_file_system(number: int, free: int) -> os.statvfs_result:
+    return os.statvfs_result(disk(1000, free), {"f_fsid": number})
+
+
+def test_members_on_one_volume_count_equal_parts_of_it_until_they_move_or_are_removed() -> None:
+    disks = {"store": on_file_system(1, 600), "log": on_file_system(2, 500), "other": on_file_system(3, 600)}
+
+    def space_in(*names: str) -> FreeSpace:
+        return FreeSpace(map(Path, names), 100, lambda path: disks[path.name])
+
+    space, same, other = space_in("store", "log"), space_in("store").check(), space_in("other").check()
+    for reports, free, margin, has_surplus in (
+        ({2: None, 3: other}, 600, 400, True),
+        ({2: same, 3: same}, 200, 100, False),
+        ({2: None, 3: same}, 200, 100, False),
+        ({2: None, 3: other}, 300, 200, True),
+        ({3: other}, 600, 400, True),
+        (dict.fromkeys(range(2, 7), same), 100, 0, False),
+    ):
+        space.note_peers(reports)
+        report = space.check()
+        assert (report.store_free_bytes, report.margin_bytes, space.has_surplus()) == (free, margin, has_surplus)
+        assert space.has_space == (margin > 0)
+
+
+@pytest.mark.parametrize(("number", "boot_ids"), [(1, [b"first", b"second"]), (0, [b"same", b"same"])])
+def test_cloned_machines_and_file_systems_without_an_id_share_nothing(monkeypatch, number, boot_ids) -> None:
+    boots = iter(boot_ids)
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "read_bytes", lambda _: next(boots))
+        space, peer = [FreeSpace([Path("store")], 100, lambda _: on_file_system(number, 600)) for _ in range(2)]
+    space.note_peers({2: peer.check()})
+    assert space.check().store_free_bytes == 600
 
 
 def test_a_file_system_without_a_size_is_not_full(tmp_path: Path) -> None:
