@@ -18,6 +18,8 @@ from tests.harness.grpc_client import Client
 KEPT: Final = b"kept/"
 #: The prefix that the page deletes.
 UNWANTED: Final = b"old/"
+#: The parts of that prefix, which a clean-up deletes through different members.
+PARTS: Final = tuple(UNWANTED + b"%d/" % number for number in range(3))
 #: One key in this many is kept. They alternate with the others, so that every file of the store has to be rewritten.
 _KEPT_INTERVAL: Final = 4
 _LEASES: Final = 200
@@ -39,7 +41,7 @@ def _request(plan: Plan, rng: Random, number: int) -> tuple[pb.TxnRequest, int]:
         kept += is_kept
         put = request.success.add().request_put
         name = (b"" if plan.is_scattered else b"%08d" % position) + rng.randbytes(plan.key_bytes // 2).hex().encode()
-        put.key = (KEPT if is_kept else UNWANTED) + name[: plan.key_bytes]
+        put.key = (KEPT if is_kept else PARTS[position % len(PARTS)]) + name[: plan.key_bytes]
         if plan.kind == "pods":
             put.value = make_pod(rng)
         else:

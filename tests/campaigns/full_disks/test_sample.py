@@ -2,6 +2,7 @@
 
 import os
 import re
+from dataclasses import replace
 
 import pytest
 
@@ -27,6 +28,14 @@ def test_the_page_frees_a_full_cluster(tmp_path, engine, volumes_mib, kind, writ
     plan = Plan(1, volumes_mib, engine, kind, writers, True, 200, is_scattered=False, is_impatient=True, usable_mib=48)
     run_plan(plan, tmp_path, lambda line: print(line) or lines.append(line))
     assert ("after 1 rounds" not in lines[-1]) == is_deletion_refused
+
+
+@pytest.mark.parametrize(
+    ("volumes_mib", "situation"), [((256,) * 3, {"is_shared": True}), ((256, 1024, 1024), {"absent": "m3"})]
+)
+def test_the_page_frees_a_shared_volume_and_a_cluster_with_an_absent_member(tmp_path, volumes_mib, situation):
+    plan = Plan(1, volumes_mib, "rocksdb", "large values", 200, False, 40, True, True, 32, has_clean_up=True)
+    run_plan(replace(plan, **situation), tmp_path, print)
 
 
 def test_the_page_frees_a_cluster_whose_first_endpoint_is_completely_full(tmp_path):
