@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 from dualmode.errors import StartError
 
 SCHEMES: Final = ("http", "https", "unix", "unixs")
+_LABEL_CHARACTERS: Final = 63
 _PORTS: Final = 65_536
 
 
@@ -34,7 +35,7 @@ class Url(NamedTuple):
     @property
     def socket_host(self) -> str:
         """The host to resolve, bind or connect to."""
-        return decode_zone(self.host)
+        return _in_ascii(decode_zone(self.host))
 
     @property
     def address(self) -> str:
@@ -102,6 +103,19 @@ def is_loopback(host: str) -> bool:
         return False
 
 
+def _in_ascii(host: str) -> str:
+    """Return `host` as DNS spells it. Raises UnicodeError if it cannot."""
+    return host if host.isascii() else host.encode("idna").decode()  # The codec is slow to import.
+
+
+def _is_host_name(host: str) -> bool:
+    """Return whether `host` can be looked up. For others, Python's resolver raises UnicodeError instead of OSError."""
+    try:
+        return all(0 < len(label) <= _LABEL_CHARACTERS for label in _in_ascii(host).removesuffix(".").split("."))
+    except UnicodeError:
+        return False
+
+
 def _split_authority(text: str, authority: str) -> tuple[str, int]:
     if any(character in authority for character in "?#\\") or not authority.isprintable() or " " in authority:
         raise ValueError(f'URL address does not have the form "host:port": {text}')
@@ -115,6 +129,8 @@ def _split_authority(text: str, authority: str) -> tuple[str, int]:
         raise ValueError(f'URL address does not have the form "host:port": {text}')
     if len(port_text) > len(str(_PORTS)) or int(port_text) >= _PORTS:
         raise ValueError(f"URL port must be below {_PORTS}: {text}")
+    if host and not _is_host_name(host):
+        raise ValueError(f"URL host must have 1 to {_LABEL_CHARACTERS} characters between its dots: {text}")
     return host, int(port_text)
 
 

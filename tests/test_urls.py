@@ -20,6 +20,7 @@ from dualmode.urls import Url, parse_address, parse_endpoint, parse_url
         ("http://[fe80::1%eth0]:1", Url("http", "fe80::1%eth0", 1)),
         ("HTTP://host.example:65535/", Url("http", "host.example", 65535)),
         (" http://a:1 ", Url("http", "a", 1)),
+        (f"http://{'a' * 63}.b.:1", Url("http", f"{'a' * 63}.b.", 1)),
         ("http://:2379", Url("http", "", 2379)),
         ("unix://localhost:2379", Url("unix", path="localhost:2379")),
         ("unixs:///run/a b.sock", Url("unixs", path="/run/a b.sock")),
@@ -48,6 +49,11 @@ def test_a_valid_url_is_parsed(text: str, url: Url) -> None:
         ("http://a:1?x", 'does not have the form "host:port"'),
         ("http://a b:1", 'does not have the form "host:port"'),
         ("http://a\n:1", 'does not have the form "host:port"'),
+        ("http://etcd-0..svc:1", "URL host must have 1 to 63 characters between its dots"),
+        ("http://.a:1", "URL host must have"),
+        ("http://a..:1", "URL host must have"),
+        (f"http://{'a' * 64}.b:1", "URL host must have"),
+        (f"http://{'é' * 60}:1", "URL host must have"),
         ("http://a:65536", "URL port must be below 65536"),
         ("http://a:999999999999", "URL port must be below 65536"),
         ("http://a:1/v3", "URL must not contain a path"),
@@ -85,7 +91,7 @@ def test_an_invalid_address_is_refused_and_named_in_the_error(text: str) -> None
 
 
 _hosts = st.one_of(
-    st.ip_addresses().map(str), st.from_regex(r"[a-z][a-z0-9.-]{0,20}", fullmatch=True), st.just("localhost")
+    st.ip_addresses().map(str), st.from_regex(r"([a-z][a-z0-9-]{0,9}\.?){1,3}", fullmatch=True), st.just("localhost")
 )
 _urls = st.one_of(
     st.builds(lambda *parts: Url(*parts), st.sampled_from(["http", "https"]), _hosts, st.integers(0, 65535)),
@@ -118,3 +124,7 @@ def test_any_text_parses_to_a_url_that_round_trips_or_raises_value_error(text: s
 def test_a_zone_is_decoded_for_sockets_but_keeps_its_spelling_from_which_member_ids_derive(zone, expected) -> None:
     text = f"http://[fe80::1{zone}]:1"
     assert (parse_url(text).socket_host, str(parse_url(text))) == ("fe80::1" + expected, text)
+
+
+def test_an_international_name_is_resolved_in_its_ascii_form() -> None:
+    assert parse_url("http://münchen.test:1").socket_host == "xn--mnchen-3ya.test"

@@ -120,7 +120,7 @@ def _bind_tcp(listen_socket: ListenSocket, family: int, address: tuple[object, .
 def _resolve(target: Url) -> tuple[int, tuple[object, ...]]:
     """Resolve a host to one address, preferring IPv4 as Go does, so that `localhost` is 127.0.0.1."""
     # Passing a str would make Python import the IDNA tables.
-    host = target.socket_host.encode() if target.host.isascii() else target.socket_host
+    host = target.socket_host.encode()
     try:
         found = socket.getaddrinfo(host, target.port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
     except socket.gaierror as error:

@@ -67,12 +67,11 @@ class PeerHttpClients:
             yield client
 
     async def _check(self, peer_url: str) -> None:
-        check_target = self._dialer.check_target
-        if check_target is None:
-            return
         try:
-            with trio.fail_after(self._dialer.timeout_seconds):
-                await check_target(parse_url(peer_url))
+            target = parse_url(peer_url)  # An etcd member accepts peer URLs that cannot be dialled.
+            if self._dialer.check_target is not None:
+                with trio.fail_after(self._dialer.timeout_seconds):
+                    await self._dialer.check_target(target)
         except trio.TooSlowError:
             raise TimeoutError("resolving its name timed out") from None
         except ValueError as error:

@@ -116,9 +116,10 @@ async def test_connection_errors_name_the_peer_address() -> None:
     assert all("attempts to connect" in error or "refused" in error for error in messages)
 
 
-async def test_an_unknown_path_raises_a_peer_error(node: PeerNode) -> None:
-    with pytest.raises(PeerError, match="404"):
-        await PeerClient(None).members(f"{node.url}/elsewhere")
+async def test_an_unknown_path_raises_a_peer_error() -> None:
+    async with fixed_response_server(b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n") as url:
+        with pytest.raises(PeerError, match="404"):
+            await PeerClient(None).members(url)
 
 
 @asynccontextmanager
@@ -364,3 +365,13 @@ async def test_metrics_are_read_with_the_client_ports_certificate_once_that_has_
         )
         with pytest.raises(PeerError, match=r"with the peer certificate, .*; with --cert-file, "):
             await client.metrics(url)
+
+
+@pytest.mark.parametrize("url", ["http://etcd-0..svc:2380", "https://é..b:2380", "http://127.0.0.1:99999"])
+async def test_a_peer_url_that_cannot_be_dialled_is_an_error_of_that_peer(url: str) -> None:
+    client = PeerClient(None)
+    try:
+        with pytest.raises(PeerError, match=r"URL (host|port) must"):
+            await client.members(url)
+    finally:
+        await client.close()
