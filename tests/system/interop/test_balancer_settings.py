@@ -104,9 +104,8 @@ def test_an_anonymous_caller_does_not_get_the_member_list(balancer, member):
 
 
 @needs_browser
+@pytest.mark.parametrize("balancer", ["haproxy-tls.cfg", "nginx-tls.conf"], indirect=True)
 def test_the_status_page_works_under_the_balancers_name(balancer, tmp_path):
-    if not balancer.terminates_tls:
-        pytest.skip("the browser has no client certificate")
     with start_browser(tmp_path) as driver:
         screen = Screen(driver, tmp_path)
         screen.open(f"https://{balancer.target.replace('127.0.0.1', 'front.test')}")

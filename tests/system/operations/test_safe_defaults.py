@@ -142,6 +142,7 @@ def test_the_peer_port_is_closed_exactly_while_the_member_has_no_peers(http, tmp
             return {response.status_code for response in (*sent, *(http.get(url + path) for path in gets))}
 
         assert statuses() == {503}
+        assert "not an exit notice" in http.post(f"{url}/dualmode/exit").text
         for name, program in zip(("m2", "m3"), newcomers, strict=True):
             cluster.add(name, program, learner=True, via="m1")
             cluster.promote(name)

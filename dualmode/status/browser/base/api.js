@@ -22,7 +22,7 @@ async function send(path, options, seconds) {
   const controller = new AbortController(), timer = setTimeout(() => controller.abort(), 1000 * seconds);
   try {
     const response = await fetch(path, { ...options, headers: requestHeaders(), signal: controller.signal });
-    session.hasReadKeys ||= response.ok && path.startsWith("/v3/kv/");
+    session.hasReadKeys ||= response.ok && path.includes("/kv/");
     return { status: response.status, text: await response.text() };
   } catch {
     throw new NoResponse(controller.signal.aborted ? `no response within ${seconds} s` : "no connection to the server");
