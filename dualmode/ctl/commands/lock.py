@@ -8,17 +8,15 @@ import subprocess
 from collections.abc import Sequence
 from typing import Final
 
-import trio
-
-from dualmode.client.recipes.locks import AsyncClaim
+from dualmode.client.core.cluster import Cluster
+from dualmode.client.recipes.acquisition import AsyncHold
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import number
-from dualmode.ctl.commands.claims import Signals, held, until_signal
+from dualmode.ctl.commands.claims import held, show_until_signal
 from dualmode.ctl.commands.key_ranges import as_bytes
 from dualmode.ctl.commands.keys import range_of
 from dualmode.ctl.errors import CommandError, bad_arguments
-from dualmode.ctl.invocation.concurrent_session import ConcurrentSession, concurrent_command
-from dualmode.ctl.output import keys as output
+from dualmode.ctl.invocation.session import Session, command
 from dualmode.runtime import platform
 
 _DEFAULT_TTL_SECONDS: Final = 10
@@ -26,53 +24,41 @@ _DEFAULT_TTL_SECONDS: Final = 10
 _KILLED_BY_SIGNAL: Final = 255
 
 
-@concurrent_command
-async def lock(session: ConcurrentSession, words: tuple[str, ...], ttl: int) -> None:
+@command
+async def lock(session: Session, words: tuple[str, ...], ttl: int) -> None:
     if not words:
         raise bad_arguments("lock takes a lock name argument and an optional command to execute")
-    code = 0
     async with held(session, as_bytes(words[0]), b"", ttl) as (cluster, claim, signals):
-        response = await range_of(cluster, claim.key)
-        if words[1:]:
-            environment = {
-                "ETCD_LOCK_KEY": claim.key.decode("utf-8", "surrogateescape"),
-                "ETCD_LOCK_REV": str(response.header.revision),
-            }
-            code = await _run(session, words[1:], environment, claim, signals)
-        else:
-            session.show(output.format_range(response, session.options.hex))
-            await until_signal(claim, signals)
+        if not words[1:]:
+            await show_until_signal(session, cluster, claim)
+            return
+        environment = {
+            "ETCD_LOCK_KEY": claim.key.decode("utf-8", "surrogateescape"),
+            "ETCD_LOCK_REV": str((await range_of(cluster, claim.key)).header.revision),
+        }
+        signals.ignore()  # The lock is held until the command exits.
+        code = _run(session, cluster, claim, words[1:], environment)
     if code < 0:
         raise CommandError(f"signal: {(signal.strsignal(-code) or '').lower()}", _KILLED_BY_SIGNAL)
     if code:
         raise CommandError(f"exit status {code}", code)
 
 
-async def _run(
-    session: ConcurrentSession, words: Sequence[str], environment: dict[str, str], claim: AsyncClaim, signals: Signals
+def _run(
+    session: Session, cluster: Cluster, claim: AsyncHold, words: Sequence[str], environment: dict[str, str]
 ) -> int:
-    """Run the command and return its exit code.
-
-    Signals to this process are ignored, so that the lock is held until the command exits. The command gets SIGTERM if
-    the lock is lost or this process dies.
-    """
+    """Run the command and return its exit code. It gets SIGTERM if the lock is lost or this process dies."""
     process = _start(words, environment)
 
-    async def ignore_signals() -> None:
-        async for _ in signals:
-            pass
-
     async def terminate_when_lost() -> None:
-        await claim.wait_lost()
-        session.warn("the lock was lost; sending SIGTERM to the command")
-        process.terminate()
+        if await claim.wait_lost() and process.returncode is None:
+            try:
+                session.warn("the lock was lost; sending SIGTERM to the command")
+            finally:
+                process.terminate()
 
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(ignore_signals)
-        nursery.start_soon(terminate_when_lost)
-        code = await trio.to_thread.run_sync(process.wait)
-        nursery.cancel_scope.cancel()
-    return code
+    cluster.link.start(terminate_when_lost)
+    return process.wait()
 
 
 def _start(words: Sequence[str], environment: dict[str, str]) -> subprocess.Popen[bytes]:
@@ -80,6 +66,7 @@ def _start(words: Sequence[str], environment: dict[str, str]) -> subprocess.Pope
     signal_on_parent_death, parent_pid = platform.parent_death_signal(), os.getpid()
 
     def terminate_with_parent() -> None:
+        signal.signal(signal.SIGTERM, signal.SIG_DFL)
         if signal_on_parent_death is not None:
             signal_on_parent_death(signal.SIGTERM)
         if os.getppid() != parent_pid:

@@ -1,4 +1,4 @@
-"""The session of commands that run concurrent tasks on trio, such as renewing a lease while waiting for a lock."""
+"""The session of commands that run concurrent tasks on trio, such as querying several endpoints."""
 
 from __future__ import annotations
 

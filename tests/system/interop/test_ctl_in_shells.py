@@ -197,6 +197,35 @@ def test_a_lock_reports_a_missing_response_but_not_a_long_queue(member: dualmode
     assert queued.communicate(timeout=SCRIPT_TIMEOUT_SECONDS) == ("acquired\n", "")
 
 
+@pytest.mark.parametrize("claim", ["lock mutex", "elect mutex value"])
+def test_a_signal_releases_a_claim_or_cancels_the_wait(member: dualmode.Member, shell: Shell, claim: str) -> None:
+    holder = shell.start(f"exec etcdctl {claim}")
+    assert holder.stdout is not None
+    assert holder.stdout.readline().startswith("mutex/")
+    waiting = shell.start("exec etcdctl lock mutex -- echo acquired")
+    with member.client() as etcd:
+        eventually(lambda: len(etcd.get_prefix("mutex/")) == 2, "the second client waits")
+        waiting.terminate()
+        assert waiting.communicate(timeout=SCRIPT_TIMEOUT_SECONDS) == ("", "Error: context canceled\n")
+        assert (waiting.returncode, len(etcd.get_prefix("mutex/"))) == (1, 1)
+        holder.send_signal(signal.SIGINT)
+        assert holder.wait(SCRIPT_TIMEOUT_SECONDS) == 0
+        assert not etcd.get_prefix("mutex/")
+
+
+@pytest.mark.parametrize(
+    ("command", "message"), [("", "session expired"), ("-- sh -c 'echo begun; exec sleep 600'", "the lock was lost")]
+)
+def test_a_lost_lock_ends_its_holder(member: dualmode.Member, shell: Shell, command: str, message: str) -> None:
+    holder = shell.start(f"exec etcdctl lock lost {command}")
+    assert holder.stdout is not None
+    assert holder.stdout.readline()
+    with member.client() as etcd:
+        etcd.delete_prefix("lost/")
+    assert message in holder.communicate(timeout=SCRIPT_TIMEOUT_SECONDS)[1]
+    assert holder.returncode == (255 if command else 1)
+
+
 def test_killing_a_lock_holder_terminates_its_command(shell: Shell) -> None:
     """No process would be left to renew the lock."""
     holder = shell.start(
