@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import atexit
+import gc
 import os
 import sys
 from collections.abc import Sequence
@@ -13,7 +15,6 @@ from dualmode.ctl.errors import Exit, as_command_error
 from dualmode.ctl.invocation.call import Call
 from dualmode.ctl.invocation.global_flags import options_of
 from dualmode.errors import DualmodeError, RpcError
-from dualmode.runtime.ownership import permission_advice
 
 if TYPE_CHECKING:
     from dualmode.ctl.invocation.data_dirs import LoadDataDirs
@@ -41,6 +42,7 @@ def main(
 
     `usage_code`, if given, replaces the code of usage errors, and `root` replaces the program's command tree.
     """
+    atexit.register(gc.freeze)  # Collecting all modules at exit would take a tenth of a command's time.
     invocation = Invocation(program_name, root or commands_of(program_name), arguments)
     try:
         return _run(invocation, program_name, load_data_dirs)
@@ -49,7 +51,7 @@ def main(
         return usage_code or Exit.ERROR
     except DualmodeError as error:
         failure = as_command_error(error)
-        _print_error(f"Error: {failure}{permission_advice(error)}")
+        _print_error(f"Error: {failure}{_permission_advice(error)}")
         return usage_code if usage_code and failure.is_usage_error else failure.code
     except UnicodeEncodeError:  # The text may be a password.
         _print_error("Error: an argument is not valid UTF-8; only keys and values may contain arbitrary bytes")
@@ -57,7 +59,7 @@ def main(
     except BrokenPipeError:
         raise
     except OSError as error:
-        _print_error(f"Error: {error}{permission_advice(error)}")
+        _print_error(f"Error: {error}{_permission_advice(error)}")
         return Exit.IO
 
 
@@ -84,6 +86,12 @@ def _run(invocation: Invocation, program: str, load_data_dirs: LoadDataDirs) -> 
 
             explain_waiting(options)
         raise
+
+
+def _permission_advice(error: BaseException) -> str:
+    from dualmode.runtime.ownership import permission_advice  # deferred: needed only for errors
+
+    return permission_advice(error)
 
 
 def _print_error(text: str) -> None:

@@ -56,7 +56,8 @@ class Session:
 
     def show(self, reply: CommandResult) -> None:
         """Print `reply` in the selected output format."""
-        self.write(reply.render(self.options.form, self.options.hex and self.options.prints_as_3_7))
+        for chunk in reply.chunks(self.options.form, self.options.hex and self.options.prints_as_3_7):
+            self.write(chunk)
 
     def write(self, data: bytes) -> None:
         """Write raw bytes to standard output, since keys and values need not be text."""

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-import base64
-import json
+from binascii import b2a_base64
+from collections.abc import Iterator
 from typing import Any, Final
 
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
+from dualmode.api import etcdserverpb as pb
+from dualmode.api import mvccpb
 from dualmode.api.protobuf_versions import is_repeated
 
 #: Characters that Go escapes by default, to make JSON safe inside HTML.
@@ -19,10 +21,14 @@ _JSON_ESCAPES: Final = {
     "\u2028": "\\u2028",
     "\u2029": "\\u2029",
 }
+#: The output of a range is written whenever it has reached this size.
+_CHUNK_BYTES: Final = 256 << 10
 
 
 def to_json(value: Any) -> str:
     """Encode `value` as one line of compact JSON, preserving key order."""
+    import json  # deferred, to keep the start of other formats fast
+
     text = json.dumps(value, ensure_ascii=False, separators=(",", ":"))
     for character, escape in _JSON_ESCAPES.items():
         if character in text:
@@ -63,6 +69,33 @@ def _value(field_type: int, value: Any) -> Any:
     return in_base64(value) if field_type == FieldDescriptor.TYPE_BYTES else value
 
 
+def range_json(response: pb.RangeResponse) -> Iterator[bytes]:
+    """Yield `to_json(as_struct(response))` and a newline, in chunks, without building the structure of its keys."""
+    outline = pb.RangeResponse(kvs=[{}] if response.kvs else [], more=response.more, count=response.count)
+    if response.HasField("header"):
+        outline.header.CopyFrom(response.header)
+    before, _, after = to_json(as_struct(outline)).encode().partition(b"[{}]")
+    chunk, separator = bytearray(before), b"["
+    for kv in response.kvs:
+        chunk += separator
+        chunk += _key_value_json(kv)
+        separator = b","
+        if len(chunk) >= _CHUNK_BYTES:
+            yield bytes(chunk)
+            chunk.clear()
+    yield bytes(chunk) + (b"]" if response.kvs else b"") + after + b"\n"
+
+
+def _key_value_json(kv: mvccpb.KeyValue) -> bytes:
+    key, created, modified, version = kv.key, kv.create_revision, kv.mod_revision, kv.version
+    if not (key and created and modified and version):  # No server stores such a key.
+        return to_json(as_struct(kv)).encode()
+    value = b',"value":"%b"' % b2a_base64(data, newline=False) if (data := kv.value) else b""
+    lease = b',"lease":%d' % kv.lease if kv.lease else b""
+    fields = (b2a_base64(key, newline=False), created, modified, version, value, lease)
+    return b'{"key":"%b","create_revision":%d,"mod_revision":%d,"version":%d%b%b}' % fields
+
+
 def in_base64(data: bytes) -> str:
     """Encode bytes as base64 text for JSON."""
-    return base64.b64encode(data).decode()
+    return b2a_base64(data, newline=False).decode()

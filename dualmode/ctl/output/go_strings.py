@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import re
+from binascii import hexlify
 from typing import Final
 
 _ESCAPES: Final = {
@@ -24,23 +25,29 @@ _ESCAPE: Final = re.compile(
 )
 
 
+class _QuotedCharacters(dict[int, str]):
+    """A table for `str.translate`, with each character as it appears in a Go string literal."""
+
+    def __missing__(self, code: int) -> str:
+        if 0xDC80 <= code <= 0xDCFF:
+            text = f"\\x{code - 0xDC00:02x}"
+        elif chr(code).isprintable():
+            text = chr(code)
+        elif code < 0x80:
+            text = f"\\x{code:02x}"
+        else:
+            text = f"\\u{code:04x}" if code < 0x10000 else f"\\U{code:08x}"
+        if code < 0x10000:  # This bounds the table.
+            self[code] = text
+        return text
+
+
+_QUOTED: Final = _QuotedCharacters(_ESCAPES)
+
+
 def quoted(data: bytes) -> str:
     """Format `data` as a Go string literal, escaping unprintable characters and invalid UTF-8."""
-    parts = ['"']
-    for character in data.decode("utf-8", "surrogateescape"):
-        code = ord(character)
-        if code in _ESCAPES:
-            parts.append(_ESCAPES[code])
-        elif 0xDC80 <= code <= 0xDCFF:
-            parts.append(f"\\x{code - 0xDC00:02x}")
-        elif character.isprintable():
-            parts.append(character)
-        elif code < 0x80:
-            parts.append(f"\\x{code:02x}")
-        else:
-            parts.append(f"\\u{code:04x}" if code < 0x10000 else f"\\U{code:08x}")
-    parts.append('"')
-    return "".join(parts)
+    return f'"{data.decode("utf-8", "surrogateescape").translate(_QUOTED)}"'
 
 
 def unquoted(literal: bytes) -> bytes:
@@ -66,7 +73,7 @@ def _unescaped(match: re.Match[bytes]) -> bytes:
 
 def as_hex(data: bytes) -> bytes:
     r"""Format each byte as an escape such as `\\x61`."""
-    return b"".join(b"\\x%02x" % byte for byte in data)
+    return b"\\x" + hexlify(data, b" ").replace(b" ", b"\\x") if data else b""
 
 
 def format_size(size: int) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.api import mvccpb
-from dualmode.ctl.output.go_json import as_struct
+from dualmode.ctl.output.go_json import as_struct, range_json
 from dualmode.ctl.output.go_strings import as_hex, quoted
 from dualmode.ctl.output.reply import CommandResult, Fields, LeaseId, format_bool, header_fields
 
@@ -37,7 +37,10 @@ def format_range(response: pb.RangeResponse, in_hex: bool, value_only: bool = Fa
             lines += pair_fields(kv)
         return [*lines, ("More", format_bool(response.more)), ("Count", response.count)]
 
-    return CommandResult(lambda: b"".join(pair(kv, in_hex, value_only) for kv in response.kvs), response, fields)
+    def simple() -> bytes:
+        return b"".join(pair(kv, in_hex, value_only) for kv in response.kvs)
+
+    return CommandResult(simple, response, fields, json_chunks=lambda: range_json(response))
 
 
 def format_put(response: pb.PutResponse, in_hex: bool) -> CommandResult:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 from dualmode.ctl.errors import CommandError, Exit
@@ -46,6 +46,12 @@ class CommandResult(NamedTuple):
     struct: Callable[[], object] | None = None
     #: The JSON structure with hexadecimal IDs, if `--hex` changes it.
     hex_struct: Callable[[], object] | None = None
+    #: The JSON text in chunks, if it can be very large.
+    json_chunks: Callable[[], Iterable[bytes]] | None = None
+
+    def chunks(self, form: str, in_hex: bool = False) -> Iterable[bytes]:
+        """Return the result of `render` in one or more chunks."""
+        return self.json_chunks() if form == "json" and self.json_chunks else [self.render(form, in_hex)]
 
     def render(self, form: str, in_hex: bool = False) -> bytes:
         """Render the result in the format `form`, with hexadecimal IDs if `in_hex`.
