@@ -59,6 +59,8 @@ _COMMANDS: Final = {
     "du": "du.DU",
     "changes": "changes.CHANGES",
     "undo": "undo.UNDO",
+    "export": "export_keys.EXPORT",
+    "import": "import_keys.IMPORT",
     "top": "top.TOP",
     "completion": "completion.COMPLETION",
     "options": "options.OPTIONS",

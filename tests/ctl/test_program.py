@@ -141,6 +141,13 @@ def test_a_simple_command_imports_few_modules():
     assert result.stdout == "[]\n", result.stderr
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["put", "lock", "elect", "export", "import"])
+def test_a_command_for_scripts_needs_no_event_loop(name):
+    script = f"import sys, dualmode.ctl.etcdctl as ctl; ctl.CTL.commands[{name!r}]; sys.exit('trio' in sys.modules)"
+    assert subprocess.run([sys.executable, "-c", script], check=False).returncode == 0
+
+
 @pytest.mark.parametrize(("flag", "expected"), [("100ms", [0.1, 5]), ("20s", [20, 20]), ("0", [2, 5])])
 def test_the_dial_timeout_limits_the_first_attempt_and_never_shortens_a_later_one(monkeypatch, flag, expected):
     allowed = []

@@ -25,8 +25,9 @@ from dualmode.ctl.commands.key_ranges import RANGE_FLAGS, interval
 from dualmode.ctl.errors import CommandError, Exit, bad_arguments
 from dualmode.ctl.invocation.session import BLOCKING_LINK, Session, command
 from dualmode.ctl.keyspace.history import RangeHistory, with_remedies
-from dualmode.ctl.keyspace.undoing import State, Write, WriteOutcome, check_later_changes, check_leases, execute, plan
-from dualmode.ctl.output.report import Record, check_form, counted, key_text, render_report
+from dualmode.ctl.keyspace.undoing import State, check_later_changes, check_leases, plan
+from dualmode.ctl.keyspace.writes import Write, WriteOutcome, execute
+from dualmode.ctl.output.report import Record, check_form, counted, render_report
 from dualmode.ctl.terminal.progress import ProgressPrinter, print_status
 from dualmode.ctl.terminal.termination import clean_up_on_signal
 
@@ -34,7 +35,7 @@ from dualmode.ctl.terminal.termination import clean_up_on_signal
 _REMEDIES: Final = {
     WriteOutcome.CONFLICT: "a later --until-rev undoes those changes too",
     WriteOutcome.LEASE_EXPIRED: "--without-expired-leases restores such keys as permanent ones",
-    WriteOutcome.TOO_LARGE: "raise the members' --max-request-bytes or --max-txn-ops",
+    WriteOutcome.TOO_LARGE: "raise the members' --max-request-bytes",
 }
 
 
@@ -156,18 +157,12 @@ def _report(session: Session, writes: Sequence[Write], is_applied: bool, same_pl
     """Print the writes and their outcomes. Raises CommandError if any was to be made and was skipped."""
     records: list[Record] = [{"action": it.action, "outcome": it.outcome.value, "key": it.key} for it in writes]
     summary = "\n".join(_summary(writes, is_applied, same_plan))
-    simple = "\n".join([*map(_describe, writes), summary])
+    simple = "\n".join([*(write.describe() for write in writes), summary])
     session.write(render_report(session.options.form, simple, {"keys": records}, until_revision=until_revision))
     if session.options.form == "table":
         print_status(summary)
     if is_applied and (skipped := _skipped(writes)):
         raise CommandError(f"not everything was undone. {' '.join(skipped)}")
-
-
-def _describe(write: Write) -> str:
-    if write.outcome in (WriteOutcome.PLANNED, WriteOutcome.DONE):
-        return f"{write.action} {key_text(write.key)}"
-    return f"skip   {key_text(write.key)} ({write.outcome})"
 
 
 def _summary(writes: Sequence[Write], is_applied: bool, same_plan: str) -> list[str]:

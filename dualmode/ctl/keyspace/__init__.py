@@ -1,1 +1,1 @@
-"""Reading, measuring and undoing the history of many keys, for `ctl changes`, `du` and `undo`."""
+"""Reading, measuring and writing many keys, for `ctl changes`, `du`, `undo`, `export` and `import`."""

@@ -2,13 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
-from typing import Final
+from bisect import bisect_right
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from itertools import accumulate
+from typing import Final, TypeVar
 
+from dualmode import errors
 from dualmode.api import etcdserverpb as pb
+from dualmode.client.status import CallError
+
+Item = TypeVar("Item")
 
 #: The encoding overhead of an operation in a transaction: its tag and length.
 _FRAME_BYTES: Final = 5
+#: Well below a member's default limits.
+_FIRST_BATCH_COUNT: Final = 100
+_FIRST_BATCH_BYTES: Final = 400_000
 
 
 def batches(operations: Iterable[pb.RequestOp], max_count: int, max_bytes: int) -> Iterator[list[pb.RequestOp]]:
@@ -27,3 +36,38 @@ def batches(operations: Iterable[pb.RequestOp], max_count: int, max_bytes: int) 
         batch_bytes += size_bytes
     if batch:
         yield batch
+
+
+def is_too_large(error: CallError) -> bool:
+    """Return whether a member or a proxy has refused a transaction for its size or its number of operations."""
+    return error.message in (errors.REQUEST_TOO_LARGE.message, errors.TOO_MANY_OPERATIONS.message) or (
+        error.code == errors.Code.RESOURCE_EXHAUSTED and "larger than max" in error.message
+    )
+
+
+async def in_accepted_batches(
+    items: Sequence[Item],
+    bytes_of: Callable[[Item], int],
+    send: Callable[[Sequence[Item]], Awaitable[None]],
+    progress: Callable[[int], None],
+) -> None:
+    """Pass all `items` to `send` in order, in batches that shrink until the server accepts them.
+
+    The API does not report a server's limits. `progress` receives the number of items sent. Raises CallError.
+    """
+    max_count, max_bytes, start = _FIRST_BATCH_COUNT, _FIRST_BATCH_BYTES, 0
+    while start < len(items):
+        totals = list(accumulate(map(bytes_of, items[start : start + max_count])))
+        count = max(1, bisect_right(totals, max_bytes))
+        try:
+            await send(items[start : start + count])
+        except CallError as error:
+            if count == 1 or not is_too_large(error):
+                raise
+            if error.message == errors.TOO_MANY_OPERATIONS.message:
+                max_count = count // 2
+            else:
+                max_bytes = totals[count - 1] // 2
+        else:
+            start += count
+            progress(start)

@@ -14,7 +14,7 @@ import pytest
 
 import dualmode
 from dualmode.api import etcdserverpb as pb
-from dualmode.ctl.keyspace import undoing
+from dualmode.ctl.keyspace.writes import execute
 from dualmode.main import main
 from tests.harness.grpc_client import connect
 from tests.system.interop.etcd_proxy import start_etcd_proxy
@@ -142,7 +142,7 @@ def test_an_interrupted_undo_resumes_and_never_overwrites_a_concurrent_change(cl
     with monkeypatch.context() as patch:
         patch.setattr(
             "dualmode.ctl.commands.undo.execute",
-            lambda *call_arguments: undoing.execute(*call_arguments[:2], interrupt),
+            lambda *call_arguments: execute(*call_arguments[:2], interrupt),
         )
         with pytest.raises(KeyboardInterrupt):
             ctl("undo", "--prefix", "app/", "--rev", revision, "--apply")
@@ -200,7 +200,7 @@ def test_undo_keeps_live_leases_and_restores_keys_of_expired_ones_only_on_reques
 
     def expire_then_execute(*call_arguments):
         client.LeaseRevoke(ID=leases[b"app/expiring"])
-        return undoing.execute(*call_arguments)
+        return execute(*call_arguments)
 
     def attachments():
         return {kv.key: kv.lease for kv in client.Range(key=b"app/", range_end=b"app0").kvs}

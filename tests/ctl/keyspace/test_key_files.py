@@ -1,0 +1,88 @@
+"""The file format of `export` and `import`."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from dualmode.ctl.keyspace import key_files
+from dualmode.ctl.keyspace.key_files import KeyFileError, parse
+
+DATA = st.binary() | st.text().map(str.encode)
+PAIRS = {"Zürich 😀".encode(): b'a "b"\r\n', b"\xff": b"", b"bytes": b"\0"}
+
+
+def file_of(pairs: dict[bytes, bytes]) -> bytes:
+    lines = key_files.SEPARATOR.join(key_files.entry(*pair) for pair in pairs.items())
+    return key_files.header(7) + lines + key_files.FOOTER
+
+
+def test_text_is_readable_and_each_key_has_a_line() -> None:
+    assert file_of(PAIRS).decode().splitlines() == [
+        '{"revision": "7", "keys": [',
+        r'{"key":"Zürich 😀","value":"a \"b\"\r\n"},',
+        '{"key_base64":"/w==","value":""},',
+        '{"key":"bytes","value_base64":"AA=="}',
+        "]}",
+    ]
+
+
+@pytest.mark.slow
+@given(st.dictionaries(DATA.filter(bool), DATA))
+def test_any_keys_and_values_are_read_as_they_were_written(pairs: dict[bytes, bytes]) -> None:
+    assert parse(file_of(pairs)) == pairs
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_a_file_may_be_saved_in_another_layout(encoding: str) -> None:
+    text = json.dumps(json.loads(file_of(PAIRS)), indent="\t", sort_keys=True, ensure_ascii=False)
+    assert parse(text.replace("\n", "\r\n").encode(encoding)) == PAIRS
+
+
+def test_etcdctl_omits_empty_values_and_lists() -> None:
+    assert parse(b'{"header": {}, "kvs": [{"key": "YQ==", "lease": 5}, {"key": "Yg==", "value": "dg=="}]}') == {
+        b"a": b"",
+        b"b": b"v",
+    }
+    assert parse(b'{"header": {"revision": 1}}') == {}
+
+
+def test_no_truncated_file_is_accepted() -> None:
+    content = file_of(PAIRS).rstrip()
+    for size_bytes in range(len(content)):
+        with pytest.raises(KeyFileError):
+            parse(content[:size_bytes])
+
+
+@pytest.mark.parametrize(
+    ("second_entry", "message"),
+    [
+        ('{"key": "a" "value": "v"}', "invalid JSON at line 3, column 13"),
+        ('{"key": "a", "value": "Zürich"}', "line 3 is not valid UTF-8"),
+        ('{"key": "a", "value": "\\ud83d"}', '"value" of entry 2 has half of a surrogate pair'),
+        ('{"key": "a", "value": ' + "1" * 5000 + "}", '"value" of entry 2 is not a string'),
+        ('{"key": "a"}', '"value" of entry 2 is missing'),
+        ('{"key": "a", "value_base64": "dg=?"}', '"value_base64" of entry 2 is not valid base64 .its key is a.'),
+        ('{"key": "", "value": "v"}', "the key of entry 2 is empty"),
+        ('{"key_base64": "ZmluZQ==", "value": "v"}', "entry 2 repeats the key fine of entry 1"),
+        ('{"key": "a", "value": "v", "value": "w"}', "entry 2 repeats the name of a field"),
+        ('{"key": "a", "value": "v", "value_base64": ""}', 'entry 2 has both "value" and "value_base64"'),
+        ('"a"', "entry 2 is not an object"),
+        ('{}], "keys": [', "repeats the name of a top-level field"),
+        ('{}], "kvs": [', 'both "keys" and "kvs"'),
+        ("[" * 100_000, "nested too deeply"),
+    ],
+    ids=lambda text: text[:30],
+)
+def test_a_fault_is_named_with_its_place(second_entry: str, message: str) -> None:
+    with pytest.raises(KeyFileError, match=message):
+        parse(f'{{"keys": [\n{{"key": "fine", "value": "v"}},\n{second_entry}\n]}}'.encode("cp1252"))
+
+
+@pytest.mark.parametrize("content", [b"[]", b"{}", b'{"keys": {"a": "b"}}', b'{"header": {}, "deleted": 1}'])
+def test_other_json_is_refused(content: bytes) -> None:
+    with pytest.raises(KeyFileError, match="no list named"):
+        parse(content)
