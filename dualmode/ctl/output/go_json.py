@@ -71,7 +71,9 @@ def _value(field_type: int, value: Any) -> Any:
 
 def range_json(response: pb.RangeResponse) -> Iterator[bytes]:
     """Yield `to_json(as_struct(response))` and a newline, in chunks, without building the structure of its keys."""
-    outline = pb.RangeResponse(kvs=[{}] if response.kvs else [], more=response.more, count=response.count)
+    outline = pb.RangeResponse(
+        kvs=[mvccpb.KeyValue()] if response.kvs else [], more=response.more, count=response.count
+    )
     if response.HasField("header"):
         outline.header.CopyFrom(response.header)
     before, _, after = to_json(as_struct(outline)).encode().partition(b"[{}]")

@@ -8,16 +8,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dualmode.ctl.keyspace import key_files
 from dualmode.ctl.keyspace.key_files import KeyFileError, parse
+from tests.ctl.keyspace.exports import file_of
 
 DATA = st.binary() | st.text().map(str.encode)
 PAIRS = {"Zürich 😀".encode(): b'a "b"\r\n', b"\xff": b"", b"bytes": b"\0"}
-
-
-def file_of(pairs: dict[bytes, bytes]) -> bytes:
-    lines = key_files.SEPARATOR.join(key_files.entry(*pair) for pair in pairs.items())
-    return key_files.header(7) + lines + key_files.FOOTER
 
 
 def test_text_is_readable_and_each_key_has_a_line() -> None:

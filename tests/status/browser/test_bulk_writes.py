@@ -9,8 +9,8 @@ import pytest
 
 import dualmode
 from dualmode import Client, Put
+from tests.status.browser.folders import contents, import_file, wait_for_download
 from tests.status.browser.screen import Screen, needs_browser
-from tests.status.browser.test_folders import contents, import_file, wait_for_download
 
 pytestmark = needs_browser
 

@@ -5,17 +5,12 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from selenium.webdriver.support.wait import WebDriverWait
-
 import dualmode
 from dualmode import Client, Put
+from tests.status.browser.folders import contents, import_file, wait_for_download
 from tests.status.browser.screen import Screen, needs_browser
 
 pytestmark = needs_browser
-
-
-def contents(client: Client) -> dict[bytes, bytes]:
-    return {item.key: item.value for item in client.get_prefix("")}
 
 
 def test_text_is_found_in_names_and_values(screen: Screen, member: dualmode.Member, client: Client) -> None:
@@ -77,16 +72,6 @@ def test_a_folder_is_copied_renamed_and_deleted(screen: Screen, member: dualmode
     assert contents(client) == pairs
 
 
-def wait_for_download(screen: Screen) -> Path:
-    """Wait for an exported file and return its path."""
-
-    def find(_: object) -> Path | None:
-        return next(iter(screen.downloads.glob("*.json")), None)
-
-    found: Path = WebDriverWait(screen.driver, 30, 0.05).until(find)
-    return found
-
-
 def test_a_folder_is_exported_and_imported(screen: Screen, member: dualmode.Member, client: Client) -> None:
     pairs = {"a/text": 'ä "quoted"\r\n'.encode(), "a/bytes": b"\x00\xff", "a/b/c": b""}
     for key, value in pairs.items():
@@ -141,15 +126,6 @@ def test_a_folder_renamed_to_its_parent_moves_once(screen: Screen, member: dualm
 def import_keys(screen: Screen, member: dualmode.Member, file: Path, keys: list[dict[str, object]]) -> None:
     """Write the keys to `file` and import it through the page."""
     import_file(screen, member, file, json.dumps({"keys": keys}).encode())
-
-
-def import_file(screen: Screen, member: dualmode.Member, file: Path, content: bytes) -> None:
-    """Write `content` to `file` and import it through the page."""
-    file.write_bytes(content)
-    screen.open(member.url)
-    screen.press("Import", "#value")
-    screen.element("dialog input[type=file]").send_keys(str(file))
-    screen.press("Import", "dialog")
 
 
 def test_a_failed_import_reports_its_cause_and_progress(

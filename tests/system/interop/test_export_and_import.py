@@ -19,7 +19,7 @@ from dualmode.client.status import CallError
 from dualmode.ctl.keyspace import key_files
 from dualmode.errors import Code
 from dualmode.main import main
-from tests.ctl.keyspace.test_key_files import file_of
+from tests.ctl.keyspace.exports import file_of
 from tests.harness.processes import environment
 from tests.harness.servers import start_proxy
 
