@@ -1,7 +1,7 @@
 """The HTTP endpoints that the proxy serves itself.
 
 /proxy/health     whether the proxy can serve requests, in the format of etcd's /health
-/proxy/endpoints  which endpoints are in use, and why the others are not
+/proxy/endpoints  which endpoints are healthy, which are in use, and why the others are not
 /proxy/metrics    the proxy's metrics; /metrics is forwarded to a member, as by etcd's gRPC proxy
 
 With --workers, the first two describe the worker that responds, and the metrics cover all workers. If the member serves
@@ -16,7 +16,7 @@ from collections.abc import Callable
 from dualmode.http.routing import Route
 from dualmode.proxy.cache.ranges import ResponseCache
 from dualmode.proxy.endpoints.failover import Upstreams
-from dualmode.proxy.endpoints.health_checks import health_after_reconnecting
+from dualmode.proxy.endpoints.health_page import health_after_reconnecting
 from dualmode.proxy.registration.service import RegistrationService
 from dualmode.proxy.sharing.watch_service import SharedWatchService
 from dualmode.proxy.workers.worker import Worker, metrics_route
@@ -78,16 +78,20 @@ def local_pages(
 
 
 def _states(upstreams: Upstreams) -> dict[Labels, int]:
-    return {(str(target),): int(is_up) for target, is_up in upstreams.states().items()}
+    return {(str(target),): int(not problem) for target, problem in upstreams.problems().items()}
 
 
 def endpoints(upstreams: Upstreams) -> HttpResponse:
-    """Report in JSON which endpoints are in use, and why the others are not."""
+    """Report in JSON which endpoints are healthy, which are in use, and why the others are not."""
+    used = {connection.target for connection in upstreams.connections()}
     rows = [
-        {"endpoint": str(target), "up": is_up, "reason": "" if is_up else upstreams.reason(target)}
-        for target, is_up in upstreams.states().items()
+        {
+            "endpoint": str(target),
+            "up": not problem,
+            "in_use": target in used,
+            "reason": problem or ("" if target in used else "another one is in use"),
+        }
+        for target, problem in upstreams.problems().items()
     ]
-    # Otherwise the unused endpoints are not dialled, and their reasons may be outdated.
-    checks_all = upstreams.balancer is not None or upstreams.ready is None
-    body = {"endpoints": rows, "tls_fails": upstreams.has_tls_problem, "checks_all": checks_all}
+    body = {"endpoints": rows, "tls_fails": upstreams.has_tls_problem}
     return HttpResponse(200, json.dumps(body).encode(), JSON)

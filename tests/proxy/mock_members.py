@@ -20,6 +20,7 @@ from dualmode.http.interface import HttpClientConnection
 from dualmode.http.native import ClientConnection
 from dualmode.proxy.endpoints.connecting import ProbedConnection
 from dualmode.proxy.endpoints.failover import Upstreams
+from dualmode.proxy.endpoints.health_checks import Probe
 from dualmode.proxy.endpoints.http_transports import HttpTransports
 from dualmode.proxy.endpoints.load_balancing import LoadBalancer
 from dualmode.proxy.endpoints.tls import EndpointTls
@@ -37,24 +38,31 @@ def transports(write_timeout_seconds: float = 0.0) -> HttpTransports:
     return HttpTransports(EndpointTls(NO_TLS), 1.0, write_timeout_seconds)
 
 
+async def always_healthy(connection: Any) -> EndpointInfo:
+    """Stand in for the probe of an open connection."""
+    await trio.lowlevel.checkpoint()
+    return EndpointInfo()
+
+
 def upstreams_to(
     targets: list[Url],
     make_http: Callable[[], HttpClientConnection] = ClientConnection,
     timeout_seconds: float = 1.0,
     balancer: LoadBalancer | None = None,
+    probe: Probe = always_healthy,
     **limits: float,
 ) -> Upstreams:
     """Return `Upstreams` that connect to `targets` without probing them."""
     flusher = Flusher()
     rounds = SharedRounds(Polling(flusher), flusher)
 
-    async def open_without_probe(target: Url, start_task: Callable[..., Any]) -> ProbedConnection:
+    async def open_without_probe(target: Url, start_task: Callable[..., Any], dials: int) -> ProbedConnection:
         connection = await connect(target, None, make_http, flusher, start_task, timeout_seconds)
         connection.rounds = rounds
         start_task(rounds.polling.run)
         return ProbedConnection(connection, EndpointInfo())
 
-    return Upstreams(targets, open_without_probe, flusher, balancer, **limits)
+    return Upstreams(targets, open_without_probe, flusher, balancer, probe=probe, **limits)
 
 
 @asynccontextmanager

@@ -13,7 +13,6 @@ from trio.testing import MockClock
 from dualmode.client.status import CallError
 from dualmode.edge.mux import MuxBuilder
 from dualmode.errors import Code
-from dualmode.proxy.endpoints.health_checks import HealthChecker
 from dualmode.proxy.endpoints.probing import probe_endpoint
 from dualmode.proxy.forwarding.grpc_route import GrpcForwardRoute
 from dualmode.proxy.forwarding.http_route import HttpForwardRoute
@@ -48,9 +47,8 @@ async def proxied() -> AsyncIterator[tuple[Channel, str]]:
         nursery = await stack.enter_async_context(trio.open_nursery())
         (listener,) = await nursery.start(partial(trio.serve_tcp, FrozenMember().serve, 0, host="127.0.0.1"))
         port = listener.socket.getsockname()[1]
-        upstreams = upstreams_to([parse_address(f"127.0.0.1:{port}")])
+        upstreams = upstreams_to([parse_address(f"127.0.0.1:{port}")], probe=partial(probe_endpoint, mark=b"mark"))
         nursery.start_soon(upstreams.run)
-        nursery.start_soon(HealthChecker(upstreams, lambda connection: probe_endpoint(connection, b"mark")).run)
         clients = await stack.enter_async_context(transports())
         builder = MuxBuilder().grpc_fallback(GrpcForwardRoute(upstreams, Deadlines()))
         mux = builder.fallback(HttpForwardRoute(upstreams, clients, DepartedClients())).build()

@@ -14,30 +14,35 @@ from dualmode.http.interface import RequestHead
 from dualmode.proxy.endpoints.connecting import ProbedConnection
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.endpoints.load_balancing import POLICIES, LoadBalancer
-from dualmode.proxy.local_pages import local_pages
+from dualmode.proxy.local_pages import endpoints, local_pages
 from dualmode.urls import parse_url
 from tests.harness.waiting import until
 from tests.proxy.endpoints.fake_connection import FakeConnection
+from tests.proxy.endpoints.model import KILLED, Site
 from tests.rpc.fake_link import FakeLink
 
 REFUSED, FROZEN, UNTRUSTED = "refused", "frozen", "untrusted"
+STANDBY = "another one is in use"
 
 
 class Proxy:
     """The pages of a proxy with one endpoint, whose `state` decides how a dial ends."""
 
-    def __init__(self, nursery, balancer):
+    def __init__(self, nursery):
         self.state = ""
-        self.upstreams = Upstreams([parse_url("http://a:1")], self._open, Flusher(), balancer)
+        self.upstreams = Upstreams([parse_url("http://a:1")], self._open, Flusher(), probe=self._probe)
         self._nursery = nursery
 
-    async def _open(self, target, start_task):
+    async def _open(self, target, start_task, dials):
         await trio.sleep(100 if self.state == FROZEN else 0.1)
         if self.state == REFUSED:
             raise PeerError(f"{target}: refused")
         if self.state == UNTRUSTED:
             raise PeerError(f"{target}: untrusted") from ssl.SSLCertVerificationError(1, "certificate verify failed")
         return ProbedConnection(FakeConnection(target), EndpointInfo(1, self.state))
+
+    async def _probe(self, connection):
+        return EndpointInfo(1, self.state)
 
     async def get(self, path):
         link = FakeLink(self._nursery)
@@ -49,9 +54,9 @@ class Proxy:
 
 
 @asynccontextmanager
-async def connected(balancer=None):
+async def connected():
     async with trio.open_nursery() as nursery:
-        proxy = Proxy(nursery, balancer)
+        proxy = Proxy(nursery)
         nursery.start_soon(proxy.upstreams.run)
         await trio.sleep(1)
         yield proxy
@@ -83,16 +88,25 @@ async def test_the_health_check_waits_briefly_for_the_successor_of_a_connection(
 
 
 @pytest.mark.parametrize("has_policy", [False, True])
-async def test_unused_endpoints_count_as_checked_only_with_a_policy_or_in_an_outage(has_policy, autojump_clock):
-    async with connected(LoadBalancer(POLICIES["round-robin"]) if has_policy else None) as proxy:
-        row = {"endpoint": "http://a:1", "up": True, "reason": ""}
-        page = {"endpoints": [row], "tls_fails": False, "checks_all": has_policy}
-        assert await proxy.get(b"/proxy/endpoints") == (200, page)
-        proxy.state = REFUSED
-        proxy.upstreams.ready.abort()
-        await trio.sleep(1)
-        row |= {"up": False, "reason": "http://a:1: refused"}
-        assert await proxy.get(b"/proxy/endpoints") == (200, page | {"checks_all": True})
+async def test_each_endpoint_is_shown_with_its_own_health(has_policy, autojump_clock):
+    site = Site("abcd", balancer=LoadBalancer(POLICIES["round-robin"]) if has_policy else None)
+    async with site.running(10):
+        site.set(c=NO_LEADER, d=KILLED)
+        await trio.sleep(3)
+        assert json.loads(endpoints(site.upstreams).body)["endpoints"] == [
+            {"endpoint": "http://a:1", "up": True, "in_use": True, "reason": ""},
+            {"endpoint": "http://b:1", "up": True, "in_use": has_policy, "reason": "" if has_policy else STANDBY},
+            {"endpoint": "http://c:1", "up": False, "in_use": False, "reason": NO_LEADER},
+            {"endpoint": "http://d:1", "up": False, "in_use": False, "reason": "http://d:1: refused"},
+        ]
+
+
+async def test_an_endpoint_that_is_used_as_a_last_resort_is_not_shown_as_up(autojump_clock):
+    async with connected() as proxy:
+        proxy.state = NO_LEADER
+        await trio.sleep(3)
+        row = {"endpoint": "http://a:1", "up": False, "in_use": True, "reason": NO_LEADER}
+        assert await proxy.get(b"/proxy/endpoints") == (200, {"endpoints": [row], "tls_fails": False})
 
 
 async def test_a_tls_failure_is_reported_while_it_is_the_cause_of_an_outage(autojump_clock):

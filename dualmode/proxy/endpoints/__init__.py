@@ -5,7 +5,8 @@ Terms:
     endpoint    a URL to forward to; it may be a load balancer, so each connection can reach another member
     current     the endpoint that gets the watches and, unless `--endpoint-policy` is set, all other calls
     probe       the call that finds a connection's cluster and health, before its first use and then periodically
-    round       one attempt at the endpoints in turn, until one is healthy; unrelated to a round of `edge/`
+    standing    said of the best connection to each endpoint, which stays open even if it carries no calls
+    round       the wait for new results from the endpoints, until one is healthy; unrelated to a round of `edge/`
     failover    a change of the current endpoint within one cluster
     cut off     said of a proxy that has lost its member, and has searched in vain for a healthy one
     switch      a change to another cluster, which fails every call in flight and begins a new *generation*
@@ -16,27 +17,33 @@ gateway has its own failover, in `proxy/tcp/`.
 
 `proxy/start.py` connects these owners:
 
-    Upstreams           failover.py           the order of the endpoints, the current connection and the generation
-      ConnectionPool    pool.py               every gRPC connection, with the result of its last probe
-      WaitingCalls      waiting_calls.py      the calls that wait for a connection, also through an outage
-      LoadBalancer      load_balancing.py     the other endpoints that a policy uses
-      SilenceDetector   silence_detector.py   the checks of connections that only finish their calls
-      CutOffDetector    cut_off.py            the search for a healthy endpoint while the current one is silent
-    HealthChecker       health_checks.py      the periodic probes, and the decision to leave a connection
-    EndpointConnector   connecting.py         dialling, and the first probe
-    MemberDiscovery     member_discovery.py   the list of endpoints
+    Upstreams             failover.py           the current connection, and the rounds that choose it (selection.py)
+      Monitors            monitors.py           the endpoints, their order, and each connection from its dial to its end
+        EndpointMonitor   monitor.py            the task that decides when one endpoint is dialled
+        HealthChecker     health_checks.py      the probes of open connections; the only writer of their records
+        ConnectionPool    pool.py               every gRPC connection, with its one record (health.py)
+        SilenceDetector   silence_detector.py   the wait of calls that finish on a retired connection
+      CutOffDetector      cut_off.py            the search for a healthy endpoint while the current one is silent
+      WaitingCalls        waiting_calls.py      the calls that wait for a connection, also through an outage
+      LoadBalancer        load_balancing.py     the policy that spreads calls over the standing connections
+    EndpointConnector     connecting.py         dialling, and the first probe
+    MemberDiscovery       member_discovery.py   the list of endpoints
 
-For example, the current endpoint m1 freezes, and its connection stays open:
+As with gRPC's subchannels, finding out is separate from choosing. The monitors and the health checks only record what
+they find. Everything else reads those records, or *asks* for newer ones. Only `Upstreams._set_current` acts on them.
 
-1. The probe of `HealthChecker` gets no response, so it calls `Upstreams.fail_over`.
-2. `EndpointConnector` dials and probes m2, which is healthy and in the same cluster. The connection enters the pool.
-3. `fail_over` aborts the connection to m1. Had m1 only lost its leader, its calls could have finished.
-4. `Upstreams.run` wakes, makes m2 current, and notifies the calls that wait for a connection.
-5. `proxy/forwarding/` repeats the aborted reads, and fails the writes that may have arrived. `proxy/sharing/` resumes
-   the watches.
+For example, the current endpoint m1 freezes just after a probe, and its connection stays open:
 
-If m1 exits instead, the broken connection wakes `Upstreams.run` directly, and a round finds m2.
+1. After 2 s, `HealthChecker` probes all connections. The standing ones to m2 and m3 pass.
+2. After 2.5 s, `CutOffDetector` finds m1 silent, and keeps asking. m2 and m3 pass again, so no stream is ended.
+3. After 5 s, the probe of m1 times out. `Upstreams` begins a round and asks once more, because m2 may have failed too.
+4. m2 passes, so `choose` returns its connection. `Upstreams` makes that current, without a dial, and aborts the
+   connection to m1. Had m1 only lost its leader, its calls could have finished.
+5. `proxy/forwarding/` repeats the aborted reads, and fails the writes that may have arrived. `proxy/streams/` resumes
+   the watches and keep-alives. The monitor of m1 dials it until it is back.
 
-Read `failover.py` and `health_checks.py` first, then `connecting.py`, `probing.py` and `pool.py`, and then
-`member_discovery.py` and `load_balancing.py`. `http_transports.py` has the connections for requests that are not gRPC.
+If m1 exits instead, the broken connection begins the round immediately.
+
+Read `health.py`, `selection.py` and `failover.py` first, then `monitor.py` and `monitors.py`, and then `connecting.py`,
+`probing.py` and `pool.py`. `http_transports.py` has the connections for requests that are not gRPC.
 """

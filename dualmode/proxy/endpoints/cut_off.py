@@ -2,7 +2,7 @@
 
 Clients may know another proxy, so some streams end when this one is cut off. That is costly if it is wrong: all Go
 clients with a password then log in together, just before their leases expire. Silence therefore only starts a search,
-which probes all endpoints until the current one responds or is replaced. There is one search for all streams.
+which asks all monitors for new results until the current endpoint responds or is replaced. It serves all streams.
 
     seconds since the last data    0            2                2.5             4
                                    last probe   next probe       search begins   cut off, unless one was healthy
@@ -15,20 +15,18 @@ A lease of 10 s is renewed every 3.3 s, so its client then still has about 2 s t
 from __future__ import annotations
 
 import math
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from typing import Final
 
 import trio
 
 from dualmode.client.allowed_addresses import NO_LEADER, EndpointInfo
-from dualmode.client.upstream.connection import UpstreamConnection
-from dualmode.proxy.endpoints.dialling_ahead import for_load_balancers
-from dualmode.proxy.limits import CALL_TIMEOUT_SECONDS, CUT_OFF_SECONDS, PROXY_HEALTH_SECONDS
+from dualmode.proxy.endpoints.health import Health
+from dualmode.proxy.limits import CUT_OFF_SECONDS, OVERDUE_SECONDS, PROXY_HEALTH_SECONDS
 from dualmode.runtime.waking import Signal
-from dualmode.urls import Url
 
 #: The silence after which the response to a health check is overdue.
-_OVERDUE_SECONDS: Final = PROXY_HEALTH_SECONDS + 0.5
+_SUSPICIOUS_SECONDS: Final = PROXY_HEALTH_SECONDS + OVERDUE_SECONDS
 #: How long no endpoint must have proved healthy.
 _SEARCH_SECONDS: Final = 1.5
 #: How much longer members may take to elect a leader, which allows for a split vote.
@@ -38,19 +36,20 @@ _INTERVAL_SECONDS: Final = 0.5
 
 
 class CutOffDetector:
-    """Searches `targets()` while `current()` is silent or None. It relies on the traffic of the health checks."""
+    """Calls `ask` repeatedly while `current()` is silent or None. It relies on the traffic of the health checks."""
 
     def __init__(
         self,
-        targets: Callable[[], list[Url]],
-        probe: Callable[[Url], Awaitable[EndpointInfo]],
-        current: Callable[[], UpstreamConnection | None],
+        endpoint_count: Callable[[], int],
+        ask: Callable[[], None],
+        current: Callable[[], Health | None],
     ) -> None:
-        self._targets = targets
-        self._probe = probe
+        self._endpoint_count = endpoint_count
+        self._ask = ask
         self._current = current
         self._cut_off = Signal()
-        self._lost_at = self._responded_at = self._healthy_at = self._began_at = -math.inf
+        self._is_searching = False
+        self._lost_at = self._healthy_at = self._began_at = -math.inf
         #: When each member has last responded to this search that it has no leader, by its ID.
         self._leaderless_at: dict[int, float] = {}
 
@@ -67,9 +66,12 @@ class CutOffDetector:
         """Record that the current connection has just ended."""
         self._lost_at = trio.current_time()
 
-    def note_response(self) -> None:
-        """Record that the current endpoint has responded, perhaps on another connection because its own is full."""
-        self._responded_at = trio.current_time()
+    def note_probe(self, info: EndpointInfo) -> None:
+        """Record the result of a probe of any connection."""
+        if not info.problem:
+            self._healthy_at = trio.current_time()
+        elif info.problem == NO_LEADER and self._is_searching:
+            self._leaderless_at[info.member_id] = trio.current_time()
 
     async def run(self) -> None:
         """Search whenever that is necessary, until cancelled."""
@@ -82,33 +84,24 @@ class CutOffDetector:
 
     def _due_at(self) -> float:
         """Return when a search must begin if nothing changes."""
-        if (connection := self._current()) is not None:
-            return max(connection.received_at, self._responded_at) + _OVERDUE_SECONDS
+        if (health := self._current()) is not None:
+            # A connection that is full receives nothing, but its record has the results of another one.
+            responded_at = -math.inf if health.info.is_silent else health.reported_at
+            return max(health.connection.received_at, responded_at) + _SUSPICIOUS_SECONDS
         # Without a connection no stream can begin, and the rounds do the dialling.
         return self._lost_at + CUT_OFF_SECONDS - _SEARCH_SECONDS if self._cut_off.is_awaited else math.inf
 
     async def _search(self) -> None:
         began = self._began_at = trio.current_time()
-        targets = for_load_balancers(self._targets())
-        async with trio.open_nursery() as nursery:
-            while self._due_at() <= began:
-                since = trio.current_time() - _SEARCH_SECONDS
-                if max(began, self._healthy_at) <= since and not self._may_be_electing(since):
-                    self._cut_off.set()
-                for target in targets:
-                    nursery.start_soon(self._check, target)
-                await trio.sleep(_INTERVAL_SECONDS)
-                targets = self._targets()
-            nursery.cancel_scope.cancel()
+        self._is_searching = True
+        while self._due_at() <= began:
+            since = trio.current_time() - _SEARCH_SECONDS
+            if max(began, self._healthy_at) <= since and not self._may_be_electing(since):
+                self._cut_off.set()
+            self._ask()
+            await trio.sleep(_INTERVAL_SECONDS)
+        self._is_searching = False
         self._leaderless_at.clear()
-
-    async def _check(self, target: Url) -> None:
-        with trio.move_on_after(CALL_TIMEOUT_SECONDS):  # Dials can have a much longer timeout, and would pile up.
-            info = await self._probe(target)
-            if not info.problem:
-                self._healthy_at = trio.current_time()
-            elif info.problem == NO_LEADER:
-                self._leaderless_at[info.member_id] = trio.current_time()
 
     def _may_be_electing(self, since: float) -> bool:
         """Return whether enough members lack only a leader. A minority is cut off together with the proxy.
@@ -116,4 +109,4 @@ class CutOffDetector:
         Several endpoints can lead to one member, and one to many, so their number only hints at the cluster's size.
         """
         leaderless = sum(moment > since for moment in self._leaderless_at.values())
-        return leaderless >= max(2, len(self._targets()) / 2) and since < self._began_at + _ELECTION_SECONDS
+        return leaderless >= max(2, self._endpoint_count() / 2) and since < self._began_at + _ELECTION_SECONDS

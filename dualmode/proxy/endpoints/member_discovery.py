@@ -170,6 +170,10 @@ class MemberDiscovery:
         """Refresh the member list without waiting for the interval."""
         self._wake.set()
 
+    def is_listed(self, target: Url) -> bool:
+        """Return False if a member list has been followed, and lacks `target`. It may then be a removed member."""
+        return not self.rule.learned or target in self.rule.learned
+
     def client_logged_in(self, token: str) -> None:
         """Use a client's new token for one member list request, if the proxy has no accepted credentials of its own."""
         if self._list.is_refused:

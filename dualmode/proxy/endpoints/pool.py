@@ -15,12 +15,14 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 import trio
 
 from dualmode import limits
 from dualmode.client.upstream.connection import UpstreamConnection
+from dualmode.proxy.endpoints.health import Health
 from dualmode.proxy.limits import CALL_TIMEOUT_SECONDS
 from dualmode.proxy.observability.containment import contained
 from dualmode.urls import Url
@@ -61,34 +63,36 @@ class ConnectionPool:
     def __init__(self, connect_again: ConnectAgain, at_most: int = PROXY_CONNECTIONS_PER_ENDPOINT) -> None:
         self._connect_again = connect_again
         self._at_most = at_most
-        #: The problem that each connection's last probe found; empty if it is healthy.
-        self._problems: dict[UpstreamConnection, str] = {}
+        self._records: dict[UpstreamConnection, Health] = {}
         #: The connections that were admitted or lent since `close_idle` last ran.
         self._used: set[UpstreamConnection] = set()
         #: The callbacks that wait for a connection being opened, by endpoint.
         self._waiting: dict[Url, list[Callable[[], None]]] = {}
+        #: The callbacks for which no connection could be opened, by endpoint, and the connections that will wake them.
+        self._stalled: dict[Url, list[Callable[[], None]]] = {}
+        self._awaited: set[UpstreamConnection] = set()
         self._refused_at: dict[Url, float] = {}
 
     # --- Life cycle -------------------------------------------------------------------------------------------
 
-    def admit(self, connection: UpstreamConnection, problem: str) -> None:
+    def admit(self, health: Health) -> None:
         """Add a connection that the endpoint rule permits. `forget` must be called when it has closed."""
-        self._problems[connection] = problem
-        self._used.add(connection)
+        self._records[health.connection] = health
+        self._used.add(health.connection)
 
     def forget(self, connection: UpstreamConnection) -> None:
         """Remove a connection that has closed."""
-        del self._problems[connection]
+        del self._records[connection]
+        self._awaited.discard(connection)
         self._used.discard(connection)
 
-    def record_health(self, connection: UpstreamConnection, problem: str) -> None:
-        """Record the result of a health check."""
-        if connection in self._problems:
-            self._problems[connection] = problem
+    def records(self, target: Url | None = None) -> list[Health]:
+        """Return the records of the connections that take new streams: of all, or of those to `target`."""
+        return [health for one, health in self._records.items() if one.is_open and target in (None, one.target)]
 
     def connections(self, target: Url | None = None) -> list[UpstreamConnection]:
         """Return the connections that take new streams: all of them, or those to `target`."""
-        return [one for one in self._problems if one.is_open and (target is None or one.target == target)]
+        return [health.connection for health in self.records(target)]
 
     def close_idle(self, selected: list[UpstreamConnection]) -> None:
         """Close the connections that have carried no call since the previous time, except the `selected` ones."""
@@ -111,16 +115,16 @@ class ConnectionPool:
 
     def abort_all(self, reason: str) -> None:
         """Abort every connection, including those that are only finishing their calls."""
-        for connection in list(self._problems):
+        for connection in list(self._records):
             connection.abort(reason)
 
     # --- Lending ----------------------------------------------------------------------------------------------
 
     def _alternatives(self, selected: UpstreamConnection) -> list[UpstreamConnection]:
         """Return the other connections to the endpoint of `selected` that are no less healthy."""
-        is_degraded = bool(self._problems.get(selected))
-        others = [one for one in self.connections(selected.target) if one is not selected]
-        return [one for one in others if is_degraded or not self._problems[one]]
+        is_degraded = selected in self._records and bool(self._records[selected].info.problem)
+        others = [health for health in self.records(selected.target) if health.connection is not selected]
+        return [health.connection for health in others if is_degraded or not health.info.problem]
 
     def _lend(self, connection: UpstreamConnection | None) -> UpstreamConnection | None:
         if connection is not None:
@@ -162,15 +166,29 @@ class ConnectionPool:
         if waiting is not None:
             waiting.append(call)
         elif not full.is_open or len(self._alternatives(full)) + 1 >= self._at_most:
-            self._when_any_capacity(full, call)
+            self._stall(full, [call])
         else:
             self._waiting[target] = [call]
             self._connect_again(target, lambda connection: self._made(full, connection))
 
-    def _when_any_capacity(self, full: UpstreamConnection, call: Callable[[], None]) -> None:
-        once = _Once(call)
+    def retry_stalled(self) -> None:
+        """Let the calls for which no connection could be opened try again. Call this regularly.
+
+        Watches and keep-alives never end, so the connections that they fill may never have capacity again.
+        """
+        for target in list(self._stalled):
+            _call_all(self._stalled.pop(target, []))
+
+    def _stall(self, full: UpstreamConnection, calls: list[Callable[[], None]]) -> None:
+        self._stalled.setdefault(full.target, []).extend(calls)
         for connection in (full, *self._alternatives(full)):
-            connection.when_capacity(once)
+            if connection in self._records and connection not in self._awaited:
+                self._awaited.add(connection)
+                connection.when_capacity(partial(self._on_capacity, connection))
+
+    def _on_capacity(self, connection: UpstreamConnection) -> None:
+        self._awaited.discard(connection)
+        _call_all(self._stalled.pop(connection.target, []))
 
     def _made(self, full: UpstreamConnection, connection: UpstreamConnection | None) -> None:
         waiting = self._waiting.pop(full.target)
@@ -180,22 +198,13 @@ class ConnectionPool:
             self._refused_at[full.target] = trio.current_time()
             if connection is not None:
                 connection.close()
-        must_wait = is_refused and full.is_open and not any(one.can_open_stream for one in (full, *others))
-        for call in waiting:
-            if must_wait:
-                self._when_any_capacity(full, call)
-            else:
-                with contained():
-                    call()
+        if is_refused and full.is_open and not any(one.can_open_stream for one in (full, *others)):
+            self._stall(full, waiting)
+        else:
+            _call_all(self._stalled.pop(full.target, []) + waiting)
 
 
-class _Once:
-    """A callback that runs only the first time it is called."""
-
-    def __init__(self, call: Callable[[], None]) -> None:
-        self._call: Callable[[], None] | None = call
-
-    def __call__(self) -> None:
-        call, self._call = self._call, None
-        if call is not None:
+def _call_all(calls: list[Callable[[], None]]) -> None:
+    for call in calls:
+        with contained():
             call()

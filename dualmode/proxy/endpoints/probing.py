@@ -41,7 +41,11 @@ _CREATE: Final = etcdserverpb.WatchRequest(
 ).SerializeToString()
 
 
-class OtherClusterError(PeerError):
+class RefusedEndpointError(PeerError):
+    """An endpoint has responded, and `EndpointRule` does not permit its use."""
+
+
+class OtherClusterError(RefusedEndpointError):
     """An endpoint leads to another cluster than the one that the proxy serves."""
 
 

@@ -6,16 +6,14 @@ member lets them, but must not hang if it freezes.
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Final
 
 import trio
 
 from dualmode.client.upstream.connection import UpstreamConnection
-from dualmode.errors import PeerError
-from dualmode.proxy.endpoints.load_balancing import Connect
+from dualmode.proxy.endpoints.health import Health
+from dualmode.proxy.endpoints.monitor import EndpointMonitor
 from dualmode.proxy.limits import PROXY_HEALTH_SECONDS, SILENCE_SECONDS
 from dualmode.urls import Url
 
@@ -23,22 +21,12 @@ from dualmode.urls import Url
 DRAIN_SECONDS: Final = 300.0
 
 
-@dataclass(slots=True)
-class _Signs:
-    """When an endpoint was last checked, last responded, and last refused a connection."""
-
-    checked_at: float = -math.inf
-    responded_at: float = -math.inf
-    refused_at: float = -math.inf
-
-
 class SilenceDetector:
-    """Checks endpoints while calls wait for them. `in_use` returns the connections that have health checks."""
+    """Follows the monitors of endpoints while calls wait for them."""
 
-    def __init__(self, connect: Connect, in_use: Callable[[], list[UpstreamConnection]]) -> None:
-        self._connect = connect
-        self._in_use = in_use
-        self._signs: dict[Url, _Signs] = {}
+    def __init__(self, monitor: Callable[[Url], EndpointMonitor], records: Callable[[Url], list[Health]]) -> None:
+        self._monitor = monitor
+        self._records = records
 
     async def supervise(self, connection: UpstreamConnection) -> None:
         """Abort `connection` if its endpoint falls silent after it has been retired. Runs until it ends."""
@@ -54,33 +42,16 @@ class SilenceDetector:
 
     async def until_silent(self, target: Url) -> str:
         """Wait until `target` has stopped responding, and return a reason. Concurrent callers share their checks."""
-        signs = self._signs.setdefault(target, _Signs())
-        began = trio.current_time()
+        responded_at = trio.current_time()
         while True:
             await trio.sleep(PROXY_HEALTH_SECONDS)
-            if trio.current_time() - signs.checked_at >= PROXY_HEALTH_SECONDS:
-                signs.checked_at = trio.current_time()
-                await self._check(target, signs)
-            now, responded_at = trio.current_time(), max(began, signs.responded_at)
-            is_draining = now - signs.refused_at < SILENCE_SECONDS
-            if now - responded_at >= (DRAIN_SECONDS if is_draining else SILENCE_SECONDS):
+            monitor, now = self._monitor(target), trio.current_time()
+            received_at = [health.connection.received_at for health in self._records(target) if not health.is_silent]
+            if not received_at and now - monitor.asked_at >= PROXY_HEALTH_SECONDS:
+                monitor.ask()
+            responded_at = max([responded_at, *received_at])
+            if now - responded_at >= (DRAIN_SECONDS if _is_refusal(monitor.error) else SILENCE_SECONDS):
                 return f"it has not responded for {now - responded_at:.0f} s"
-
-    async def _check(self, target: Url, signs: _Signs) -> None:
-        for connection in self._in_use():
-            if connection.target == target and connection.is_open:
-                signs.responded_at = max(signs.responded_at, connection.received_at)
-                return
-        with trio.move_on_after(SILENCE_SECONDS / 2):
-            try:
-                opened = await self._connect(target)
-            except PeerError as error:
-                if _is_refusal(error):
-                    signs.refused_at = trio.current_time()
-                return
-            opened.connection.close()
-            if not opened.info.is_silent:
-                signs.responded_at = trio.current_time()
 
 
 def _is_refusal(error: BaseException | None) -> bool:

@@ -16,6 +16,8 @@ class FakeConnection:
     reserved_for = None
     open_streams = 0
     has_backlog = False
+    #: Whether only the proxy's own limit on streams applies while `can_open_stream` is False.
+    is_below_member_limit = False
 
     def __init__(self, target: Url) -> None:
         self.target = target
@@ -31,7 +33,7 @@ class FakeConnection:
 
     @property
     def has_free_stream(self) -> bool:
-        return self.can_open_stream
+        return self.can_open_stream or self.is_below_member_limit
 
     def close(self) -> None:
         self.leaving.set()

@@ -4,12 +4,10 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
-from itertools import pairwise
-from types import SimpleNamespace
 
 import trio.testing
 
-from dualmode.errors import PeerError
+from dualmode.client.allowed_addresses import EndpointInfo
 from dualmode.http.native import ClientConnection
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.endpoints.load_balancing import POLICIES, LoadBalancer
@@ -19,6 +17,8 @@ from tests.edge.peers import serving
 from tests.harness.waiting import until
 from tests.proxy.grpc_member import PROXY_OPTIONS, PUT, RANGE, Member
 from tests.proxy.mock_members import forwarding_to, upstreams_to
+
+REPORTS = {}
 
 
 @asynccontextmanager
@@ -31,10 +31,24 @@ async def balancing_proxy(count: int, policy: str) -> AsyncIterator[tuple[Channe
             member.url = f"http://{address}"
         targets = [parse_address(member.url) for member in members]
         balancer = LoadBalancer(POLICIES[policy])
-        upstreams = upstreams_to(targets, lambda: ClientConnection(PROXY_OPTIONS), 1.0, balancer)
+        upstreams = upstreams_to(targets, lambda: ClientConnection(PROXY_OPTIONS), 1.0, balancer, probe)
         channel, _ = await stack.enter_async_context(forwarding_to(upstreams))
         await until(lambda: len(upstreams.connections()) == count)
         yield channel, members, upstreams
+
+
+async def probe(connection) -> EndpointInfo:
+    """Return what the test has last reported for `connection`."""
+    await trio.lowlevel.checkpoint()
+    return REPORTS.get(connection, EndpointInfo())
+
+
+async def report(upstreams: Upstreams, connection, info: EndpointInfo) -> None:
+    """Run a health check of `connection` that has the result `info`."""
+    REPORTS[connection] = info
+    (health,) = upstreams.pool.records(connection.target)
+    health.ask(trio.current_time())
+    await until(lambda: health.info == info)
 
 
 async def responder_name(channel: Channel, path: str) -> bytes:
@@ -80,28 +94,27 @@ async def test_other_members_serve_immediately_when_the_active_one_is_lost() -> 
 
 
 async def test_leader_first_sends_writes_to_the_leader_and_reads_to_the_active_endpoint() -> None:
-    """`record_health(connection, problem, is_leader)` stands in for a health check. The active endpoint is first."""
+    """The active endpoint is first."""
     async with balancing_proxy(3, "leader-first") as (channel, members, upstreams):
         assert upstreams.balancer is not None
         leader = upstreams.connections()[-1]
         name = next(member.name for member in members if parse_address(member.url) == leader.target)
         first = next(member.name for member in members if parse_address(member.url) == upstreams.order()[0])
-        upstreams.balancer.record_health(leader, "", True)
+        await report(upstreams, leader, EndpointInfo(is_leader=True))
         assert [await responder_name(channel, PUT), await responder_name(channel, RANGE)] == [name, first]
         assert upstreams.for_call(b"/v3/kv/put") is leader
         assert upstreams.for_call(b"/v3/kv/range") is upstreams.ready
-        upstreams.balancer.record_health(leader, "", False)
+        await report(upstreams, leader, EndpointInfo())
         assert await responder_name(channel, PUT) == first
 
 
 async def test_an_unhealthy_member_is_skipped_until_it_recovers() -> None:
-    """`record_health(connection, problem, is_leader)` stands in for a health check. An empty problem means healthy."""
     async with balancing_proxy(2, "round-robin") as (channel, _, upstreams):
         assert upstreams.balancer is not None
         other = upstreams.connections()[-1]
-        upstreams.balancer.record_health(other, "no leader", False)
+        await report(upstreams, other, EndpointInfo(problem="no leader"))
         assert len({await responder_name(channel, PUT) for _ in range(4)}) == 1
-        upstreams.balancer.record_health(other, "", False)
+        await report(upstreams, other, EndpointInfo())
         assert len({await responder_name(channel, PUT) for _ in range(4)}) == 2
 
 
@@ -115,24 +128,6 @@ async def test_balancing_follows_membership_changes() -> None:
         upstreams.set_targets([*remaining, removed.target])
         await until(lambda: len(upstreams.connections()) == 3)
         assert {await responder_name(channel, PUT) for _ in range(6)} == {member.name for member in members}
-
-
-async def test_a_member_that_fails_again_is_redialled_as_promptly_as_the_first_time(autojump_clock, nursery) -> None:
-    """Every fifth dial succeeds, and its connection is lost at once. Jitter shortens a delay by up to half."""
-    dialled_at, is_lost = [], trio.Event()
-    is_lost.set()
-
-    async def connect(target):
-        dialled_at.append(trio.current_time())
-        if len(dialled_at) % 5 != 1:
-            raise PeerError("connection refused")
-        connection = SimpleNamespace(target=target, leaving=is_lost, reason="closed")
-        return SimpleNamespace(connection=connection, info=SimpleNamespace(problem="", is_leader=False))
-
-    LoadBalancer(POLICIES["round-robin"]).keep([parse_address("http://127.0.0.1:1")], None, nursery, connect)
-    await trio.sleep(100)
-    for (before, after), seconds in zip(pairwise(dialled_at[:16]), [1, 2, 4, 8, 15] * 3, strict=True):
-        assert seconds / 2 <= after - before <= seconds
 
 
 async def test_the_status_comes_from_the_member_that_serves_the_watches() -> None:

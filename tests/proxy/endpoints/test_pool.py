@@ -21,7 +21,6 @@ from dualmode.http.interface import Fields
 from dualmode.http.native import ClientConnection
 from dualmode.proxy.endpoints.connecting import EndpointConnector
 from dualmode.proxy.endpoints.failover import Upstreams
-from dualmode.proxy.endpoints.health_checks import HealthChecker
 from dualmode.proxy.endpoints.http_transports import HttpTransports
 from dualmode.proxy.endpoints.tls import EndpointTls
 from dualmode.proxy.forwarding.grpc_route import GrpcForwardRoute
@@ -126,10 +125,14 @@ async def running(*backends) -> AsyncIterator[Site]:
         rule, flusher = EndpointRule([target], follows_new_cluster=True), Flusher()
         connector = EndpointConnector(rule, NO_TLS, ClientConnection, flusher, 5.0, 0.0, b"mark")
         upstreams = site.upstreams = Upstreams(
-            [target], connector.open, flusher, on_all_failed=connector.adopt_new_cluster
+            [target],
+            connector.open,
+            flusher,
+            probe=connector.probe_connection,
+            on_all_failed=connector.adopt_new_cluster,
         )
         transports = await stack.enter_async_context(HttpTransports(EndpointTls(NO_TLS), 5.0, 0.0, rule))
-        for run in (upstreams.run, transports.run, HealthChecker(upstreams, connector.probe_connection).run):
+        for run in (upstreams.run, transports.run):
             nursery.start_soon(run)
         builder = MuxBuilder().grpc_fallback(GrpcForwardRoute(upstreams, Deadlines()))
         mux = builder.fallback(HttpForwardRoute(upstreams, transports, DepartedClients())).build()

@@ -245,12 +245,12 @@ async def test_a_stream_whose_member_is_lost_ends_with_a_status() -> None:
 
 
 async def test_a_member_that_shuts_down_gracefully_finishes_its_calls() -> None:
-    async with proxied(2) as (channel, members, _, _), trio.open_nursery() as nursery:
+    async with proxied(2) as (channel, members, upstreams, _), trio.open_nursery() as nursery:
         with await channel.stream("/any/Stream") as stream:
             await stream.send(b"a")
             assert await stream.receive() == b"a"
             nursery.start_soon(members[0].server.close, 5)
-            await until(lambda: bool(members[1].server.accepted))
+            await until(lambda: upstreams.lost == 1)
             assert await responder_name(channel) == b"m1"
             await stream.send(b"still")
             assert await stream.receive() == b"still"

@@ -65,6 +65,7 @@ def test_a_standby_proxy_endpoint_is_not_shown_as_failed(
     browser: Screen, cluster: dualmode.Cluster, tmp_path: Path
 ) -> None:
     with start_proxy(tmp_path, ",".join(cluster.endpoints)) as proxy:
+        eventually(lambda: all(one["up"] for one in proxy_endpoints(proxy.url)), "every endpoint is connected")
         browser.open(proxy.url)
         assert "unavailable" not in browser.wait_for_text("#endpoints", "in use", "standby")
         browser.wait_for_text("#health", "healthy")
@@ -125,17 +126,14 @@ def test_a_note_is_folded_away_and_leaves_the_cluster_healthy(browser: Screen) -
         browser.wait_for_text("#harmless", "matches no origin", "dualmode help settings")
 
 
-@pytest.mark.parametrize(
-    ("flags", "state"), [((), "last failure"), (("--endpoint-policy=round-robin",), "unavailable")]
-)
-def test_an_endpoint_is_shown_as_unavailable_only_while_the_proxy_checks_it(
-    browser: Screen, tmp_path: Path, flags: tuple[str, ...], state: str
-) -> None:
-    with dualmode.Cluster() as cluster, start_proxy(tmp_path, ",".join(cluster.endpoints), flags=flags) as proxy:
-        # The proxy shuffles its endpoints, and by default notices only the failure of the one in use.
-        endpoints = httpx.get(f"{proxy.url}/proxy/endpoints").json()["endpoints"]
-        in_use = {entry["endpoint"] for entry in endpoints if entry["up"]}
-        next(member for member in cluster.members if member.url in in_use).kill()
+def proxy_endpoints(url: str) -> list[dict]:
+    return httpx.get(f"{url}/proxy/endpoints").json()["endpoints"]
+
+
+def test_a_spare_member_that_fails_is_shown_as_unavailable(browser: Screen, tmp_path: Path) -> None:
+    with dualmode.Cluster() as cluster, start_proxy(tmp_path, ",".join(cluster.endpoints)) as proxy:
+        spare = {entry["endpoint"] for entry in proxy_endpoints(proxy.url) if not entry["in_use"]}
+        next(member for member in cluster.members if member.url in spare).kill()
         browser.open(proxy.url)
-        browser.wait_for_text("#endpoints", "in use", state)
-        assert bool(browser.driver.find_elements("css selector", "#endpoints .bad")) == bool(flags)
+        browser.wait_for_text("#endpoints", "in use", "standby", "unavailable", "refused")
+        assert browser.driver.find_elements("css selector", "#endpoints .bad")

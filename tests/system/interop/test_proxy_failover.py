@@ -175,7 +175,7 @@ def test_a_proxy_leaves_a_draining_member_before_it_stops(tmp_path: Path) -> Non
 
             def in_use() -> list[str]:
                 listed = httpx.get(f"{proxy.url}/proxy/endpoints").json()["endpoints"]
-                return [entry["endpoint"] for entry in listed if entry["up"]] if len(listed) == 3 else []
+                return [entry["endpoint"] for entry in listed if entry["in_use"]] if len(listed) == 3 else []
 
             assert eventually(in_use, "the members are discovered") == [f"http://{first.target}"]
             first.signal(signal.SIGTERM)

@@ -64,9 +64,9 @@ def metrics(cluster: Cluster, name: str, path: str = "/metrics") -> list[str]:
 
 def endpoint_of_proxy(cluster: Cluster) -> str | None:
     """Return the name of the member that the proxy uses, or None while it changes to another."""
-    lines = metrics(cluster, "proxy", "/proxy/metrics")
-    in_use = 'dualmode_proxy_endpoint_up{{endpoint="{}"}} 1'
-    return next((name for name in NAMES if in_use.format(cluster.server(name).url) in lines), None)
+    endpoints = cluster.http.get(cluster.server("proxy").url + "/proxy/endpoints").json()["endpoints"]
+    in_use = [one["endpoint"] for one in endpoints if one["in_use"]]
+    return next((name for name in NAMES if cluster.server(name).url in in_use), None)
 
 
 @pytest.mark.full

@@ -103,6 +103,8 @@ class Faults:
         healthy = healthy_members(world)
         if 2 * (len(healthy) - 1) <= world.size:
             return []
+        if current := [one for one in healthy if one.url == world.proxy.current_endpoint]:
+            return current
         addresses = {endpoint.remote for endpoint in world.proxy.host.endpoints}
         return [one for one in healthy if (one.host.address, _CLIENT_PORT) in addresses] or healthy
 

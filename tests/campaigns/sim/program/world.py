@@ -60,6 +60,8 @@ class Machine:
         self.is_ready = False
         #: The reason that the running process has last logged for a wait, unless it has become ready since.
         self.wait_reason = ""
+        #: The URL that a proxy has last logged as its current endpoint.
+        self.current_endpoint = ""
         self.started_at = self.stopped_at = self.down_until = self.paused_until = 0.0
         self._stopping_since = math.inf
         self._refused_starts = 0
@@ -338,6 +340,8 @@ class World:
                 KERNEL.abort(Violation(f"{name} logged a traceback: {message}\n{describe_error(error)}"))
         if machine is not None and message in ("waiting to start", "waiting for a leader"):
             machine.wait_reason = event["reason"]
+        if machine is not None and message == "connected to an endpoint":
+            machine.current_endpoint = event["endpoint"]
         if message == "failing over to another endpoint":
             self.trace.note("failover")
         # The monitor of the event loop is a global, so it confuses the processes' loops.
