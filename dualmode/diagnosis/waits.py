@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from enum import Enum
 
+from dualmode.version import OLDEST_PEER
+
 
 class WaitKind(Enum):
     """Why a member does not serve clients. Each value is the cause, and a remedy that is safe without the details."""
@@ -24,6 +26,11 @@ class WaitKind(Enum):
     )
     NO_LEADER = "it sees no leader", "Check that the other members are running, and can be reached at their peer ports."
     TLS = "TLS fails between the members", "Check the peer certificates and the clocks. Replace no data."
+    OUTDATED_PEERS = (
+        "other members run too old a release",
+        f"Restart each upgraded member with {OLDEST_PEER}, and upgrade the others to {OLDEST_PEER} one at a time. Then "
+        "repeat the upgrade.",
+    )
     OPTIONS = "its options conflict with the other members'", "Compare --name, --cluster-size and --restore-from."
     OTHER_CLUSTER = "its hosts lead to another cluster", "Check --cluster-hosts. Replace no data yet."
     COPIED_DATA = "another member runs with a copy of its data", "Check which volume each member has."

@@ -25,6 +25,8 @@ class FailureKind(Enum):
     OTHER_MEMBER = auto()
     #: It runs, and rejects this member or has data that does not fit. The text says what to do.
     REJECTED = auto()
+    #: It runs a release that is too old to be a peer.
+    OUTDATED = auto()
     #: It accepts connections, but does not respond.
     HUNG = auto()
     #: Its name has no address.

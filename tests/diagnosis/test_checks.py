@@ -9,6 +9,7 @@ from dualmode.diagnosis.findings import Diagnosis, ListedMember, RemedyKind
 from dualmode.diagnosis.observation import Explanation, ObservedCertificate, ObservedPeer
 from dualmode.diagnosis.waits import WaitKind
 from dualmode.peer.failures import FailureKind
+from dualmode.version import OLDEST_PEER
 from tests.diagnosis.observations import ALSO_DOWN, DOWN, LEARNER, UP, findings, member
 
 REJECTING = ObservedPeer("m2", error="unknown CA", error_kind=FailureKind.TLS)
@@ -273,3 +274,23 @@ def test_a_store_beyond_the_size_for_sqlite_is_sent_to_rocksdb_instead_of_a_larg
 def test_a_step_that_needs_no_operator_is_not_given_as_a_remedy(kind, remedy):
     [found] = findings(is_serving=False, unattended=Explanation("catching up", wait_kind=kind))
     assert found.remedy == remedy
+
+
+def outdated(name):
+    return ObservedPeer(name, error="it runs an old dualmode", error_kind=FailureKind.OUTDATED)
+
+
+@pytest.mark.parametrize("state", [{"lacks_leader": True}, {"is_serving": False}])
+@pytest.mark.parametrize("unattended", [None, Explanation(advice="the cluster has no leader")])
+def test_a_member_that_was_upgraded_too_far_goes_back_while_the_others_serve(state, unattended):
+    [found] = findings(peers=(outdated("m2"), outdated("m3")), unattended=unattended, **state)
+    for remedy in (found.remedy, found.public_remedy):
+        assert f"Restart each upgraded member with {OLDEST_PEER}" in remedy
+
+
+def test_the_last_outdated_member_is_upgraded():
+    [found] = findings(peers=(UP, outdated("m3")))
+    assert found.remedy.startswith("Restart m3 with this release")
+    for state in ({"lacks_leader": True}, {"is_serving": False}):
+        [found] = findings(peers=(UP, outdated("m3")), **state)
+        assert "Restart each upgraded member" not in found.remedy

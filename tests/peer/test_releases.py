@@ -49,7 +49,7 @@ async def test_an_older_peer_is_refused_until_it_is_upgraded(tmp_path, monkeypat
     async with running_peer(A, tmp_path) as a, running_peer(B, tmp_path) as b:
         pose_as(b, monkeypatch, in_header, in_version)
         add_as_peers(a, b)
-        for node, other, text in ((a, B, f"upgrade all members to {OLDEST_PEER} first"), (b, A, "upgrade the older")):
+        for node, other, text in ((a, B, f"a dualmode before {OLDEST_PEER}"), (b, A, "upgrade the older")):
             peer = node.transport.peers[other]
             await until(lambda peer=peer, text=text: peer.last_failure and text in peer.last_failure.text)
         a.transport.send([Message(MessageType.HEARTBEAT, to=B, sender=A, term=1, entries=[])])
