@@ -1,0 +1,19 @@
+"""The reading of age key files."""
+
+import pytest
+
+from dualmode.backups.format.encryption import recipients_of
+from dualmode.errors import StartError
+
+pyrage = pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'")
+
+
+@pytest.mark.parametrize("encoding", ["utf-16", "latin-1"])
+def test_a_key_file_in_another_encoding_is_read_once_it_is_saved_as_utf8(tmp_path, encoding):
+    identity, file = pyrage.x25519.Identity.generate(), tmp_path / "key.txt"
+    text = f"# cl\u00e9\n{identity}\n"
+    file.write_text(text, encoding=encoding)
+    with pytest.raises(StartError, match="save the file as UTF-8"):
+        recipients_of(file)
+    file.write_text(text, encoding="utf-8")
+    assert list(map(str, recipients_of(file))) == [str(identity.to_public())]
