@@ -146,7 +146,8 @@ class RunningMember:
             may_be_etcd=self._may_be_etcd(member.id),
         )
         if "conditions" in row:
-            peer = replace(peer, conditions=MemberState.from_json(row).conditions)
+            state = MemberState.from_json({**row, "token_fingerprint": ""})  # The overview withholds it.
+            peer = replace(peer, conditions=state.conditions)
         remote = self.peering.transport.peers.get(member.id)
         if remote is None:
             return peer
