@@ -17,9 +17,11 @@ from typing import Final
 from dualmode.config.settings import MemberSettings
 from dualmode.member.directory.log_snapshot import LogSnapshot
 from dualmode.member.directory.open_member import OpenMember
+from dualmode.member.directory.vote_floor import unused_term
 from dualmode.member.log_replay import apply_log
 from dualmode.member.startup.replay_preview import preview_replay
 from dualmode.peer.codec import encode_conf_state
+from dualmode.raft import HardState
 from dualmode.runtime import log, systemd
 from dualmode.runtime.directories import sync_directory, write_durably
 from dualmode.storage.failures import classify
@@ -64,6 +66,9 @@ def _raise_revision(settings: MemberSettings, opened: OpenMember) -> None:
     apply_log(opened, settings.core, lambda index: None)
     store.backend.flush()  # The log may record a snapshot only once the store has reached it.
     base = LogSnapshot(store.applied_index, store.applied_term, opened.conf_state)
+    # The lost members may have shown clients later terms too, and Patroni rejects a cluster whose term has gone back.
+    hard_state = HardState(unused_term(storage.initial_state()[0].term, time.time()), 0, base.index)
+    opened.wal.append([], hard_state)
     opened.wal.save_snapshot(base.index, base.term, encode_conf_state(base.conf_state))
     last_revision = store.revision
     skip_to(store, forced_revision(last_revision, time.time()))
@@ -75,6 +80,7 @@ def _raise_revision(settings: MemberSettings, opened: OpenMember) -> None:
     if base.index > opened.log_snapshot.index:
         storage.create_snapshot(base.index, base.conf_state, b"")
         storage.compact(base.index)
+    storage.set_hard_state(hard_state)
     storage.set_applied_conf_state(base.conf_state)
     opened.log_snapshot = base
     _log.warning(

@@ -156,6 +156,7 @@ async def rollback_without_witness(site: Site) -> None:
     No program can both serve and keep those writes, so its choice is only noted.
     """
     copy = _copy_volume(site, site.members[1])
+    (copy / "member" / "origin.json").unlink(missing_ok=True)  # Unlike a copy of its files, it leaves no evidence.
     site.kill(site.members[0])
     keys = await _write(site, *site.members[1:])
     site.kill(*site.members[1:])

@@ -398,7 +398,10 @@ class Incidents:
         await self._write(survivor, "kept")
         _cut_power([survivor])
         await self._write(lost[0], "lost", times=5)
-        lost_revision, original = self._seen.newest, survivor.volume.files
+        _cut_power(lost)
+        _start(lost)
+        await self._write(lost[0], "lost")
+        lost_revision, lost_term, original = self._seen.newest, await self._term(lost[0]), survivor.volume.files
         _destroy(lost)
         self._operator.allow_new_ids(lost)
         world.excuse_all()
@@ -414,6 +417,7 @@ class Incidents:
                 survivor.flags.append(FORCE)
             _start([survivor])
             await self._check_recovered(survivor, lost_revision)
+            await self._check_term_exceeds(survivor, lost_term)
             survivor.flags.remove(FORCE)
             if not is_interrupted:
                 break
