@@ -133,7 +133,7 @@ def write_folded(
                         bucket.put_all(chunk)
                         used.update(lease_of(value) for _, value in chunk)
                         keys += len(chunk)
-                        progress("keys written", keys)
+                        progress("keys processed", keys)
                     # An empty row carries the revision, as after `etcdutl snapshot restore --bump-revision`.
                     bucket.put_all([(row_name(revision, 0 if folded.is_bumped else _AFTER_ALL_WRITES), b"")])
                 elif name == b"lease":

@@ -128,12 +128,13 @@ def describe_earlier_users(plan: Plan, state: PastState) -> list[str]:
     ][:1]
 
 
-def describe_replaced(histories: Histories, state: PastState) -> list[str]:
-    """Return a line for each history that preparing `state` supersedes."""
+def describe_replaced(histories: Histories, state: PastState, source: Histories) -> list[str]:
+    """Return a line for each history that preparing `state` supersedes, unless it is a copy of its own in `source`."""
+    own_ends = [(one.tip.record, one.last_revision) for one in source.current if state.entry in one.entries]
     return [
         f"It also replaces the history that ends with {history.tip.backup}, at revision {history.last_revision}."
         for history in histories.current
-        if state.entry not in history.entries
+        if (history.tip.record, history.last_revision) not in own_ends
     ]
 
 

@@ -105,7 +105,7 @@ def _prepare(
         except (AmbiguousBackupsError, DamagedBackupError, UnrestorablePointError) as error:
             raise type(error)(adapted(given | {"candidate": candidate}, str(error))) from None
         print_warnings([adapted(given, warning) for warning in past.warnings(state, to)])
-        replaced = [line for one in locations for line in describe_replaced(one, state)]
+        replaced = [line for one in locations for line in describe_replaced(one, state, past.histories)]
         users = describe_earlier_users(past.plan, state) if isinstance(to, AtRevision) else []
         lines += [f"Chose {state}.", *users, *describe_loss(past.plan, state), *replaced]
         print(adapted(given, "\n".join(lines)), flush=True)

@@ -84,10 +84,11 @@ class Roster:
         if not _is_quorum(self._started | {member_id}, self.voters | {member_id}):
             raise errors.NOT_ENOUGH_STARTED
 
-    def refusal_to_join(self, former: Member | None) -> str:
+    def refusal_to_join(self, former: Member | None, admitted_id: int = 0) -> str:
         """Return why a member without data cannot join now, in place of `former` if it has one, or "" if it can.
 
-        A quorum without `former` has every acknowledged write, and can commit both changes.
+        A quorum without `former` has every acknowledged write, and can commit both changes. The learner with
+        `admitted_id` has joined by itself, and so requests its own promotion.
         """
         if former is not None and former.id in self.connected:
             return (
@@ -95,10 +96,8 @@ class Roster:
                 "give each member its own --name and URLs"
             )
         if learner := next((member for member in self.members if member.is_learner and member != former), None):
-            return (
-                f"members join one at a time, and {learner.name or f'{learner.id:x}'} is still a learner. If it was "
-                "added manually, promote or remove it"
-            )
+            remedy = "" if learner.id == admitted_id else ". If it was added manually, promote or remove it"
+            return f"members join one at a time, and {learner.name or f'{learner.id:x}'} is still a learner{remedy}"
         if self.spare_voters < 0:
             return (
                 f"only {len(self.voters & self.connected)} of {len(self.voters)} voters are connected, and "

@@ -88,8 +88,11 @@ class ProcessState:
         """Stop using the data. It stays in place until a leader has given this member a new identity."""
         self._own = replace(self._own or self.empty, state=state, is_leader=False, has_leader=False, has_waived=False)
         self.waiting.reason = reason
-        report = _log.error if state is State.DAMAGED else _log.warning
-        report("this member's data cannot be used; it will be replaced automatically if possible", reason=reason)
+        if state is State.DAMAGED:
+            message = "this member's data cannot be used; it will be replaced automatically if possible"
+            _log.error(message, reason=reason)
+        else:
+            _log.info("this member has left the cluster, and joins again if there is a place for it", reason=reason)
 
     def bindings(self) -> Bindings:
         """Return the metrics of waiting and repairs."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import shutil
 import threading
 
 import pyrage
@@ -268,3 +269,13 @@ def test_a_bucket_decides_what_is_a_file_whatever_its_name(site, s3):
     files = set(s3.files.rglob("*"))
     assert "from on-demand-1" in site.run("prepare", "--from", file, "--dry-run", source=location)
     assert set(s3.files.rglob("*")) == files
+
+
+def test_a_copy_of_the_chosen_history_is_reported_as_replaced_only_if_it_differs(site, tmp_path):
+    site.write("ab")
+    site.take()
+    copy = shutil.copytree(site.directory, tmp_path / "copy")
+    assert "also replaces" not in site.run("prepare", "--from", copy, "--dry-run")
+    site.write("c")
+    site.take()
+    assert "also replaces" in site.run("prepare", "--from", copy, "--dry-run")

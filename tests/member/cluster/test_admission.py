@@ -137,3 +137,10 @@ async def test_a_replacement_is_completed_although_the_leadership_moves(tmp_path
         assert [member.is_learner for member in leader.services.cluster.members if member.peer_urls == URLS[name]] == [
             True
         ]
+
+
+@pytest.mark.parametrize(("admitted_id", "needs_operator"), [(0, True), (4, False)])
+def test_only_a_learner_that_has_not_joined_by_itself_is_left_to_the_operator(admitted_id, needs_operator) -> None:
+    refusal = refusal_of(make_applicant("m4", "m4", size=5), Roster(WITH_LEARNER, {1, 2, 3, 4}), admitted_id)
+    assert "m3 is still a learner" in refusal
+    assert ("promote or remove it" in refusal) is needs_operator
