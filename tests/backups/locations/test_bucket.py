@@ -312,3 +312,13 @@ def test_a_segment_is_looked_up_without_listing_earlier_ones(s3, monkeypatch):
         finally:
             server.shutdown()
     assert [query["start-after"] for query in queries] == [["cluster/changes/5.change"]]
+
+
+def test_a_listing_that_fills_exactly_one_page_is_complete(s3):
+    names = [f"1-{number}" for number in range(999)]
+    (s3.files / "changes").mkdir()
+    for name in (*names, *(f"changes/{name}" for name in ("last", *names))):
+        (s3.files / name).write_bytes(b"x")
+    location = open_location(s3.url)
+    assert set(location.sizes()) == {"changes", *names}
+    assert sorted(location.names_in("changes")) == sorted(["last", *names])
