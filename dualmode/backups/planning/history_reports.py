@@ -18,6 +18,18 @@ def describe_empty(listing: Listing) -> str:
     return text
 
 
+def describe_unencrypted(listing: Listing) -> str:
+    """Return a warning about the backups that can be read without a key, or "" if there are none."""
+    names = [backup.name for backup in listing.backups if not backup.is_encrypted]
+    if not names:
+        return ""
+    which = names[0] if len(names) == 1 else f"{len(names)} backups, from {names[0]} to {names[-1]}"
+    return (
+        f"warning: encryption does not cover what {listing.location} already has: {which}. Those files and their "
+        "changes can be read without a key until they are pruned or deleted"
+    )
+
+
 def describe_doubt(name: str, health: SourceHealth) -> str:
     """Return the problem with the backup `name`, whose member was isolated or corrupt."""
     return f"{name} replaces no older backup, because {DOUBTS[health]}. Repair the cluster, or add a healthy endpoint"
@@ -110,11 +122,11 @@ def problems_of(histories: Histories, now: float, name: str = "") -> list[str]:
 def notes_of(histories: Histories) -> dict[Backup, str]:
     """Return every backup, sorted by time, with a remark that may be empty."""
     numbers = {name: number for number, name in enumerate(histories.by_name, 1)}
-    notes = {}
+    notes, has_encrypted = {}, any(backup.is_encrypted for backup, _ in histories.entries)
     for backup, record in histories.entries:
         state = "" if histories.by_name[record.history] in histories.current else " (superseded)"
         history = f"history {numbers[record.history]}{state}" if len(numbers) > 1 else ""
-        notes[backup] = ", ".join(
-            filter(None, (history, "prepared" if record.is_prepared else DOUBTS.get(record.health)))
-        )
+        origin = "prepared" if record.is_prepared else DOUBTS.get(record.health)
+        readable = "not encrypted" if has_encrypted and not backup.is_encrypted else ""
+        notes[backup] = ", ".join(filter(None, (history, origin, readable)))
     return notes

@@ -12,7 +12,9 @@ from pathlib import Path
 from typing import Final
 
 from dualmode.backups.format import encryption
+from dualmode.backups.format.listing import read_listing
 from dualmode.backups.locations.addresses import open_location
+from dualmode.backups.planning.history_reports import describe_unencrypted
 from dualmode.backups.planning.retention import KeepRule, parse_rule
 from dualmode.backups.recording.continuous import ContinuousBackup
 from dualmode.backups.recording.full_backup import BackupPlan, BackupResult, command_line, take
@@ -84,6 +86,7 @@ def _take(
     certificates = OwnCertificates(session)
     certificates.warn(_log)
     if not every:
+        _warn_of_unencrypted(plan)
         if problem := _report(_attempt(take_one, directory), directory):
             raise problem
         return
@@ -101,6 +104,7 @@ def _take(
         process = ProcessPage()
         status = JobStatus(every, _log, job.lag if job else None, lambda: certificates.metrics() + process.render())
         stack.enter_context(publishing(status, listen_metrics_urls))
+        _warn_of_unencrypted(plan)
         if job:
             job.read_lag()
         # After a boot, the members may start later than this job. That is no failure, and the first run reports others.
@@ -117,6 +121,13 @@ def _take(
 def _log(line: str) -> None:
     with suppress(OSError):  # The log may be on the disk that is full.
         print_status(line)
+
+
+def _warn_of_unencrypted(plan: BackupPlan) -> None:
+    if plan.recipients and plan.location:
+        with suppress(DualmodeError):  # The backup reports the error.
+            if warning := describe_unencrypted(read_listing(plan.location, plan.location.sizes())):
+                _log(warning)
 
 
 def _sleep_until(deadline: float) -> None:

@@ -12,6 +12,7 @@ from dualmode.backups.format.segments import encode
 from dualmode.backups.planning.points import AtRevision
 from dualmode.main import main
 from tests.backups import scripted
+from tests.backups.commands import run_backup
 
 RECIPIENTS = [pyrage.x25519.Identity.generate().to_public()]
 
@@ -58,3 +59,21 @@ def test_encrypted_changes_stay_encrypted_after_a_plain_manual_backup(site, tmp_
     site.take()
     site.write("b", chain)
     assert ".db.age: 2 keys" in site.run("prepare", "--identity", key)
+
+
+@pytest.mark.slow
+def test_backups_from_before_encryption_are_named_as_readable(member, tmp_path, capsys):
+    def run(*words):
+        assert run_backup(*words) == 0
+        return capsys.readouterr()
+
+    take = ("take", tmp_path, "--endpoints", member.url)
+    encrypted = (*take, "--encrypt-for", pyrage.x25519.Identity.generate().to_public())
+    assert not run(*take).err
+    (plain,) = tmp_path.glob("*.db")
+    assert "not encrypted" not in run("list", tmp_path).out
+    assert f"already has: {plain.name}." in run(*encrypted).err.splitlines()[0]
+    (row,) = (line for line in run("list", tmp_path).out.splitlines() if "not encrypted" in line)
+    assert f"{plain.name} " in row
+    plain.unlink()
+    assert not run(*encrypted).err
