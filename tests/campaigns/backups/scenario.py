@@ -347,7 +347,9 @@ class Scenario:
                 self.sleep(3)
             self.back_up_by_hand()
             if world.may_be_ambiguous and checks.check_failure(read_all=True):
-                accept(world.location, next(filter(parse_name, reversed(world.contents))), time.time())
+                newest = next(filter(parse_name, reversed(world.contents)))
+                assert newest in world.location.sizes(), "the newest backup is pruned"
+                accept(world.location, newest, time.time())
                 checks.dismiss_stored_writes()
                 world.counts["accepted"] += 1
                 self._delete_late_changes()

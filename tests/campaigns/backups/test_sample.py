@@ -74,7 +74,7 @@ def newest_by_time(histories, *_):
 
 
 BUGS_IN_DISASTERS = {
-    "pruning by time": (pruning, "prunable", prune_by_time, "are lost"),
+    "pruning by time": (pruning, "prunable", prune_by_time, "are lost|newest backup is pruned"),
     "restoring by time": (plan, "select_newest", newest_by_time, "hides a wiped|differs|but the check fails"),
     "everything continues": (
         relations,
