@@ -143,6 +143,16 @@ def test_a_member_asks_for_a_new_identity_only_once_its_disk_has_space(site: Sit
 
 
 @pytest.mark.full
+def test_a_single_member_grows_to_three(site: Site) -> None:
+    site.launch(0, size=1)
+    site.put(0, "early")
+    site.launch(1, 2, size=3)
+    assert len(site.populate()) == 3
+    with site.root(2) as etcd:
+        assert etcd.get("early")
+
+
+@pytest.mark.full
 def test_the_cluster_grows_shrinks_and_follows_new_addresses(site: Site) -> None:
     """Members join, leave and update their peer URLs by themselves when --cluster-size or their ports change.
 
