@@ -46,7 +46,6 @@ PAGE_CALLS: Final = frozenset(
         "/v3/auth/user/get",
         "/v3/auth/user/list",
         "/v3/cluster/member/list",
-        "/v3/kv/deleterange",
         "/v3/kv/range",
         "/v3/kv/txn",
         "/v3/lease/timetolive",
