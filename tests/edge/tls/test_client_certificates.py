@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from cryptography import x509
 
+from tests.edge.tls.server_files import ISSUING, ROOT, TlsServerFiles, crl
 from tests.edge.tls.shapes import CLIENT_AUTH, IS_CA, SERVER_AUTH, issue
-from tests.edge.tls.test_revocation import ISSUING, ROOT, TlsServerFiles, crl
 
 BOTH = x509.ExtendedKeyUsage([*CLIENT_AUTH, *SERVER_AUTH])
 HOST = x509.SubjectAlternativeName([x509.DNSName("m2")])

@@ -9,7 +9,7 @@ from dualmode import errors
 from dualmode.config.settings import RootPassword
 from dualmode.errors import StartError
 from dualmode.member.auth.root_password import require_authentication
-from tests.member.auth.test_service import FAST_BCRYPT, Client, set_up_users
+from tests.member.auth.client import FAST_BCRYPT, Client, set_up_users
 from tests.member.harness import running_member
 
 

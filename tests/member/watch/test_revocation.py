@@ -9,8 +9,8 @@ import trio
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.member.watch.revocation import WatchRevoker
+from tests.member.auth.client import FAST_BCRYPT, Client, set_up_users
 from tests.member.auth.harness import READ, permission
-from tests.member.auth.test_service import FAST_BCRYPT, Client, set_up_users
 from tests.member.harness import running_member
 from tests.member.watch.fakes import FakeStream, WatchHarness
 

@@ -146,7 +146,8 @@ def test_a_member_asks_for_a_new_identity_only_once_its_disk_has_space(site: Sit
 def test_a_single_member_grows_to_three(site: Site) -> None:
     site.launch(0, size=1)
     site.put(0, "early")
-    site.launch(1, 2, size=3)
+    site.stop(0)
+    site.launch(0, 1, 2, size=3)
     assert len(site.populate()) == 3
     with site.root(2) as etcd:
         assert etcd.get("early")
