@@ -102,6 +102,8 @@ class Member:
         self._launching = threading.Lock()
         #: Returns the reason why the member's cluster keeps it from serving, or an empty string.
         self._obstacle: Callable[[], str] = str
+        #: Makes the member's address in its cluster accept or refuse connections, as the member's own ports do.
+        self._set_reachable: Callable[[bool], object] = bool
         self._finalizer = weakref.finalize(self, self._resources.clean_up, self._owner)
 
     def __repr__(self) -> str:
@@ -147,6 +149,7 @@ class Member:
             plan = self._plan
             plan.check_tls_files()
             log = self._log.begin()
+            self._set_reachable(True)
             self._resources.process = LAUNCHER.fork(
                 ["member", *plan.flags], _member_environment(), log, plan.directory, plan.working_directory
             )
@@ -189,9 +192,12 @@ class Member:
 
         blocking.leave(self.url)
         self._stop_with(signal.SIGTERM)
+        self._set_reachable(False)
 
     def kill(self) -> None:
         """Kill the member with SIGKILL, to simulate a crash. Its data is kept for the next `start`."""
+        self._check_owner()
+        self._set_reachable(False)  # The peers dial again as soon as their connections close.
         self._stop_with(signal.SIGKILL)
 
     def freeze(self) -> None:

@@ -53,8 +53,11 @@ class Relays:
         #: The members that each isolated member still reaches.
         self._isolated: dict[str, tuple[str, ...]] = {}
         self._connections: set[_Connection] = set()
-        self._lookup_lock = asyncio.Lock()
-        self._servers: list[asyncio.Server] = []
+        self._lookup_lock, self._listening_lock = asyncio.Lock(), asyncio.Lock()
+        #: For each member, the ports of its relay and of the member itself.
+        self._routes: dict[str, tuple[int, int]] = {}
+        #: The listeners of the relays that accept connections.
+        self._servers: dict[str, asyncio.Server] = {}
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, name="dualmode relays", daemon=True)
         self._thread.start()
@@ -63,14 +66,30 @@ class Relays:
         """Add a relay to the member `name`, which listens on `port`, and return the URL of the relay."""
         reserved = Port()
         self._ports.append(reserved)
+        self._routes[name] = reserved.number, port
+        self.set_listening(name, True)
+        return reserved.url(scheme)
+
+    def set_listening(self, name: str, is_listening: bool) -> None:
+        """Make the relay of the member `name` accept or refuse new connections. This does nothing after `close`.
+
+        Members tell a crash from a freeze by the refusal, and elect a leader without waiting for the timeout.
+        """
+        relay_port, member_port = self._routes[name]
 
         async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             with suppress(asyncio.CancelledError):  # `close` cancels it, which asyncio would log as an error.
-                await self._relay(name, port, reader, writer)
+                await self._relay(name, member_port, reader, writer)
 
-        started = asyncio.start_server(relay, "127.0.0.1", reserved.number)
-        self._servers.append(asyncio.run_coroutine_threadsafe(started, self._loop).result())
-        return reserved.url(scheme)
+        async def change() -> None:
+            async with self._listening_lock:
+                if is_listening and name not in self._servers:
+                    self._servers[name] = await asyncio.start_server(relay, "127.0.0.1", relay_port)
+                elif not is_listening and name in self._servers:
+                    self._servers.pop(name).close()
+
+        if not self._loop.is_closed():
+            asyncio.run_coroutine_threadsafe(change(), self._loop).result()
 
     def isolate(self, name: str, *, still_reaches: tuple[str, ...] = ()) -> None:
         """Stop all traffic to and from the member `name`, except that with the members in `still_reaches`."""
@@ -124,7 +143,7 @@ class Relays:
         asyncio.run_coroutine_threadsafe(act(), self._loop).result()
 
     def _close_servers(self) -> None:
-        for server in self._servers:
+        for server in self._servers.values():
             server.close()
 
     def _abort(self, connection: _Connection) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 from pathlib import Path
 from typing import Any
 
@@ -105,3 +106,21 @@ def test_isolating_a_member_of_another_cluster_is_refused() -> None:
         cluster.isolate(outsider)
     cluster.close()
     outsider.close()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("stop", [dualmode.Member.kill, dualmode.Member.stop])
+def test_the_peer_url_of_a_stopped_member_refuses_connections_until_it_starts(stop) -> None:
+    """The refusal is how the other members tell a crash from a freeze, and elect without waiting for the timeout."""
+    with dualmode.Cluster(3) as cluster, cluster.client() as etcd:
+        leader = cluster.leader
+        (url,) = next(one.peer_urls for one in etcd.members() if one.name == leader.name)
+        address = "127.0.0.1", int(url.rpartition(":")[2])
+        stop(leader)
+        with pytest.raises(ConnectionRefusedError):
+            socket.create_connection(address, 30)
+        assert cluster.leader is not leader
+        cluster.start()
+        socket.create_connection(address, 30).close()
+        with leader.client() as restarted:
+            assert len(restarted.members()) == 3
