@@ -39,10 +39,10 @@ def handle() -> Iterator[dualmode.Hold]:
         yield held
 
 
-def acquired() -> Iterator[dualmode.Hold]:
+def acquired() -> Iterator[dualmode.Condition]:
     lock.acquire()
     try:
-        yield lock
+        yield lock.condition
     finally:
         lock.release()
 
@@ -68,8 +68,8 @@ def handle_dependency(_: Upload, held: Annotated[dualmode.Hold, Depends(handle)]
 
 
 @app.post("/acquire-dependency")
-def acquire_dependency(_: Upload, held: Annotated[dualmode.Hold, Depends(acquired)]) -> bool:
-    return increment(held)
+def acquire_dependency(_: Upload, condition: Annotated[dualmode.Condition, Depends(acquired)]) -> bool:
+    return bool(etcd.transact(condition, then=[dualmode.Put("counter", str(int(etcd.get("counter").text) + 1))]))
 
 
 @app.post("/async-dependency")
@@ -93,11 +93,8 @@ async def streaming_handler(request: Request) -> bool:
 
 @app.post("/helper-task")
 async def helper_task(_: Upload) -> bool:
-    await asyncio.create_task(async_lock.acquire())
-    try:
-        return await increment_async(async_lock)
-    finally:
-        await async_lock.release()
+    async with await asyncio.create_task(async_lock.hold()) as held:
+        return await increment_async(held)
 
 
 @app.post("/permit-dependency")

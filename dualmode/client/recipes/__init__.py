@@ -4,8 +4,8 @@ Read `leases.py` first, because a lock or a registration lasts only as long as i
 
 A lock object (`locks.py`) starts one `acquisition.py` for each attempt. That puts a key into `queue.py`, and waits for
 the keys ahead of it. The program then works through the acquisition's handle. For a program that uses the lock object
-instead, `ownership.py` and `blocks.py` decide which acquisition it means. `observing.py` follows the head of a queue
-without joining it.
+instead, `ownership.py` finds the acquisition of the thread or task (`callers.py`) or of the block (`blocks.py`).
+`observing.py` follows the head of a queue without joining it.
 
 A lost lease or lock stays lost. `registration.py` and `leading.py` start again by themselves, in the background job of
 `keeping.py`.

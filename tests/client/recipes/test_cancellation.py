@@ -88,7 +88,7 @@ def test_a_cancelled_with_block_releases_its_lock_lease_and_leadership(
                     client.campaign("b", "me", ttl=TTL_SECONDS),
                 ):
                     await client.put("held", "x", lease=lease)
-                    await client.watch("a").next()
+                    await client.watch("nothing", from_revision=1).next()
 
             await cancel_when(hold, lambda: etcd.count("held") == 1)
             assert (etcd.count(""), etcd.leases()) == (0, [])
@@ -105,7 +105,7 @@ def test_a_lock_is_released_before_its_cancelled_client_closes(
     async def program() -> None:
         async def hold() -> None:
             async with member.async_client() as client, client.lock("a", ttl=TTL_SECONDS):
-                await client.watch("b").next()
+                await client.watch("nothing", from_revision=1).next()
 
         await cancel_when(hold, lambda: etcd.count("a/") == 1)
         assert (etcd.count(""), etcd.leases()) == (0, [])

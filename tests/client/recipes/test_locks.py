@@ -108,7 +108,7 @@ def test_a_former_holder_does_not_release_the_lock_of_another_thread(etcd: Serve
             other.start()
             client.revoke_lease(lock.lease)
             assert is_taken.wait(60)
-        assert lock.is_held
+        assert not lock.is_held
         assert client.count("shared/") == 1
         may_release.set()
         other.join(60)

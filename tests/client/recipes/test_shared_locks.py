@@ -53,8 +53,12 @@ def test_a_semaphore_waiter_acquires_when_a_holder_other_than_its_predecessor_re
                 await until(partial(has_keys, client, name, 3))
                 await oldest.release()
 
-            await run_concurrently(release, partial(waiter.take, 60))
-            assert (newest.is_held, waiter.is_held) == (True, True)
+            async def wait() -> None:
+                await waiter.take(60)
+                assert waiter.is_held
+
+            await run_concurrently(release, wait)
+            assert newest.is_held
 
     run(program)
 
@@ -87,12 +91,16 @@ def test_readers_share_and_do_not_overtake_a_writer(run, url: str, name: str) ->
                 assert not await lock.read().acquire(blocking=False)
                 await readers[1].release()
                 await sleep(0.05)
-                assert not writer.is_held
+                assert not written
                 await readers[0].release()
 
-            await run_concurrently(release, partial(writer.take, 60))
+            async def write() -> None:
+                written.append(await writer.hold(60))
+
+            written: list[dualmode.AsyncHold] = []
+            await run_concurrently(release, write)
             assert not await lock.read().acquire(blocking=False)
-            await writer.release()
+            await written[0].release()
             async with lock.read() as reader:
                 assert await client.transact(reader.condition)
 
