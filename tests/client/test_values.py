@@ -90,3 +90,15 @@ def test_a_timeout_must_be_positive(timeout: float) -> None:
 
 def test_none_and_infinity_mean_no_timeout() -> None:
     assert call_seconds(None) == call_seconds(float("inf")) == call_seconds(1e300)
+
+
+def test_the_result_of_a_deletion_is_true_only_if_it_deleted_a_key(url: str) -> None:
+    with dualmode.Client(url, namespace="deletions/") as client:
+        for delete in (
+            lambda: client.delete("job"),
+            lambda: client.delete_prefix("j"),
+            lambda: client.delete_range("a", "z"),
+            lambda: client.transact(then=[dualmode.Delete("job")]).responses[0],
+        ):
+            client.put("job", "1")
+            assert [bool(delete()), bool(delete())] == [True, False]

@@ -81,11 +81,15 @@ class AsyncReader(Generic[Item]):
 
     async def next(self, timeout: float | None = None) -> Item | None:
         """Return the next item, or None after `close`. Raises TimeoutError if none arrives in `timeout` seconds."""
+        self._check_readable()
         return await self._feed.next(timeout)
 
     def close(self) -> None:
         """Stop the iteration and wake all readers. Any thread may call this."""
         self._feed.close()
+
+    def _check_readable(self) -> None:
+        """Raise RuntimeError if reading could miss a change."""
 
     def __aiter__(self) -> Self:
         return self
@@ -93,7 +97,7 @@ class AsyncReader(Generic[Item]):
     async def __anext__(self) -> Item:
         if self._waiting:
             return self._waiting.popleft()
-        item = await self._feed.next()
+        item = await self.next()
         if item is None:
             raise StopAsyncIteration
         return item
@@ -106,18 +110,39 @@ class AsyncReader(Generic[Item]):
         self.close()
 
 
-class AsyncWatch(AsyncReader[Event]):
-    """An async iterator of Event, created by `watch()`.
+class _AsyncStartedReader(AsyncReader[Item]):
+    """A reader that must be started, because it would miss the changes before its first read."""
 
-    The watch starts when its `async with` block is entered, or else when the first event is requested.
-    """
+    def __init__(self, feed: ItemSource[Item], *, has_start_revision: bool) -> None:
+        super().__init__(feed)
+        self._is_readable = has_start_revision
+
+    async def start(self) -> Self:
+        """Wait until the watch is certain to report every later change, and return this object."""
+        await self._feed.begin()
+        self._is_readable = True
+        return self
+
+    def _check_readable(self) -> None:
+        if not self._is_readable:
+            raise RuntimeError(
+                "the watch has not been started, and would miss earlier writes: "
+                "create it with `async with client.watch(...)`, or with `await client.watch(...).start()`"
+            )
+
+    async def __aenter__(self) -> Self:
+        return await self.start()
 
 
-class AsyncRevisionWatch(AsyncReader[Revision]):
+class AsyncWatch(_AsyncStartedReader[Event]):
+    """An async iterator of Event, created by `watch()`. It starts with `async with` or `await watch.start()`."""
+
+
+class AsyncRevisionWatch(_AsyncStartedReader[Revision]):
     """An async iterator of Revision, created by `watch_revisions()`. It starts like an AsyncWatch."""
 
-    def __init__(self, feed: RevisionFeed) -> None:
-        super().__init__(feed)
+    def __init__(self, feed: RevisionFeed, *, has_start_revision: bool) -> None:
+        super().__init__(feed, has_start_revision=has_start_revision)
         self._revisions = feed
 
     async def request_progress(self) -> int:
@@ -129,6 +154,7 @@ class AsyncRevisionWatch(AsyncReader[Revision]):
         member, or after about 4 s if the request is ignored, as by etcd's grpc-proxy. It raises DEADLINE_EXCEEDED if a
         member sends nothing for 2 minutes. After these errors the watch can still be read.
         """
+        self._check_readable()
         return await self._revisions.request_progress()
 
 

@@ -225,7 +225,7 @@ def test_reading_a_watch_on_a_silent_server_raises_timeout_error(run: Callable[[
         with socket.create_server(("127.0.0.1", 0)) as silent:
             async with dualmode.AsyncClient(f"127.0.0.1:{silent.getsockname()[1]}") as client:
                 with pytest.raises(TimeoutError):
-                    await client.watch("a").next(timeout=0.1)
+                    await client.watch("a", from_revision=1).next(timeout=0.1)
 
     run(program)
 
@@ -311,6 +311,26 @@ def test_a_lagging_member_is_not_mistaken_for_a_restored_cluster(etcd: Server, m
             relay.inject("reset", "idle")
             direct.put("lagging", "1")
             assert events.next(60).text == "1"
+
+
+@on_every_loop
+@pytest.mark.parametrize("method", ["watch", "watch_revisions"])
+def test_an_asynchronous_watch_that_was_not_started_raises_instead_of_missing_a_write(
+    run: Callable[[Program], None], method: str, shared_member: dualmode.Member
+) -> None:
+    async def program() -> None:
+        async with shared_member.async_client() as client:
+            events = getattr(client, method)("unstarted")
+            missed = (await client.put("unstarted", "1")).revision
+            for read in (lambda: events.next(60), lambda: anext(events)):
+                with pytest.raises(RuntimeError, match="has not been started"):
+                    await read()
+            assert await events.start() is events
+            revision = (await client.put("unstarted", "2")).revision
+            assert (await events.next(60)).revision == revision
+            assert (await getattr(client, method)("unstarted", from_revision=missed).next(60)).revision == missed
+
+    run(program)
 
 
 def test_a_watch_does_not_resume_on_another_cluster(etcd: Server, shared_member: dualmode.Member) -> None:
