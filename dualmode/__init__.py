@@ -17,7 +17,9 @@ if TYPE_CHECKING:
     from dualmode.client.public.readers import AsyncRevisionWatch as AsyncRevisionWatch
     from dualmode.client.public.readers import AsyncWatch as AsyncWatch
     from dualmode.client.public.synchronous import STM as STM
+    from dualmode.client.public.synchronous import Barrier as Barrier
     from dualmode.client.public.synchronous import Client as Client
+    from dualmode.client.public.synchronous import Counter as Counter
     from dualmode.client.public.synchronous import Hold as Hold
     from dualmode.client.public.synchronous import LeaderLoop as LeaderLoop
     from dualmode.client.public.synchronous import Leadership as Leadership
@@ -25,12 +27,16 @@ if TYPE_CHECKING:
     from dualmode.client.public.synchronous import Lock as Lock
     from dualmode.client.public.synchronous import Mirror as Mirror
     from dualmode.client.public.synchronous import Observer as Observer
+    from dualmode.client.public.synchronous import Queue as Queue
+    from dualmode.client.public.synchronous import QueueItem as QueueItem
     from dualmode.client.public.synchronous import ReadWriteLock as ReadWriteLock
     from dualmode.client.public.synchronous import Registration as Registration
     from dualmode.client.public.synchronous import RevisionWatch as RevisionWatch
     from dualmode.client.public.synchronous import Semaphore as Semaphore
     from dualmode.client.public.synchronous import Watch as Watch
     from dualmode.client.recipes.acquisition import AsyncHold as AsyncHold
+    from dualmode.client.recipes.barrier import AsyncBarrier as AsyncBarrier
+    from dualmode.client.recipes.counter import AsyncCounter as AsyncCounter
     from dualmode.client.recipes.leading import AsyncLeaderLoop as AsyncLeaderLoop
     from dualmode.client.recipes.leases import AsyncLease as AsyncLease
     from dualmode.client.recipes.locks import AsyncLeadership as AsyncLeadership
@@ -40,8 +46,11 @@ if TYPE_CHECKING:
     from dualmode.client.recipes.mirror import AsyncMirror as AsyncMirror
     from dualmode.client.recipes.registration import AsyncRegistration as AsyncRegistration
     from dualmode.client.recipes.stm import AsyncSTM as AsyncSTM
+    from dualmode.client.recipes.work_items import AsyncQueueItem as AsyncQueueItem
+    from dualmode.client.recipes.work_queue import AsyncQueue as AsyncQueue
     from dualmode.client.status import CompactedError as CompactedError
     from dualmode.client.status import EtcdError as EtcdError
+    from dualmode.client.status import UnknownOutcomeError as UnknownOutcomeError
     from dualmode.client.transactions import Condition as Condition
     from dualmode.client.transactions import Delete as Delete
     from dualmode.client.transactions import Get as Get
@@ -73,17 +82,21 @@ _PUBLIC = {
     "client.public.asynchronous": "AsyncClient",
     "client.public.readers": "AsyncObserver AsyncRevisionWatch AsyncWatch",
     "client.public.synchronous": (
-        "Client Hold LeaderLoop Leadership Lease Lock Mirror Observer ReadWriteLock Registration "
-        "RevisionWatch STM Semaphore Watch"
+        "Barrier Client Counter Hold LeaderLoop Leadership Lease Lock Mirror Observer Queue QueueItem ReadWriteLock "
+        "Registration RevisionWatch STM Semaphore Watch"
     ),
     "client.recipes.acquisition": "AsyncHold",
+    "client.recipes.barrier": "AsyncBarrier",
+    "client.recipes.counter": "AsyncCounter",
     "client.recipes.leading": "AsyncLeaderLoop",
     "client.recipes.leases": "AsyncLease",
     "client.recipes.locks": "AsyncLeadership AsyncLock AsyncReadWriteLock AsyncSemaphore",
     "client.recipes.mirror": "AsyncMirror",
     "client.recipes.registration": "AsyncRegistration",
     "client.recipes.stm": "AsyncSTM",
-    "client.status": "CompactedError EtcdError",
+    "client.recipes.work_items": "AsyncQueueItem",
+    "client.recipes.work_queue": "AsyncQueue",
+    "client.status": "CompactedError EtcdError UnknownOutcomeError",
     "client.transactions": "Condition Delete Get Key Put Transaction Txn",
     "client.values": (
         "Alarm DeleteResult Event KeyValue KeyValues LeaseInfo MemberInfo Permission PutResult Revision Status"

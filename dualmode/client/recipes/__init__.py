@@ -1,4 +1,4 @@
-"""Coordination recipes built on the client core: leases, locks, elections, mirrors and retrying transactions.
+"""Coordination recipes built on the client core: leases, locks, elections, queues, barriers, mirrors and transactions.
 
 Read `leases.py` first, because a lock or a registration lasts only as long as its lease.
 
@@ -10,5 +10,7 @@ instead, `ownership.py` finds the acquisition of the thread or task (`callers.py
 A lost lease or lock stays lost. `registration.py` and `leading.py` start again by themselves, in the background job of
 `keeping.py`.
 
-`mirror.py` and `stm.py` need no lease, and can be read alone.
+`work_queue.py` and `barrier.py` read their keys once (`paging.py`), and then follow each revision.
+
+`mirror.py` and `stm.py` need no lease, and can be read alone. `counter.py` is one transaction of `stm.py`.
 """

@@ -33,9 +33,8 @@ def current_caller() -> Caller:
 
 
 def _running_task() -> object:
-    if (trio := sys.modules.get("trio")) is not None and trio.lowlevel.in_trio_task():
-        return trio.lowlevel.current_task()
-    if (asyncio := sys.modules.get("asyncio")) is not None:
-        with suppress(RuntimeError):  # no loop runs in this thread
-            return asyncio.current_task()
+    for library in ("trio.lowlevel", "asyncio"):
+        if (module := sys.modules.get(library)) is not None:
+            with suppress(RuntimeError):  # none of its tasks runs in this thread
+                return module.current_task()
     return None

@@ -42,7 +42,12 @@ def may_pass(error: CallError, cluster: Cluster) -> bool:
     return error.code not in _REFUSALS and not any(text in error.message for text in _LASTING)
 
 
-def _check_tls(cluster: Cluster) -> None:
+def attempt_seconds(cluster: Cluster, ttl_seconds: float) -> float:
+    """Return the timeout of a call that must leave time for another attempt before a lease expires."""
+    return min(cluster.timeout, max(ttl_seconds / 2, _SHORTEST_CALL_SECONDS))
+
+
+def check_tls(cluster: Cluster) -> None:
     """Raise CallError if TLS has failed at every endpoint and none has ever responded, as with a wrong CA or name.
 
     Once the client has worked, a TLS failure is an outage: the certificates of either side may be renewed.
@@ -68,7 +73,7 @@ class Keeper(ABC):
         self.last_failure: CallError | None = None
         self._label = label
         self._ttl_seconds = ttl_seconds
-        self._call_seconds = min(cluster.timeout, max(ttl_seconds / 2, _SHORTEST_CALL_SECONDS))
+        self._call_seconds = attempt_seconds(cluster, ttl_seconds)
         self._backoff = retry_backoff()
         #: Leases that are no longer renewed, and may still exist.
         self._former_leases: deque[AsyncLease] = deque(maxlen=_FORMER_LEASES)
@@ -173,7 +178,7 @@ class Keeper(ABC):
                     return
                 if not may_pass(error, self.cluster):
                     raise
-                _check_tls(self.cluster)
+                check_tls(self.cluster)
                 self._note_failure(error)
                 await self._pause()
 

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import inspect
 import math
 import os
 import threading
-from collections.abc import Awaitable, Callable, ItemsView, Iterator, KeysView, Mapping, ValuesView
+from collections.abc import Awaitable, Callable, ItemsView, Iterable, Iterator, KeysView, Mapping, ValuesView
 from itertools import groupby
 from time import monotonic
-from typing import Any, Final, Self
+from typing import Any, Final, Self, cast
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.client.core.cluster import Cluster, retry_backoff
@@ -16,6 +17,8 @@ from dualmode.client.core.link import OneTimeEvent, finish
 from dualmode.client.core.logger import LOGGER
 from dualmode.client.core.watching import Responses, event_of
 from dualmode.client.recipes.leases import GetCluster, call_back
+from dualmode.client.recipes.mirror_contents import Contents, Value
+from dualmode.client.recipes.paging import Pages
 from dualmode.client.status import CallError, CompactedError, is_revision_gone
 from dualmode.client.values import Event, KeyValue, Text, as_bytes, prefix_interval
 from dualmode.errors import Code
@@ -25,22 +28,58 @@ OnChange = Callable[[Event], Awaitable[object] | object]
 #: How long the first use in a forked child waits for the changes since the fork.
 _CATCH_UP_SECONDS: Final = 1.0
 _PAGE_KEYS: Final = 1000
+#: Work on many keys lets the event loop run other tasks after this long.
+_SLICE_SECONDS: Final = 0.005
+
+
+class _Pacer:
+    """The division of long work into slices, between which the event loop runs."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._link = cluster.link
+        #: Callers compare this themselves, because a coroutine call for each key would double the cost of a load.
+        self.due_at = monotonic() + _SLICE_SECONDS
+
+    async def pause(self) -> None:
+        await self._link.pause(0)
+        self.due_at = monotonic() + _SLICE_SECONDS
+
+
+class _LiveKeys(KeysView[bytes]):
+    """The keys of a mirror, without the generator through which `KeysView` iterates."""
+
+    _mapping: Mapping[Any, Any]
+
+    def __iter__(self) -> Iterator[bytes]:
+        return iter(self._mapping)
 
 
 # The key type is Any because lookups accept str and bytes, while iteration yields bytes.
-class AsyncMirror(Mapping[Any, KeyValue]):
-    """A read-only mapping from each key under a prefix to its KeyValue, created by `mirror()`.
+class AsyncMirror(Mapping[Any, Value]):
+    """A read-only mapping from each key under a prefix to its KeyValue or decoded value, created by `mirror()`.
 
     Reads are local, accept str or bytes keys, and always see whole revisions. After a compaction or a restore the
     mirror reloads the prefix and reports the differences as events. If the cluster refuses to serve it any longer,
     reads raise that EtcdError instead of returning stale data.
     """
 
-    def __init__(self, get_cluster: GetCluster, prefix: Text, on_change: OnChange | None = None) -> None:
+    def __init__(
+        self,
+        get_cluster: GetCluster,
+        prefix: Text,
+        on_change: OnChange | None = None,
+        decode: Callable[[bytes], Value] | None = None,
+    ) -> None:
+        if on_change is not None and not callable(on_change):
+            raise TypeError(f"on_change must be a function, not {on_change!r}")
+        if decode is not None and (not callable(decode) or inspect.iscoroutinefunction(decode)):
+            raise TypeError(f"decode must be a plain function from bytes to a value, not {decode!r}")
         self._get_cluster = get_cluster
         self._prefix = as_bytes(prefix)
         self._on_change = on_change
-        self._keys: dict[bytes, KeyValue] = {}
+        self._decode = decode
+        #: Replaced, never changed, and always before `_revision`, so that other threads read it without a mutex.
+        self._contents = Contents(decode)
         self._revision = 0
         #: Process id -> its `_mutex`. A thread of the parent may have held the parent's during a fork.
         self._mutexes = {os.getpid(): threading.RLock()}
@@ -55,36 +94,38 @@ class AsyncMirror(Mapping[Any, KeyValue]):
         self._error: CallError | None = None
 
     def __repr__(self) -> str:
-        return f"<dualmode.{type(self).__name__} of {self._prefix!r}, {len(self._keys)} keys at {self._revision}>"
+        count = len(self._contents.values)
+        return f"<dualmode.{type(self).__name__} of {self._prefix!r}, {count} keys at {self._revision}>"
 
-    def __getitem__(self, key: Text) -> KeyValue:
+    def __getitem__(self, key: Text) -> Value:
         self._check()
-        with self._mutex:
-            return self._keys[as_bytes(key)]
+        return self._contents.values[as_bytes(key)]
 
     def __iter__(self) -> Iterator[bytes]:
-        return iter(self.copy())
+        return iter(self._snapshot())
 
     def __len__(self) -> int:
         self._check()
-        with self._mutex:
-            return len(self._keys)
+        return len(self._contents.values)
 
     def keys(self) -> KeysView[bytes]:
-        return KeysView(self)
+        return _LiveKeys(self)
 
-    def items(self) -> ItemsView[bytes, KeyValue]:
-        return self.copy().items()
+    def items(self) -> ItemsView[bytes, Value]:
+        return self._snapshot().items()
 
-    def values(self) -> ValuesView[KeyValue]:
-        return self.copy().values()
+    def values(self) -> ValuesView[Value]:
+        return self._snapshot().values()
 
-    def copy(self) -> dict[bytes, KeyValue]:
+    def copy(self) -> dict[bytes, Value]:
         """Return the contents at one revision as a dict, sorted by key."""
+        return dict(self.items())
+
+    @property
+    def errors(self) -> dict[bytes, Exception]:
+        """The keys that the mapping lacks because `decode` raised for their current value, with its exceptions."""
         self._check()
-        with self._mutex:
-            keys = self._keys.copy()
-        return dict(sorted(keys.items()))
+        return dict(self._contents.errors.items())
 
     @property
     def revision(self) -> int:
@@ -144,8 +185,12 @@ class AsyncMirror(Mapping[Any, KeyValue]):
 
     @property
     def _mutex(self) -> threading.RLock:
-        """The mutex that guards `_keys` and `_revision` against readers in other threads."""
+        """The mutex that lets only one thread of a forked child restart the background job."""
         return self._mutexes.get(os.getpid()) or self._mutexes.setdefault(os.getpid(), threading.RLock())
+
+    def _snapshot(self) -> Mapping[bytes, Value]:
+        self._check()
+        return self._contents.values
 
     def _check(self) -> None:
         """Raise if the contents cannot be trusted."""
@@ -185,7 +230,8 @@ class AsyncMirror(Mapping[Any, KeyValue]):
         newest = page.kvs[0].mod_revision if page.kvs else 0
         # Only deletions can follow the newest put, so the number of keys shows when the last one has arrived.
         self._has_caught_up = lambda: (
-            self._revision >= page.header.revision or (self._revision >= newest and len(self._keys) == page.count)
+            self._revision >= page.header.revision
+            or (self._revision >= newest and len(self._contents.stored) == page.count)
         )
         self._wake(cluster)
 
@@ -227,58 +273,73 @@ class AsyncMirror(Mapping[Any, KeyValue]):
                     continue
                 if response is None:
                     return
-                for revision, events in groupby(map(event_of, response.events), lambda event: event.revision):
+                pacer = _Pacer(cluster)
+                for revision, messages in groupby(response.events, lambda message: message.kv.mod_revision):
                     if not stop.is_set():
-                        await self._apply(cluster, list(events), revision)
+                        await self._apply(cluster, messages, revision, pacer)
         finally:
             responses.close()
 
     async def _reload(self, cluster: Cluster) -> None:
-        """Read the whole prefix and apply the differences."""
-        found, revision = await self._read_all(cluster)
-        known = self._keys
-        events = [Event(True, KeyValue(key, b"", 0, revision, 0, 0), None) for key in known if key not in found]
-        events += [Event(False, kv, None) for key, kv in found.items() if known.get(key) != kv]
-        await self._apply(cluster, events, revision)
-
-    async def _read_all(self, cluster: Cluster) -> tuple[dict[bytes, KeyValue], int]:
-        first, end = prefix_interval(self._prefix)
-        request = pb.RangeRequest(key=first, range_end=end, limit=_PAGE_KEYS)
-        found: dict[bytes, KeyValue] = {}
-        while True:
-            try:
-                page: pb.RangeResponse = await cluster.call(
-                    "/etcdserverpb.KV/Range", request, pb.RangeResponse, repeatable=True, needs_leader=True
-                )
-            except CallError as error:
-                if not (request.revision and is_revision_gone(error)):
-                    raise
-                request.key, request.revision, found = first, 0, {}
-                continue
-            found.update((kv.key, KeyValue.of(kv)) for kv in page.kvs)
-            request.revision = request.revision or page.header.revision
-            if not page.more:
-                return found, request.revision
-            request.key = page.kvs[-1].key + b"\0"
-
-    async def _apply(self, cluster: Cluster, events: list[Event], revision: int) -> None:
-        """Apply the events of one revision atomically, then pass them to the callback."""
-        with self._mutex:
-            events = [event._replace(previous=self._keys.get(event.key)) for event in events]
-            for event in events:
-                if event.is_delete:
-                    self._keys.pop(event.key, None)
-                else:
-                    self._keys[event.key] = event.kv
-            self._revision = revision
+        """Read the whole prefix, replace the contents, and report the differences."""
+        old, pacer = self._contents, _Pacer(cluster)
+        new, revision = await self._read_all(cluster, pacer)
+        self._contents, self._revision = new, revision
         self._wake(cluster)
         if self._on_change is None:
             return
-        for event in events:
+        for key, previous in old.stored.items():
+            if key not in new.stored:
+                await self._report(Event(True, KeyValue(key, b"", 0, revision, 0, 0), previous))
+            if monotonic() > pacer.due_at:
+                await pacer.pause()
+        for key, kv in new.stored.items():
+            if (known := old.stored.get(key)) != kv:
+                await self._report(Event(False, kv, known))
+            if monotonic() > pacer.due_at:
+                await pacer.pause()
+
+    async def _read_all(self, cluster: Cluster, pacer: _Pacer) -> tuple[Contents[Value], int]:
+        found, pages = Contents(self._decode), Pages(cluster, self._prefix, _PAGE_KEYS)
+        while pages.has_more:
             try:
-                await call_back(self._on_change, event)
-            except Exception:
-                LOGGER.exception("the on_change callback of the mirror of %r failed", self._prefix)
+                page = await pages.read()
+            except CallError as error:
+                if not (pages.revision and is_revision_gone(error)):
+                    raise
+                found, pages = Contents(self._decode), Pages(cluster, self._prefix, _PAGE_KEYS)
+                continue
+            for kv in map(KeyValue.of, page.kvs):
+                found.put(kv)
+                if monotonic() > pacer.due_at:
+                    await pacer.pause()
+        return found, pages.revision
+
+    async def _apply(self, cluster: Cluster, messages: Iterable[Any], revision: int, pacer: _Pacer) -> None:
+        """Apply the events of one revision atomically, then pass them to the callback."""
+        contents, events = self._contents.successor(), list[Event]()
+        for message in messages:
+            is_delete, kv, _ = event_of(message)
+            if self._on_change is not None:
+                events.append(Event(is_delete, kv, contents.stored.get(kv.key)))
+            if is_delete:
+                contents.delete(kv.key)
+            else:
+                contents.put(kv)
+            if monotonic() > pacer.due_at:
+                await pacer.pause()
+        self._contents, self._revision = contents, revision
+        self._wake(cluster)
+        for event in events:
+            await self._report(event)
+            if monotonic() > pacer.due_at:
+                await pacer.pause()
+
+    async def _report(self, event: Event) -> None:
+        try:
+            await call_back(cast(OnChange, self._on_change), event)
+        except Exception:
+            LOGGER.exception("the on_change callback of the mirror of %r failed", self._prefix)
 
     def _wake(self, cluster: Cluster) -> None:
         if self._has_caught_up is not None and self._has_caught_up():

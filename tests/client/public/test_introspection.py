@@ -12,6 +12,7 @@ from unittest import mock
 import pytest
 
 import dualmode
+from dualmode.client.public.asynchronous import ClientOptions
 
 BLOCKING = [getattr(dualmode, name) for name in dualmode.__all__ if f"Async{name}" in dualmode.__all__]
 
@@ -28,6 +29,18 @@ def look_up(mirror: dualmode.Mirror, other: dualmode.AsyncMirror) -> bool:
         assert_type(key, bytes)
     assert_type(other.keys(), KeysView[bytes])
     return "a" in mirror or "a" in other
+
+def decode(client: dualmode.Client, other: dualmode.AsyncClient) -> None:
+    assert_type(client.mirror("a")["b"], dualmode.KeyValue)
+    assert_type(client.mirror("a", decode=bytes.decode).copy(), dict[bytes, str])
+    assert_type(other.mirror("a", decode=bytes.decode), dualmode.AsyncMirror[str])
+
+def make_mistakes(client: dualmode.Client) -> None:
+    # Strict mode reports each of these comments unless it is needed.
+    client.users.grant_permission("role", "key", access="rw")  # type: ignore[arg-type]
+    client.watch("key", without="put")  # type: ignore[arg-type]
+    dualmode.Client.from_env(name_space="a")  # type: ignore[call-arg]
+    dualmode.AsyncClient.from_env(name_space="a")  # type: ignore[call-arg]
 """
 
 
@@ -48,12 +61,16 @@ def test_a_mocked_method_keeps_its_signature() -> None:
 
 
 @pytest.mark.full
-def test_mirror_lookups_with_str_keys_pass_strict_type_checking(tmp_path: Path) -> None:
+def test_strict_type_checking_accepts_mirror_lookups_and_catches_wrong_arguments(tmp_path: Path) -> None:
     pytest.importorskip("mypy")
     (program := tmp_path / "lookups.py").write_text(LOOKUPS)
     command = [sys.executable, "-m", "mypy", "--strict", "--follow-imports=silent", str(program)]
     result = subprocess.run(command, cwd=Path(__file__).parents[3], capture_output=True, text=True, timeout=600)
     assert result.returncode == 0, result.stdout
+
+
+def test_the_typed_options_of_from_env_are_those_of_the_client() -> None:
+    assert list(ClientOptions.__annotations__) == list(inspect.signature(dualmode.Client).parameters)[1:]
 
 
 def test_every_public_class_has_a_plain_name():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import threading
 
@@ -13,10 +14,10 @@ from dualmode.client.recipes import mirror as mirror_module
 from dualmode.embed.member import wait_until
 from tests.client.authentication import enable_authentication
 from tests.client.paging import between_pages
-from tests.client.programs import OpenClient, on_every_driver, run_in_fork
+from tests.client.programs import OpenClient, on_every_driver, on_every_loop, run_concurrently, run_in_fork
 from tests.client.relay import Relay
 from tests.harness.servers import Server
-from tests.harness.waiting import until
+from tests.harness.waiting import sleep, until
 
 
 @pytest.fixture
@@ -176,3 +177,76 @@ def test_a_mirror_sees_a_write_between_its_pages(url: str, prefix: str, monkeypa
         with client.mirror(prefix) as mirror:
             assert mirror.wait_for(other.put(prefix + "d", "last").revision, 30)
             assert texts(mirror) == {"a": "new", "b": "old", "c": "old", "d": "last"}
+
+
+@on_every_driver
+def test_a_value_that_cannot_be_decoded_is_reported_and_left_out(
+    run, shared_member: dualmode.Member, prefix: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def program(open_client: OpenClient) -> None:
+        async with open_client(shared_member.url, namespace=prefix) as client:
+            await client.transact(then=[Put("a", "secret"), Put("b", "[1]"), Put("c", "null"), Put("d", "{")])
+            async with client.mirror("", decode=json.loads) as mirror:
+                assert (mirror.copy(), list(mirror.errors)) == ({b"b": [1], b"c": None}, [b"a", b"d"])
+                changed = await client.transact(then=[Put("a", "1"), Put("b", "]"), Delete("d")])
+                assert await mirror.wait_for(changed.revision, 60)
+                assert (list(mirror.items()), "b" in mirror, len(mirror)) == ([(b"a", 1), (b"c", None)], False, 2)
+                assert {key: type(error) for key, error in mirror.errors.items()} == {b"b": json.JSONDecodeError}
+            with pytest.raises(TypeError, match="decode must be"):
+                client.mirror("", decode="json")
+
+    run(program)
+    assert (caplog.text.count("the mirror omits"), "secret" in caplog.text) == (3, False)
+
+
+def test_an_iteration_is_sorted_and_unaffected_by_changes_and_costs_no_copy_without_them(
+    shared_member: dualmode.Member, prefix: str
+) -> None:
+    with shared_member.client(namespace=prefix) as client, client.mirror("", decode=int) as mirror:
+        keys = mirror.keys()
+        assert mirror.wait_for(client.transact(then=[Put(name, "1") for name in "db"]).revision, 60)
+        before = iter(mirror)
+        assert mirror._inner._snapshot() is mirror._inner._snapshot()
+        mirror.copy().clear()
+        assert mirror.wait_for(client.transact(then=[Put("c", "2"), Put("d", "3"), Put("a", "4")]).revision, 60)
+        assert (list(before), list(mirror.values())) == ([b"b", b"d"], [4, 1, 2, 3])
+        assert (list(keys), "a" in keys) == ([b"a", b"b", b"c", b"d"], True)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("limit", [{"max_range_keys": 3}, {"max_range_bytes": 1}])
+def test_a_mirror_loads_whatever_the_limits_on_ranges(limit: dict[str, int]) -> None:
+    with dualmode.Member(**limit) as member, member.client() as client:
+        client.transact(then=[Put(f"{number:03}", str(number)) for number in range(120)])
+        with client.mirror("", decode=int) as mirror:
+            assert list(mirror.values()) == list(range(120))
+
+
+@on_every_loop
+def test_other_tasks_run_during_a_load_and_a_large_revision_and_see_neither_in_part(
+    run, shared_member: dualmode.Member, prefix: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(mirror_module, "_SLICE_SECONDS", -1)
+    iterations, decoded_in, sizes = [0], [], set()
+
+    async def program() -> None:
+        async with shared_member.async_client(namespace=prefix) as client:
+            await client.transact(then=[Put(name, "") for name in "abcde"])
+            mirror = client.mirror("", decode=lambda _: decoded_in.append(iterations[0]))
+
+            async def change() -> None:
+                await mirror.start()
+                await client.transact(then=[Put(name, "") for name in "vwxyz"])
+
+            async def observe() -> None:
+                while 10 not in sizes:
+                    iterations[0] += 1
+                    sizes.add(mirror.revision and len(mirror))
+                    await sleep(0)
+
+            await run_concurrently(change, observe)
+
+    run(program)
+    assert sizes == {0, 5, 10}
+    # trio shuffles the tasks of an iteration, so the observer is sure to run only after every second key.
+    assert all(decoded_in[index] < decoded_in[index + 2] for index in range(8))

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import os
+from functools import partial
 
 import pytest
 
 import dualmode
+from dualmode.client.recipes import turns
 from tests.client.programs import OpenClient, on_every_driver, run_concurrently
 from tests.harness.servers import Server
 
@@ -83,3 +85,66 @@ def test_a_failed_transaction_writes_nothing(etcd: Server) -> None:
         with pytest.raises(RuntimeError, match="has finished"):
             leaked[0].put("a", "1")
         assert client.get("a") is None
+
+
+@on_every_driver
+@pytest.mark.parametrize("reads_own_key_first", [False, True])
+def test_the_conflicting_transactions_of_one_client_take_turns(
+    run, shared_member: dualmode.Member, reads_own_key_first: bool
+) -> None:
+    count, attempts = 40, []
+
+    async def program(open_client: OpenClient) -> None:
+        async with open_client(shared_member.url, timeout=120, namespace=os.urandom(4).hex()) as client:
+
+            async def increment(number: int, stm: dualmode.AsyncSTM) -> None:
+                attempts.append(number)
+                if reads_own_key_first:
+                    await stm.get(f"{number}")
+                found = await stm.get("total")
+                stm.put("total", str(int(found.text) + 1 if found else 1))
+
+            await run_concurrently(*(partial(client.run_transaction, partial(increment, n)) for n in range(count)))
+            assert (await client.get("total")).text == str(count)
+            assert turns._LINES[client.cluster]._of_key == {}
+
+    run(program)
+    assert len(attempts) <= 3 * count
+
+
+def test_a_transaction_that_keeps_its_turn_is_passed_over(
+    shared_member: dualmode.Member, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The outer transaction has the turn in its second attempt, and waits there for one that needs the same key."""
+    monkeypatch.setattr(turns, "_LONGEST_TURN_SECONDS", 0.01)
+    with shared_member.client(namespace=os.urandom(4).hex(), timeout=60) as client:
+
+        def outer(stm: dualmode.STM) -> str | None:
+            stm.put("copy", "")
+            if stm.get("key") is None:
+                client.put("key", "1")
+                return None
+            return client.run_transaction(lambda inner: inner.get("key").text)
+
+        assert client.run_transaction(outer) == "1"
+
+
+def test_a_transaction_attaches_keeps_and_grants_leases(url: str) -> None:
+    with dualmode.Client(url, namespace=os.urandom(4).hex()) as client, client.lease(600) as lease:
+        client.put("kept", "0", lease=lease)
+        granted = []
+
+        def write(stm: dualmode.STM) -> None:
+            stm.put("kept", "1", ignore_lease=True)
+            stm.put("expiring", "0", ttl=499.5)
+            stm.put("expiring", "1", ignore_lease=True)
+            assert stm.get("kept").lease == lease.id
+            granted.append(stm.get("expiring").lease)
+            if len(granted) == 1:
+                client.put("kept", "conflict", ignore_lease=True)
+            with pytest.raises(ValueError, match="cannot be combined"):
+                stm.put("other", "", lease=lease, ttl=1)
+
+        client.run_transaction(write)
+        assert [(kv.text, kv.lease) for kv in client.get_prefix("")] == [("1", granted[1]), ("1", lease.id)]
+        assert (client.lease_info(granted[0]), client.lease_info(granted[1]).ttl_seconds) == (None, 500)

@@ -1,0 +1,80 @@
+"""Which item of a work queue each waiting worker takes. Every worker computes this from the same keys, without I/O.
+
+The first worker in line is assigned the first available item, the second worker the second, and so on. A worker that
+takes its item leaves the line in the same transaction, which changes no other assignment. So workers need not wait for
+each other, and do not race. Only the cost depends on this: the transaction checks that the item is still available.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+#: The kinds of key below the line's prefix, in sorted order. One range returns all workers and then the first items.
+HELD: Final = b"held/"
+IDLE: Final = b"idle/"
+ITEMS: Final = b"items/"
+
+
+class WorkLine:
+    """One worker's view of the workers ahead of it and of the items. Keys are given without the line's prefix."""
+
+    def __init__(self, own_key: bytes) -> None:
+        self._own_key = own_key
+        #: The key of each waiting worker -> its create revision.
+        self._workers: dict[bytes, int] = {}
+        self._items: set[bytes] = set()
+        self._held: set[bytes] = set()
+        #: The key of a worker -> its item.
+        self._assigned: dict[bytes, bytes] = {}
+
+    @property
+    def has_own_key(self) -> bool:
+        """Whether this worker is in the line."""
+        return self._own_key in self._workers
+
+    @property
+    def worker_count(self) -> int:
+        """The number of workers that wait or hold an item."""
+        return len(self._workers) + len(self._held)
+
+    @property
+    def is_enough(self) -> bool:
+        """Whether the keys so far, added in sorted order, include this worker's item or show that it has left."""
+        if not self.has_own_key:
+            return bool(self._items)
+        return len(self._items - self._held) >= len(self._up_to_own())
+
+    def put(self, key: bytes, create_revision: int) -> None:
+        """Record that a key exists."""
+        if key.startswith(ITEMS):
+            self._items.add(key[len(ITEMS) :])
+        elif key.startswith(HELD):
+            self._held.add(key[len(HELD) :])
+        elif key.startswith(IDLE):
+            self._workers[key] = create_revision
+
+    def delete(self, key: bytes) -> None:
+        """Record that a key was deleted."""
+        if key.startswith(ITEMS):
+            self._items.discard(key[len(ITEMS) :])
+        elif key.startswith(HELD):
+            self._held.discard(key[len(HELD) :])
+        else:
+            self._workers.pop(key, None)
+
+    def assign(self) -> bytes | None:
+        """Return this worker's item, or None. Call this after each whole revision, and only if `has_own_key`.
+
+        An earlier assignment stands even if a more urgent item has arrived, because its worker is already taking it.
+        """
+        available = self._items - self._held
+        assigned = {one: item for one, item in self._assigned.items() if one in self._workers and item in available}
+        if unassigned := available.difference(assigned.values()):
+            waiting = (one for one in self._up_to_own() if one not in assigned)
+            assigned.update(zip(waiting, sorted(unassigned), strict=False))
+        self._assigned = assigned
+        return assigned.get(self._own_key)
+
+    def _up_to_own(self) -> list[bytes]:
+        workers = sorted(self._workers, key=self._workers.__getitem__)
+        return workers[: workers.index(self._own_key) + 1]

@@ -1,0 +1,350 @@
+"""The work queue."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from functools import partial
+
+import pytest
+
+import dualmode
+from dualmode import Put
+from dualmode.client.recipes import paging, work_queue
+from tests.client.authentication import enable_authentication
+from tests.client.programs import OpenClient, on_every_driver, run_concurrently, run_in_fork
+from tests.client.recipes.lasting import LONG_TTL, SHORT_TTL, unique
+from tests.client.relay import Relay
+from tests.harness.processes import free_port
+from tests.harness.waiting import eventually, until
+
+IDLE = "jobs/queue/line/idle/"
+
+
+@pytest.fixture
+def namespace() -> str:
+    return unique("queues") + "/"
+
+
+@pytest.fixture
+def client(shared_member: dualmode.Member, namespace: str) -> Iterator[dualmode.Client]:
+    with shared_member.client(namespace=namespace) as client:
+        yield client
+
+
+def drain(queue: dualmode.Queue) -> list[str]:
+    found = []
+    while item := queue.take(0):
+        found.append(item.text)
+        assert item.finish()
+    return found
+
+
+def holder_lease(client: dualmode.Client) -> int:
+    (held,) = client.get_prefix("jobs/queue/line/held/")
+    return held.lease
+
+
+@on_every_driver
+def test_items_are_taken_by_priority_and_then_in_order_and_finished_with_their_writes(
+    run, url: str, namespace: str
+) -> None:
+    async def program(open_client: OpenClient) -> None:
+        async with open_client(url, namespace=namespace) as client:
+            queue = client.queue("jobs")
+            for value, priority in [("c", 0), ("e", 7), ("a", -300), ("d", 0), ("b", -1)]:
+                await queue.put(value, priority=priority)
+            assert await queue.count() == 5
+            while item := await queue.take(0):
+                async with item:
+                    assert (item.attempts, item.is_held, bool(await client.transact(item.condition))) == (1, True, True)
+                    assert await item.finish(Put(b"results/" + item.value, ""))
+                    assert (item.is_held, bool(await client.transact(item.condition))) == (False, False)
+            results = await client.get_prefix("results/", sort_by="create_revision")
+            assert "".join(kv.name[-1] for kv in results) == "abcde"
+            assert [kv.name for kv in await client.get_prefix("jobs")] == ["jobs/queue/tail"]
+
+    run(program)
+
+
+def test_the_order_does_not_depend_on_the_clocks_of_the_producers(
+    client: dualmode.Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for number, clock in enumerate([500, 100, 501, 10**15, 1, 1]):
+        monkeypatch.setattr(work_queue, "time_ns", lambda clock=clock: clock)
+        client.queue("jobs").put(str(number))
+    assert drain(client.queue("jobs")) == list("012345")
+
+
+def test_an_item_that_is_given_up_or_lost_returns_to_its_place_and_counts_its_attempts(client: dualmode.Client) -> None:
+    queue = client.queue("jobs", ttl=LONG_TTL)
+    queue.put("first")
+    queue.put("second")
+    with suppress(ZeroDivisionError), queue.take() as failed:
+        raise ZeroDivisionError
+    (released := queue.take()).release()
+    lost = queue.take()
+    client.revoke_lease(holder_lease(client))
+    with queue.take() as item:
+        assert [(one.text, one.attempts) for one in (failed, released, lost, item)] == [
+            ("first", attempts) for attempts in (1, 2, 3, 4)
+        ]
+        assert [one.finish(Put("result", "stale")) for one in (failed, released, lost)] == [False] * 3
+        assert (client.get("result"), item.finish(), lost.is_held) == (None, True, False)
+        with pytest.raises(RuntimeError, match="twice"):
+            item.finish(Put("result", "again"))
+    assert drain(queue) == ["second"]
+
+
+def test_the_end_of_a_finished_item_does_not_affect_the_next_one_under_the_same_lease(client: dualmode.Client) -> None:
+    queue = client.queue("jobs", ttl=LONG_TTL)
+    queue.put("1")
+    queue.put("2")
+    with queue.take() as first:
+        lease = holder_lease(client)
+        first.finish()
+        second = client.queue("jobs", ttl=LONG_TTL).take()
+        assert holder_lease(client) == lease
+    assert second.finish()
+
+
+def test_a_refused_write_leaves_the_item_held(client: dualmode.Client) -> None:
+    queue = client.queue("jobs")
+    queue.put("1")
+    with queue.take() as item:
+        with pytest.raises(dualmode.EtcdError, match="lease not found") as caught:
+            item.finish(Put("result", "", lease=1))
+        assert not isinstance(caught.value, dualmode.UnknownOutcomeError)
+        assert item.finish()
+
+
+@on_every_driver
+def test_idle_workers_make_no_requests_and_each_item_wakes_one(run, url: str, namespace: str, requests) -> None:
+    workers, taken = 12, []
+
+    async def program(open_client: OpenClient) -> None:
+        async with (
+            open_client(url, namespace=namespace, trace=requests) as client,
+            open_client(url, namespace=namespace) as producer,
+        ):
+
+            async def work() -> None:
+                taken.append(await client.queue("jobs", ttl=LONG_TTL).take(60))
+
+            async def produce() -> None:
+                await until(lambda: requests.count("Watch") == workers)
+                requests.clear()
+                for number in range(workers):
+                    await producer.queue("jobs").put(str(number), priority=-number)
+
+            await run_concurrently(produce, *[work] * workers)
+
+    run(program)
+    assert sorted(int(item.text) for item in taken) == list(range(workers))
+    assert requests == ["Txn"] * workers
+
+
+@on_every_driver
+def test_busy_workers_finish_each_item_once_with_at_most_six_requests(run, url: str, namespace: str, requests) -> None:
+    items, finished = 60, []
+
+    async def program(open_client: OpenClient) -> None:
+        async with open_client(url, namespace=namespace, trace=requests) as client:
+            queue = client.queue("jobs", ttl=LONG_TTL)
+
+            async def work() -> None:
+                while item := await queue.take(0):
+                    assert await item.finish()
+                    finished.append(int(item.text))
+
+            await run_concurrently(*(partial(queue.put, str(number)) for number in range(items)))
+            await run_concurrently(*[work] * 10)
+
+    run(program)
+    assert sorted(finished) == list(range(items))
+    assert len(requests) <= 6 * items
+
+
+def test_a_worker_reads_only_the_front_of_a_long_queue_and_misses_nothing_beyond_it(
+    client: dualmode.Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A server counts all keys in a range, so `counts` is what joining the line has cost it."""
+    monkeypatch.setattr(work_queue, "_FIRST_PAGE_KEYS", 1)
+    monkeypatch.setattr(work_queue, "_LATER_PAGE_KEYS", 4)
+    counts, begin_with = [], paging.Pages.begin_with
+
+    def record(pages, page, range_end):
+        counts.append(page.count)
+        begin_with(pages, page, range_end)
+
+    monkeypatch.setattr(paging.Pages, "begin_with", record)
+    for priority in (1, 0):
+        for number in range(30):
+            client.queue("jobs").put(f"{priority}-{number:02}", priority=priority)
+        with client.queue("jobs").take(0) as item:
+            assert item.text == f"{priority}-00"
+    assert drain(client.queue("jobs")) == [f"{priority}-{number:02}" for priority in (0, 1) for number in range(30)]
+    assert min(counts[:2]) > 30 > 8 >= max(counts[2:])
+
+
+def test_a_worker_that_times_out_leaves_the_line(client: dualmode.Client) -> None:
+    leases = set(client.leases())
+    assert client.queue("jobs", ttl=LONG_TTL).take(0.01) is None
+    assert client.count("jobs") == 0
+    assert set(client.leases()) <= leases
+
+
+@pytest.mark.parametrize("dead", ["idle", "held"])
+def test_an_idle_worker_gets_the_item_of_a_dead_one(client: dualmode.Client, dead: str) -> None:
+    queue, lease = client.queue("jobs", ttl=LONG_TTL), client.lease(LONG_TTL).grant()
+    if dead == "idle":
+        client.put(IDLE + "dead", "", lease=lease)
+    queue.put("1")
+    if dead == "held":
+        queue.take()
+        lease = holder_lease(client)
+    with ThreadPoolExecutor(1) as pool:
+        waiting = pool.submit(queue.take, 60)
+        eventually(lambda: client.count(IDLE) == 1 + (dead == "idle"), "the worker waits")
+        assert not waiting.done()
+        client.revoke_lease(lease)
+        assert waiting.result().attempts == 1 + (dead == "held")
+
+
+def test_an_idle_worker_joins_again_after_losing_its_lease_and_stops_with_its_client(client: dualmode.Client) -> None:
+    queue = client.queue("jobs", ttl=LONG_TTL)
+    with ThreadPoolExecutor(1) as pool:
+        waiting = pool.submit(queue.take, 60)
+        client.revoke_lease(eventually(lambda: client.get_prefix(IDLE), "the worker waits")[0].lease)
+        queue.put("1")
+        assert waiting.result().finish()
+        waiting = pool.submit(queue.take)
+        eventually(lambda: client.count(IDLE), "the worker waits")
+        client.close()
+        assert waiting.exception(60).code == dualmode.Code.CANCELLED
+
+
+def test_a_worker_whose_item_is_taken_first_takes_the_next(
+    client: dualmode.Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    queue, claim = client.queue("jobs"), work_queue._Worker._claim
+    queue.put("1")
+    queue.put("2")
+
+    async def claim_late(worker, item_id):
+        monkeypatch.undo()
+        client.put(b"jobs/queue/line/held/" + item_id, "")
+        return await claim(worker, item_id)
+
+    monkeypatch.setattr(work_queue._Worker, "_claim", claim_late)
+    assert drain(queue) == ["2"]
+
+
+@pytest.mark.parametrize("stage", ["request", "response"])
+def test_finishing_finds_out_what_became_of_a_failed_attempt(url: str, namespace: str, stage) -> None:
+    with Relay(url) as relay, dualmode.Client(relay.url, namespace=namespace) as client:
+        queue = client.queue("jobs", ttl=LONG_TTL)
+        queue.put("1")
+        with queue.take() as item:
+            relay.inject("reset", stage, b"result")
+            assert item.finish(Put("result", ""))
+        assert (relay.was_injected, client.get("result").version, queue.count()) == (True, 1, 0)
+
+
+@pytest.mark.parametrize("is_finished_by_other", [False, True])
+def test_finishing_says_when_its_outcome_is_unknown(
+    client: dualmode.Client, shared_member: dualmode.Member, namespace: str, is_finished_by_other: bool
+) -> None:
+    with Relay(shared_member.url) as relay, dualmode.Client(relay.url, namespace=namespace) as relayed:
+        client.queue("jobs").put("1")
+        item = relayed.queue("jobs", ttl=LONG_TTL).take()
+        relay.inject("drop", "request", b"result")
+        with pytest.raises(dualmode.UnknownOutcomeError):
+            item.finish(Put("result", ""), timeout=0.2)
+        client.revoke_lease(holder_lease(client))
+        if is_finished_by_other:
+            assert drain(client.queue("jobs")) == ["1"]
+            with pytest.raises(dualmode.UnknownOutcomeError):
+                item.finish(Put("result", ""))
+        else:
+            assert not item.finish(Put("result", ""))
+
+
+def test_a_put_whose_response_is_lost_is_not_repeated(shared_member: dualmode.Member, namespace: str) -> None:
+    with Relay(shared_member.url) as relay, dualmode.Client(relay.url, namespace=namespace) as client:
+        relay.inject("reset", "response", b"payload")
+        with pytest.raises(dualmode.UnknownOutcomeError):
+            client.queue("jobs").put("payload")
+        assert drain(client.queue("jobs")) == ["payload"]
+
+
+def test_an_outage_is_not_mistaken_for_an_empty_queue() -> None:
+    with (
+        dualmode.Client(f"127.0.0.1:{free_port()}", timeout=0.1) as client,
+        pytest.raises(dualmode.EtcdError, match="refused"),
+    ):
+        client.queue("jobs").take(0.3)
+
+
+@pytest.mark.slow
+def test_a_refusal_ends_the_wait() -> None:
+    with dualmode.Member() as member, member.client() as client:
+        enable_authentication(client, "x")
+        with pytest.raises(dualmode.EtcdError, match="user name is empty"):
+            client.queue("jobs").take()
+
+
+@pytest.mark.slow
+def test_a_queue_works_whatever_the_limit_on_ranges() -> None:
+    with dualmode.Member(max_range_keys=2) as member, member.client() as client:
+        queue = client.queue("jobs")
+        for number in range(6):
+            queue.put(str(number))
+        assert [queue.take(0).text for _ in range(6)] == list("012345")
+        assert queue.take(0) is None
+
+
+@pytest.mark.slow
+def test_an_item_is_held_beyond_the_ttl_and_an_unused_lease_expires(client: dualmode.Client) -> None:
+    queue = client.queue("jobs", ttl=SHORT_TTL)
+    queue.put("long")
+    queue.put("short")
+    long, short = queue.take(), queue.take()
+    spare = client.get_prefix("jobs/queue/line/held/")[1].lease
+    assert short.finish()
+    eventually(lambda: client.lease_info(spare) is None, "the unused lease expires")
+    assert long.finish()
+
+
+def test_a_forked_child_neither_releases_its_parents_item_nor_shares_its_lease(client: dualmode.Client) -> None:
+    queue = client.queue("jobs", ttl=LONG_TTL)
+    for value in "123":
+        queue.put(value)
+    with queue.take() as item:
+        assert queue.take().finish()
+
+        def child() -> None:
+            item.__exit__(None, None, None)
+            assert queue.take().finish()
+
+        run_in_fork(child)
+        assert client.count("jobs/queue/done/") == 2
+        assert item.finish()
+
+
+def test_a_wrong_argument_raises_at_once(client: dualmode.Client) -> None:
+    queue = client.queue("jobs")
+    for error, call in [
+        (ValueError, lambda: client.queue("")),
+        (ValueError, lambda: client.queue("jobs", ttl=0)),
+        (TypeError, lambda: queue.put(1)),
+        (TypeError, lambda: queue.put("1", priority=0.5)),
+        (ValueError, lambda: queue.put("1", priority=2**31)),
+        (ValueError, lambda: queue.take(-1)),
+    ]:
+        with pytest.raises(error):
+            call()
+    queue.put("1")
+    with queue.take() as item, pytest.raises(TypeError, match="separate arguments"):
+        item.finish([Put("a", "b")])
