@@ -1,12 +1,13 @@
 """Feature flags as a web service: each instance serves them from a local mirror that follows etcd.
 
-Each instance is registered under `instances/`, and the one that leads publishes how many there are. Both last through
-outages of etcd.
+Each instance is registered under `instances/`, and the one that leads publishes how many there are. Each also works
+on a shared queue of reports. All three last through outages of etcd.
 
     ETCDCTL_ENDPOINTS=localhost:2379 INSTANCE=web-1 uvicorn service:app --loop uvloop
 """
 
 import asyncio
+import json
 import os
 import socket
 from collections.abc import AsyncIterator
@@ -21,7 +22,8 @@ INSTANCE = os.environ.get("INSTANCE", f"{socket.gethostname()}-{os.getpid()}")
 TTL_SECONDS = 5
 START_SECONDS = 3
 etcd = dualmode.AsyncClient.from_env(namespace=os.environ.get("NAMESPACE", ""))  # connects on the first call
-flags = etcd.mirror(PREFIX)
+flags = etcd.mirror(PREFIX, decode=bytes.decode)
+reports = etcd.queue("reports", ttl=TTL_SECONDS)
 
 
 async def publish_census(held: dualmode.AsyncHold) -> None:
@@ -49,6 +51,22 @@ async def load_flags() -> None:
         await asyncio.sleep(0.1)
 
 
+def current_flags() -> dict[str, str]:
+    return {key.decode().removeprefix(PREFIX): value for key, value in flags.items()}
+
+
+async def write_reports() -> None:
+    """Work on the queue. If this instance dies, its report returns to the queue, and another writes it."""
+    while item := await reports.take():
+        async with item:
+            report = json.dumps({"flags": current_flags(), "written_by": INSTANCE, "attempts": item.attempts})
+            try:
+                await item.finish(dualmode.Put(f"results/{item.text}", report))
+            except dualmode.EtcdError as error:  # the report is either stored or back in the queue
+                if not (error.is_outage or isinstance(error, dualmode.UnknownOutcomeError)):
+                    raise
+
+
 async def run_recipes() -> None:
     """Take part in the service until cancelled."""
     async with registration:  # waits until etcd serves
@@ -56,7 +74,7 @@ async def run_recipes() -> None:
         async with flags, leader_loop:
             ready.set()
             await registration.update("ready")
-            await asyncio.Event().wait()
+            await write_reports()
 
 
 @asynccontextmanager
@@ -88,12 +106,24 @@ async def health() -> dict[str, bool]:
 @app.get("/flags")
 async def all_flags() -> dict[str, str]:
     check_ready()
-    return {flag.name.removeprefix(PREFIX): flag.text for flag in flags.values()}
+    return current_flags()
 
 
 @app.put("/flags/{name}")
 async def set_flag(name: str, value: str) -> int:
     return (await etcd.put(PREFIX + name, value)).revision
+
+
+@app.post("/reports/{name}", status_code=202)
+async def order_report(name: str) -> None:
+    await reports.put(name)
+
+
+@app.get("/reports/{name}")
+async def read_report(name: str) -> object:
+    if (found := await etcd.get(f"results/{name}")) is None:
+        raise HTTPException(404, f"report {name} has not been written")
+    return json.loads(found.value)
 
 
 @app.post("/flags/{name}/next")

@@ -64,7 +64,9 @@ def test_the_fastapi_example_serves_requests_on_uvicorn_and_uvloop(python: str) 
         etcd.put("flags/other", "x")
         expected = {"rate": "8", "other": "x"}
         wait_until(lambda: json.loads(http_request(f"{url}/flags")[1]) == expected, 30, "the service sees the change")
-        for _ in range(2):
+        for report in (f"{url}/reports/first", f"{url}/reports/after-the-loss"):
+            assert http_request(report, "POST")[0] == 202
+            wait_until(lambda at=report: json.loads(http_request(at)[1])["flags"] == expected, 60, "it is written")
             wait_until(lambda: etcd.get("census").text.startswith("1 instances"), 60, "the leader has counted")
             wait_until(lambda: all(json.loads(http_request(f"{url}/health")[1]).values()), 60, "it is healthy")
             for lease in etcd.leases():
