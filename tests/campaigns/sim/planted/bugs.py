@@ -174,6 +174,14 @@ BUGS: Final = (
             },
         ),
     ),
+    # No revision is used for two writes.
+    Bug(
+        "forcing-keeps-the-revision",
+        "member/startup/forcing.py",
+        "revision_raising.require(settings.member_dir)",
+        "pass",
+        (8, _CALM | {"size": 3, "applications": (), "calm_seconds": 0.0, "incident": "interrupt_forcing"}),
+    ),
     # In a healthy cluster, a call that the proxy filters must succeed like any other.
     Bug(
         "namespace-refuses-lease-queries",
