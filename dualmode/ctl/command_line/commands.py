@@ -114,7 +114,7 @@ class Invocation:
                 text = str(values.get(flag.variable) or flag.default_path.format_map(values))
                 names = text.split(",") if flag.is_list else [text]
                 named += [(name, flag.role) for name in names]
-        return named
+        return [(name, role) for name, role in named if name != "-"]  # That is standard input or output.
 
     def _shown(self, position: int) -> str:
         """Return the word at `position` for an error, or only its place if it may be a part of a secret value."""
