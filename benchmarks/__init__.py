@@ -25,6 +25,7 @@ BENCHMARKS: Final = {
     "rewind-job": ("rewind_job", "CPU and memory of a continuous backup"),
     "rewind": ("rewind", "CPU of preparing a restore from a continuous backup"),
     "uncached-reads": ("uncached_reads", "CPU of each kind of read just after a restart, in stores of several shapes"),
+    "ctl": ("ctl", "CPU of the command line, on small and large inputs"),
     "instructions": ("instructions", "Instructions per operation, counted by valgrind"),
     "guard": ("guard", "Regressions of the hot path, relative to recorded values"),
     "publish": ("publishing", "Write the figures of earlier runs into docs/benchmarks.md"),

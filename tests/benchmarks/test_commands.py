@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from benchmarks import BENCHMARKS, pauses, publishing, workloads
+from benchmarks import BENCHMARKS, ctl, pauses, publishing, workloads
 from benchmarks.__main__ import main
 from benchmarks.reference import cpu, proxy
 from benchmarks.tables import parse_table
@@ -88,6 +88,13 @@ def test_the_failover_benchmark_kills_and_freezes_the_leader() -> None:
         "Plain, leader killed",
         "Plain, leader frozen",
     ]
+
+
+@pytest.mark.full
+def test_the_ctl_benchmark_measures_every_command() -> None:
+    _, *rows = parse_table(run("ctl", "--keys=100", "--repetitions=1"))
+    assert [name for name, _, ours in rows if ours] == list(ctl.CASES)
+    assert {"put", "lock"} <= {name for name, etcdctl, _ in rows if etcdctl}
 
 
 @pytest.mark.full
