@@ -137,18 +137,21 @@ def listing(names, page_objects, obeys_start):
         if "delimiter" in query:
             found = {prefix + "".join(key.removeprefix(prefix).partition("/")[:2]) for key in found}
         page = sorted(found)[:page_objects]
+        folders = [key for key in page if "delimiter" in query and key[-1] == "/" and key != prefix]
         rest = "<Size>1</Size><LastModified>2027-01-01T00:00:00Z</LastModified>"
         text = f"<IsTruncated>{str(len(found) > page_objects).lower()}</IsTruncated>"
-        text += "".join(f"<Contents><Key>{key}</Key>{rest}</Contents>" for key in page if key[-1] != "/")
-        text += "".join(f"<CommonPrefixes><Prefix>{key}</Prefix></CommonPrefixes>" for key in page if key[-1] == "/")
+        text += "".join(f"<Contents><Key>{key}</Key>{rest}</Contents>" for key in page if key not in folders)
+        text += "".join(f"<CommonPrefixes><Prefix>{key}</Prefix></CommonPrefixes>" for key in folders)
         return 200, f"<ListBucketResult>{text}</ListBucketResult>".encode(), {}
 
     return respond
 
 
 @pytest.mark.parametrize("folder", ["", "changes/"])
-def test_a_truncated_listing_that_cannot_be_continued_fails(serve, folder):
-    location = serve(listing([f"{folder}{number:04}" for number in range(1001)], 1000, obeys_start=False))
+@pytest.mark.parametrize("first", ["0", "", "0/nested"], ids=["files", "the folder's own object", "a subfolder"])
+def test_a_truncated_listing_that_cannot_be_continued_fails(serve, folder, first):
+    names = [folder + name for name in (first, *(f"{number:04}" for number in range(1000)))]
+    location = serve(listing(names, 1000, obeys_start=False))
     with pytest.raises(LocationError, match=r"truncated the listing.*ListObjectsV2"):
         read_histories(location)
 

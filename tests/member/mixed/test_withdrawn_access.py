@@ -19,7 +19,6 @@ from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.rpc.metadata import CallMetadata
 from tests.member.auth.harness import password_hash
 from tests.member.harness import running_member, submit
-from tests.member.mixed.test_prechecks import in_txn, log_in
 from tests.rpc.calling import call_unary
 
 ALLOWED = {READ: {"read"}, WRITE: {"write"}, READWRITE: {"read", "write"}}
@@ -82,7 +81,9 @@ async def as_root(member, request):
 
 
 async def as_anna(member, method, request):
-    metadata = CallMetadata(((b"token", (await log_in(member, "anna")).encode()),))
+    login = pb.AuthenticateRequest(name="anna", password="pw").SerializeToString()
+    token = pb.AuthenticateResponse.FromString(await call_unary(member.services.auth.authenticate, login)).token
+    metadata = CallMetadata(((b"token", token.encode()),))
     index = member.store.applied_index
     try:
         await call_unary(method, request.SerializeToString(), metadata)
@@ -97,7 +98,7 @@ async def test_only_the_writes_that_depend_on_the_grant_are_refused_until_it_is_
     await as_root(member, grant(READ, b"m", b"n"))
     for method, request in (
         (kv.put, put),
-        (kv.txn, in_txn(request_put=put)),
+        (kv.txn, pb.TxnRequest(success=[{"request_put": put}])),
         (kv.delete_range, pb.DeleteRangeRequest(key=b"mine")),
         (member.services.lease.revoke, pb.LeaseRevokeRequest(ID=7)),
     ):
