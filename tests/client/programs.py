@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncIterator, Callable, Coroutine
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
 from typing import Any
@@ -15,6 +15,7 @@ import trio
 import dualmode
 from dualmode.client.core.link import finish
 from dualmode.client.drivers.blocking import BlockingLink
+from dualmode.embed.member import wait_until
 
 #: Takes the arguments of a client and returns an async context manager for it.
 OpenClient = Callable[..., Any]
@@ -62,6 +63,22 @@ async def run_concurrently(*programs: Program) -> None:
     else:
         with ThreadPoolExecutor(len(programs)) as pool:
             list(pool.map(lambda program: finish(program()), programs))
+
+
+async def cancel_when(work: Callable[[], Awaitable[object]], condition: Callable[[], bool]) -> None:
+    """Cancel `work`, on whichever loop is running, as soon as the condition is true."""
+    if trio.lowlevel.in_trio_run():
+        with trio.CancelScope() as scope:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(work)
+                await trio.to_thread.run_sync(wait_until, condition, 30, "the work has started")
+                scope.cancel()
+        return
+    task = asyncio.ensure_future(work())
+    await asyncio.to_thread(wait_until, condition, 30, "the work has started")
+    task.cancel()
+    with pytest.raises(asyncio.CancelledError):
+        await task
 
 
 def run_in_fork(work: Callable[[], object]) -> None:

@@ -29,6 +29,9 @@ class SortedMap(Mapping[bytes, Item]):
         self._owned: set[int] = set()
         self._length = 0
 
+    def __repr__(self) -> str:
+        return repr(dict(self.items()))
+
     def __getitem__(self, key: bytes) -> Item:
         return self._blocks[bisect_right(self._bounds, key)][key]
 

@@ -28,11 +28,11 @@ from dualmode.client.recipes.leases import AsyncLease, GetCluster
 from dualmode.client.recipes.paging import Pages, is_too_large
 from dualmode.client.recipes.queue import left_queue
 from dualmode.client.recipes.spare_leases import SpareLeases
-from dualmode.client.recipes.work_items import AsyncQueueItem, QueueKeys
+from dualmode.client.recipes.work_items import AsyncQueueItem, QueueKeys, Taken
 from dualmode.client.recipes.work_line import IDLE, ITEMS, WorkLine
 from dualmode.client.status import CallError, closed, is_revision_gone
 from dualmode.client.transactions import Condition, Delete, Get, Key, Operation, Put, Txn, request_of
-from dualmode.client.values import KeyValue, Text, as_bytes, checked_name, checked_ttl, deadline_of
+from dualmode.client.values import Text, as_bytes, checked_name, checked_ttl, deadline_of
 from dualmode.errors import Code
 
 _PRIORITIES: Final = range(-(2**31), 2**31)
@@ -61,7 +61,8 @@ class AsyncQueue:
     """A distributed work queue, created by `queue()`. Threads and tasks may share it.
 
     Items are taken in order of priority, and then in the order in which their `put` calls were made. A worker holds an
-    item until it finishes or releases it, or until its lease expires. The queue's keys are below `NAME/queue/`.
+    item until it finishes or releases it, or until its lease expires. A worker that dies while it waits delays
+    one item by up to the TTL. The queue's keys are below `NAME/queue/`, and one remains when it is empty.
     """
 
     def __init__(self, get_cluster: GetCluster, name: Text, ttl_seconds: float) -> None:
@@ -250,13 +251,13 @@ class _Worker:
         """Take an item and leave the line. Return None if the item is no longer available."""
         keys, own_key = self._keys, self._keys.line + self._own_key
         entry, held = keys.item(item_id), keys.held(item_id)
-        request = request_of(
-            [Key(entry).exists, Key(held).is_missing],
-            [Put(held, b"", lease=self._lease), Delete(own_key), Put(entry, b""), Get(entry), Get(keys.value(item_id))],
-            [],
-        )
+        # The value is the only range, because a member's limits always allow a response with a single key.
+        taking: list[Operation] = [Put(entry, b"", previous=True), Get(keys.value(item_id))]
+        taking += [Put(held, b"", lease=self._lease), Delete(own_key)]
+        request = request_of([Key(entry).exists, Key(held).is_missing], taking, [])
         response = await commit(self._cluster, request, self._call_seconds)
         if not response.succeeded:
             return None
-        entries, values = (one.response_range.kvs for one in response.responses[-2:])
-        return AsyncQueueItem(keys, item_id, KeyValue.of(entries[0]), values[0].value, self._lease, self._spares)
+        attempts = response.responses[0].response_put.prev_kv.version
+        taken = Taken(item_id, response.responses[1].response_range.kvs[0].value, attempts, response.header.revision)
+        return AsyncQueueItem(keys, taken, self._lease, self._spares)

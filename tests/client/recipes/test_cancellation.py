@@ -2,19 +2,17 @@
 
 from __future__ import annotations
 
-import asyncio
 import gc
 import os
 import signal
 import threading
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Callable, Iterator
 
 import pytest
-import trio
 
 import dualmode
 from dualmode.embed.member import wait_until
-from tests.client.programs import Program, on_every_loop
+from tests.client.programs import Program, cancel_when, on_every_loop
 
 #: Longer than any test runs, so that a test cannot pass by waiting for a lease to expire.
 TTL_SECONDS = 60
@@ -31,22 +29,6 @@ def etcd(member: dualmode.Member) -> Iterator[dualmode.Client]:
     with member.client() as etcd:
         etcd.delete_prefix("")
         yield etcd
-
-
-async def cancel_when(work: Callable[[], Awaitable[object]], condition: Callable[[], bool]) -> None:
-    """Cancel `work`, on whichever loop is running, as soon as the condition is true."""
-    if trio.lowlevel.in_trio_run():
-        with trio.CancelScope() as scope:
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(work)
-                await trio.to_thread.run_sync(wait_until, condition, 30, "the work has started")
-                scope.cancel()
-        return
-    task = asyncio.ensure_future(work())
-    await asyncio.to_thread(wait_until, condition, 30, "the work has started")
-    task.cancel()
-    with pytest.raises(asyncio.CancelledError):
-        await task
 
 
 @on_every_loop

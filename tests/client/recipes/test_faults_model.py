@@ -44,7 +44,6 @@ class Run:
             for fault in self._rng.sample(faults, len(faults)):
                 self._revive_workers()
                 (self._break_member if fault in MEMBER_FAULTS else self._break_worker)(fault)
-            self._revive_workers()
             self._wait(self._is_idle, "every worker waits for an item")
         finally:
             for worker in self._workers.values():
@@ -98,6 +97,7 @@ class Run:
 
     def _is_idle(self) -> bool:
         """Return whether all workers wait. The key of a frozen or dead one has expired when the queue is empty."""
+        self._revive_workers()
         return self._etcd.count("jobs/queue/line/idle/") == len(DRIVERS) and not self._queue.count()
 
     def _wait(self, condition, description: str) -> None:

@@ -13,7 +13,7 @@ import dualmode
 from dualmode import Put
 from dualmode.client.recipes import paging, work_queue
 from tests.client.authentication import enable_authentication
-from tests.client.programs import OpenClient, on_every_driver, run_concurrently, run_in_fork
+from tests.client.programs import OpenClient, cancel_when, on_every_driver, on_every_loop, run_concurrently, run_in_fork
 from tests.client.recipes.lasting import LONG_TTL, SHORT_TTL, unique
 from tests.client.relay import Relay
 from tests.harness.processes import free_port
@@ -279,6 +279,29 @@ def test_a_put_whose_response_is_lost_is_not_repeated(shared_member: dualmode.Me
         assert drain(client.queue("jobs")) == ["payload"]
 
 
+def test_a_spare_lease_that_was_revoked_does_not_fail_a_worker_without_time_to_wait(client: dualmode.Client) -> None:
+    queue = client.queue("jobs", ttl=LONG_TTL)
+    queue.put("1")
+    queue.put("2")
+    with queue.take() as item:
+        lease = holder_lease(client)
+        item.finish()
+    client.revoke_lease(lease)
+    assert drain(queue) == ["2"]
+
+
+@on_every_loop
+def test_a_cancelled_worker_leaves_the_line(
+    run, shared_member: dualmode.Member, client: dualmode.Client, namespace: str
+) -> None:
+    async def program() -> None:
+        async with shared_member.async_client(namespace=namespace) as own:
+            await cancel_when(own.queue("jobs", ttl=LONG_TTL).take, lambda: client.count(IDLE))
+            assert client.count(IDLE) == 0
+
+    run(program)
+
+
 def test_an_outage_is_not_mistaken_for_an_empty_queue() -> None:
     with (
         dualmode.Client(f"127.0.0.1:{free_port()}", timeout=0.1) as client,
@@ -296,8 +319,9 @@ def test_a_refusal_ends_the_wait() -> None:
 
 
 @pytest.mark.slow
-def test_a_queue_works_whatever_the_limit_on_ranges() -> None:
-    with dualmode.Member(max_range_keys=2) as member, member.client() as client:
+@pytest.mark.parametrize("limit", [{"max_range_keys": 2}, {"max_range_bytes": 1}])
+def test_a_queue_works_whatever_the_limits_on_ranges(limit: dict[str, int]) -> None:
+    with dualmode.Member(**limit) as member, member.client() as client:
         queue = client.queue("jobs")
         for number in range(6):
             queue.put(str(number))
