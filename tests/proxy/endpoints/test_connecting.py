@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -12,8 +13,9 @@ from dualmode.client.allowed_addresses import EndpointInfo, EndpointRule
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import PeerError
 from dualmode.http.native import ClientConnection
+from dualmode.proxy.endpoints import connecting
 from dualmode.proxy.endpoints.connecting import EndpointConnector, ProbedConnection
-from dualmode.proxy.endpoints.probing import OtherClusterError
+from dualmode.proxy.endpoints.probing import OtherClusterError, RefusedEndpointError
 from dualmode.urls import parse_url
 from tests.proxy.mock_members import NO_TLS
 
@@ -90,3 +92,30 @@ async def test_an_endpoint_counts_as_another_cluster_only_if_every_dial_says_so(
     with pytest.raises(PeerError) as raised:
         await connector.open(parse_url("http://balancer:2379"), None)
     assert (raised.type, connector.dials) == (error, [])
+
+
+@pytest.mark.parametrize(
+    ("is_silent", "is_new", "error"),
+    [
+        (True, False, None),
+        (True, True, PeerError),
+        (False, True, RefusedEndpointError),
+        (False, False, RefusedEndpointError),
+    ],
+)
+async def test_a_discovered_endpoint_must_report_its_cluster_but_may_fall_silent_later(
+    is_silent, is_new, error, monkeypatch
+) -> None:
+    """Only a refusal counts as knowledge about the endpoint, which is then dialled more rarely."""
+    info = EndpointInfo(problem="unhealthy", is_silent=is_silent)
+
+    async def probe(connection, mark):
+        return info
+
+    monkeypatch.setattr(connecting, "probe_endpoint", probe)
+    connector = EndpointConnector(EndpointRule(cluster_id=1), NO_TLS, ClientConnection, Flusher(), 1.0, 0.0, b"mark")
+    try:
+        result = await connector.probe_connection(SimpleNamespace(target=parse_url("http://a:1")), is_new=is_new)
+    except PeerError as raised:
+        result = type(raised)
+    assert result == (error or info)

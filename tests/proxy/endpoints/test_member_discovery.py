@@ -247,3 +247,10 @@ async def test_a_peer_of_another_cluster_is_ignored(tmp_path: Path) -> None:
     """The saved cluster ID is 99, and the fake peers report 1."""
     ClusterFile(tmp_path).write(KnownCluster((parse_url("http://a:2380"),), (), 99))
     assert await discover(tmp_path, "--proxy=on", peers=FakePeers({"http://a:2380": [ONE]})) == []
+
+
+def test_an_endpoint_counts_as_unlisted_only_once_a_member_list_has_been_followed(tmp_path: Path) -> None:
+    discovery = MemberDiscovery(proxy_settings("--endpoints=http://x:1"), ClusterFile(tmp_path), FakePeers({}))
+    assert discovery.is_listed(parse_url("http://x:1"))
+    discovery.rule.learn(LISTED)
+    assert [discovery.is_listed(url) for url in (LISTED[0], parse_url("http://x:1"))] == [True, False]
