@@ -13,7 +13,7 @@ from dualmode.client.core.cluster import Cluster
 from dualmode.client.core.link import finish
 from dualmode.client.drivers.blocking import BlockingLink
 from dualmode.client.status import CONNECTION_REFUSED, CallError
-from dualmode.errors import StartError
+from dualmode.errors import Code, StartError
 from dualmode.raft.quorum import quorum_of
 
 
@@ -78,7 +78,11 @@ class CurrencyCheck:
         return result
 
     def _read(self, url: str) -> None:
-        self._call(url, "KV/Range", pb.RangeRequest(key=b"health", count_only=True), pb.RangeResponse)
+        try:
+            self._call(url, "KV/Range", pb.RangeRequest(key=b"health", count_only=True), pb.RangeResponse)
+        except CallError as error:
+            if error.code != Code.DATA_LOSS:  # Under the CORRUPT alarm, nothing is written that a snapshot could lack.
+                raise
 
     def _call(self, url: str, method: str, request: Any, response_class: Any) -> Any:
         link, path = BlockingLink(), f"/etcdserverpb.{method}"

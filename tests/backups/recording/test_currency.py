@@ -29,6 +29,8 @@ def check_of(*states, scheme="https", learners=()):
             called.append(url)
             if state in ("stopped", "silent") or (state == "cut off" and path.endswith("Range")):
                 raise CallError(Code.UNAVAILABLE, CONNECTION_REFUSED if state == "stopped" else NO_RESPONSE)
+            if state == "corrupt":
+                raise CallError(Code.DATA_LOSS, "etcdserver: corrupt cluster")
             header = pb.ResponseHeader(cluster_id=8 if state == "foreign" else 7, member_id=urls.index(url) + 1)
             return SimpleNamespace(header=header, members=members)
 
@@ -53,6 +55,10 @@ def check_of(*states, scheme="https", learners=()):
 )
 def test_only_members_that_respond_or_refuse_are_known_to_have_no_quorum(others, is_ruled_out):
     assert check_of("cut off", *others)[0].rules_out_quorum() == is_ruled_out
+
+
+def test_a_corrupt_cluster_can_be_saved():
+    assert check_of("corrupt", "corrupt", "corrupt")[0].error is None
 
 
 def test_learners_cannot_form_a_quorum():
