@@ -28,6 +28,8 @@ from tests.harness.waiting import eventually
 
 _MIB: Final = 1 << 20
 _STEP: Final = "3. Otherwise, make the store smaller"
+#: The key that the operator deletes in step 4, if writes still fail.
+_LAST_KEY: Final = "last"
 _REMOVED: Final = "removed"
 _MAX_ROUNDS: Final = 30
 _SETTLING_SECONDS: Final = 120.0
@@ -62,6 +64,7 @@ def run_plan(plan: Plan, directory: Path, report: Callable[[str], None], program
         def note(text: str) -> None:
             report(f"{text}; MiB free: {[shutil.disk_usage(one).free // _MIB for one in volumes.values()]}")
 
+        eventually(partial(try_put, clients[roomiest], _LAST_KEY), "the cluster accepts writes")
         kept = fill(plan, [clients[name] for name in ([roomiest] if plan.uses_roomiest else needed)])
         _wait_until_settled(clients, needed)
         note(f"writes are refused, with {kept} keys to keep")
@@ -78,6 +81,10 @@ def run_plan(plan: Plan, directory: Path, report: Callable[[str], None], program
             spare = [cluster.members[name].target for name in clients if name not in needed]
             rounds = next((one for one in range(1, _MAX_ROUNDS) if _follow_step(plan, operator, spare, note)), 0)
             assert rounds, "the deletion is still refused"
+            if not try_put(clients[roomiest], "again"):
+                note("writes still fail, so one more key is deleted")
+                operator.run(f"dualmode ctl del {_LAST_KEY}")
+                _follow_step(plan, operator, spare, note)
         for name in needed:
             eventually(lambda name=name: try_put(clients[name], "again"), f"{name} accepts writes")
             counts = [
