@@ -47,3 +47,9 @@ def test_only_the_certificates_of_the_clients_ca_are_refused(tmp_path):
 
 def test_an_allowed_name_admits_any_certificate(tmp_path):
     assert not refusal(tmp_path, (CLIENT_AUTH,), allowed_common_names=("caller",))
+
+
+def test_while_a_file_is_missing_only_a_doubtful_caller_is_refused(tmp_path):
+    server = TlsServerFiles(tmp_path, crl(ROOT), clients_ca_file=str(tmp_path / "missing"))
+    assert "cannot tell" in server.refusal(issue("anna", ISSUING, CLIENT_AUTH), ISSUING)
+    assert not server.refusal(issue("m2", ISSUING, BOTH, HOST), ISSUING)

@@ -64,3 +64,17 @@ async def test_a_store_with_authentication_keeps_its_password(client):
 async def test_an_unusable_password_is_refused(client, password, cause):
     with pytest.raises(StartError, match=cause):
         await require(client, password)
+
+
+async def test_a_step_that_fails_is_repeated(client, monkeypatch):
+    service, failures = client.member.services.auth, [errors.NO_LEADER]
+    step = service.enable_with_root
+
+    async def fail_once(password):
+        if failures:
+            raise failures.pop()
+        return await step(password)
+
+    monkeypatch.setattr(service, "enable_with_root", fail_once)
+    await require(client)
+    assert (await client("Auth.AuthStatus")).enabled
