@@ -240,6 +240,20 @@ def test_an_export_is_of_one_revision_or_leaves_no_file(client, ctl, file, monke
     assert key_files.parse(file.read_bytes()) == PAIRS
 
 
+def test_an_export_refuses_what_it_would_ignore(ctl):
+    assert "name the file with --output" in ctl("export", "app/", "keys.json", status=128)[1]
+    assert "--output needs the name" in ctl("export", "--output=", status=128)[1]
+    assert "table not supported" in ctl("export", "-w", "table", status=4)[1]
+
+
+def test_an_export_warns_exactly_if_its_file_is_too_large_to_import(client, ctl, monkeypatch):
+    put_all(client, PAIRS)
+    size_bytes = len(ctl("export")[0])
+    for limit_bytes in (size_bytes, size_bytes - 1):
+        monkeypatch.setattr(key_files, "MAX_FILE_BYTES", limit_bytes)
+        assert ("export narrower prefixes" in ctl("export")[1]) == (limit_bytes < size_bytes)
+
+
 def test_a_new_file_is_private_and_an_existing_one_keeps_its_mode_and_link(ctl, file):
     new, link = file.with_name("new.json"), file.with_name("link.json")
     file.chmod(0o640)
