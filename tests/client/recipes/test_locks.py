@@ -192,7 +192,7 @@ def test_a_waiter_stops_when_its_lease_is_revoked(etcd: Server) -> None:
         lock = client.lock("displaced", ttl=2)
         thread, outcomes = acquire_in_thread(lock)
         wait_until(lambda: client.count("displaced/") == 2, 10, "the second claim is queued")
-        client.revoke_lease(lock.lease.id)
+        client.revoke_lease(client.get_prefix("displaced/", sort_by="create_revision")[1].lease)
         thread.join(30)
         assert outcomes == ["the lease expired or the key was deleted while waiting in the queue"]
 

@@ -81,12 +81,12 @@ async def reload_mirror(client, other, name, begin):
 async def wait_for_lock(client, other, name, begin):
     lock = client.lock(name, ttl=LONG_TTL)
     async with other.lock(name, ttl=LONG_TTL):
-        acquiring = asyncio.create_task(lock.acquire())
-        await until(lambda: lock._meant().wake)
+        acquiring = asyncio.create_task(lock.hold())
+        await until(lambda: any(owner.acquisition.wake for owner in lock._owners._all))
         await begin()
-    assert await acquiring
-    await other.revoke_lease(lock.lease)
-    assert await lock.wait_lost(60)
+    held = await acquiring
+    await other.revoke_lease(held.lease)
+    assert await held.wait_lost(60)
 
 
 SCENARIOS = [register, lead, observe, watch, mirror, wait_for_lock]
