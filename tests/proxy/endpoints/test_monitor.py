@@ -120,3 +120,29 @@ async def test_the_search_does_not_swamp_a_busy_member(endpoints, delay_seconds,
         assert await site.seconds_until_served() < 5.1
         assert len(site.dials["b"]) <= (1 if len(endpoints) == 3 else 3)
         assert site.cut_offs == []
+
+
+async def test_a_spare_load_balancer_is_dialled_past_a_backend_of_another_cluster(autojump_clock):
+    site = Site(["a", "xb"])
+    site.set(x=STRAY)
+    async with site.running():
+        assert site.open_members() == "ab"
+
+
+async def test_the_dials_of_a_search_end_once_a_connection_is_healthy(autojump_clock):
+    async with Site("a", dial_timeout_seconds=130).running() as site:
+        site.dial_seconds["a"] = 2
+        site.set(a=FROZEN)
+        await trio.sleep(3.2)
+        site.set(a="")
+        await trio.sleep(10)
+        assert (len(site.dials["a"]), len(site.connections)) == (4, 1)
+
+
+async def test_a_request_that_a_probe_has_met_causes_no_later_dial(autojump_clock):
+    async with Site("ab", failure_wait_seconds=60).running() as site:
+        assert await site.upstreams.finds_leader()
+        await trio.sleep(1)
+        site.set(b=KILLED)
+        await trio.sleep(10)
+        assert len(site.dials["b"]) == 1

@@ -77,3 +77,12 @@ def test_the_first_connection_with_a_new_healthy_result_is_chosen(current, other
     records = [record(kind) for kind in others]
     choice = choose(current and record(current), records, 10, 10.1, is_complete=is_complete)
     assert choice == (None if chosen is None else records[chosen], expires_at)
+
+
+def test_an_update_forgets_the_failures_of_removed_endpoints_only() -> None:
+    order = EndpointOrder([A, B, C], failure_wait_seconds=5.0)
+    order.failed(A, 100.0)
+    order.failed(B, 100.0)
+    order.replace([A, C])
+    order.replace([A, B, C])
+    assert order.to_try(101.0) == [C, B, A]
