@@ -71,6 +71,7 @@ async def test_the_whole_log_is_applied_at_its_own_revisions_before_the_revision
         assert store.compacted == store.revision == revision > RAISED
         assert [mvccpb.KeyValue.FromString(store.get(key)).mod_revision for key in (b"a", b"b")] == [2, 3]
         assert store.digest.is_complete
+        assert (restarted.log_snapshot, restarted.conf_state) == (forced.log_snapshot, forced.conf_state)
         assert restarted.raft_storage.initial_state()[0].term > 10**12, "the lost members may have had later terms"
         assert restarted.raft_storage.first_index() > store.applied_index
         store.verify(lambda rows: None)
