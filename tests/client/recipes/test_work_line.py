@@ -51,3 +51,10 @@ def test_idle_workers_choose_different_items_whatever_their_priorities(seed: int
                 line.delete(worker)
                 assert line.assign() is None
     assert len(set(chosen)) == len(chosen) == 10
+
+
+def test_a_finished_item_is_not_assigned() -> None:
+    line = line_of(b"idle/a", {b"idle/a": 5, b"held/1": 4, b"items/1": 1})
+    line.delete(b"items/1")
+    line.delete(b"held/1")
+    assert line.assign() is None
