@@ -112,6 +112,8 @@ def request_to(host: str, fields: dict[str, str], method: str = "POST", peer: Pe
         ("POST", "10.0.0.1.example", {"origin": "http://10.0.0.1.example", "x-forwarded-proto": "https"}, 421),
         ("GET", "news.example:2379", {"x-forwarded-host": "localhost", **BROWSER}, 421),
         ("GET", "news.example:2379", {"origin": "http://news.example:2379", **PAGE_SOCKET}, 421),
+        # A form that a page with TLS submits without TLS, after rebinding its name.
+        ("POST", "news.example:2379", {"origin": "https://news.example:2379", **BROWSER}, 421),
         # The status page, and a link to it.
         ("POST", "10.0.0.1:2379", {"origin": "http://10.0.0.1:2379"}, None),
         ("POST", "[::1]:2379", {"origin": "http://[::1]:2379"}, None),
@@ -122,8 +124,9 @@ def request_to(host: str, fields: dict[str, str], method: str = "POST", peer: Pe
         ("GET", "own:2379", BROWSER, None),
         ("GET", "localhost:2379", {"sec-fetch-site": "cross-site", **BROWSER}, None),
         # The status page behind a balancer.
-        ("POST", "front.example", {"origin": "https://front.example"}, None),
-        ("POST", "front.example:443", {"origin": "https://front.example"}, None),
+        ("POST", "front.example", {"origin": "https://front.example", "sec-fetch-site": "same-origin"}, None),
+        ("GET", "front.example", {"origin": "https://front.example", **PAGE_SOCKET}, None),
+        ("POST", "front.example:443", {"origin": "https://front.example", "x-forwarded-proto": "https"}, None),
         ("POST", "upstream", {"origin": "https://front.example", "sec-fetch-site": "same-origin"}, None),
         ("GET", "front.example", {"sec-fetch-site": "none", **BROWSER}, None),
         ("POST", "10.0.0.1:2379", {"origin": "http://front.example", "x-forwarded-host": "front.example"}, None),
