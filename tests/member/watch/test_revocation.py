@@ -5,9 +5,11 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
 import trio
 
 from dualmode.api import etcdserverpb as pb
+from dualmode.errors import Code
 from dualmode.member.watch.revocation import WatchRevoker
 from tests.member.auth.client import FAST_BCRYPT, Client, set_up_users
 from tests.member.auth.harness import READ, permission
@@ -41,11 +43,7 @@ async def until_checked(stream: FakeStream) -> None:
 
 async def test_a_change_of_one_role_cancels_only_the_watches_that_have_lost_their_permission(tmp_path):
     async with running_member(tmp_path, auth=FAST_BCRYPT) as member:
-        anonymous = watch(Client(member), b"r")
         root = await set_up_users(Client(member))
-        await until_checked(anonymous)
-        assert cancelled(anonymous) == [0]
-
         alice, keys = await root.log_in("alice", "wonder"), [b"r", b"b"] * 50
         of_root, of_alice = ([watch(user, *keys) for _ in range(50)] for user in (root, alice))
         last = watch(alice, b"r")
@@ -59,6 +57,24 @@ async def test_a_change_of_one_role_cancels_only_the_watches_that_have_lost_thei
         await root("Auth.UserDelete", name="alice")
         await until_checked(of_alice[-1])
         assert not any(stream.sent for stream in of_root)
+
+
+@pytest.mark.parametrize(("certified", "is_ended"), [("", True), ("no user", True), ("alice", False)])
+async def test_enabling_authentication_makes_a_client_reconnect_unless_its_certificate_suffices(certified, is_ended):
+    """A client with a password has no token until then. It resumes after UNAVAILABLE, but not after a cancellation."""
+    permissions: Any = SimpleNamespace(
+        enabled_revision=0, name_of=lambda call: "", may_read=lambda user, key, end: user == "alice"
+    )
+    watches = WatchHarness()
+    revoker = WatchRevoker(watches.hub, permissions)
+    (transport, stream), (idle, _) = watches.open(), watches.open()
+    for key in (b"a", b"b"):
+        watches.create(stream, key=key)
+    transport.take_responses()
+    permissions.enabled_revision, permissions.name_of = 5, lambda call: certified
+    await revoker.check()
+    assert (transport.error and transport.error.code) is (Code.UNAVAILABLE if is_ended else None)
+    assert (transport.sent, idle.error, watches.hub.watchers) == ([], None, 0 if is_ended else 2)
 
 
 async def test_a_watch_is_checked_once_per_change_even_if_it_began_after_that():

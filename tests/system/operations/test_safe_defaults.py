@@ -99,19 +99,20 @@ def test_a_proxy_stops_serving_those_who_have_lost_their_access(tmp_path, flags)
                 client.Range(key=key, serializable=True)
             return client, watch
 
-        def assert_shut_out(client, watch):
-            assert "permission denied" in next(watch).cancel_reason
+        def assert_shut_out(client):
             eventually(lambda: error_of(client.Range, key=key, serializable=True), "reads fail", 5)
 
-        anonymous = reader()
+        anonymous, of_anonymous = reader()
         for name in ("root", "anna", "ben"):
             root.UserAdd(name=name, password="p")
             root.UserGrantRole(user=name, role="root")
         root.AuthEnable()
-        assert_shut_out(*anonymous)
-        anna, (_, of_ben) = reader("anna"), reader("ben")
+        assert "user name is empty" in error_of(of_anonymous.__next__)[1]
+        assert_shut_out(anonymous)
+        (anna, of_anna), (_, of_ben) = reader("anna"), reader("ben")
         root.log_in("root", "p").UserDelete(name="anna")
-        assert_shut_out(*anna)
+        assert "permission denied" in next(of_anna).cancel_reason
+        assert_shut_out(anna)
         root.Put(key=b"app/k")
         assert next(of_ben).events
 
