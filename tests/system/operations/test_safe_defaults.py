@@ -66,6 +66,7 @@ def test_every_port_refuses_foreign_pages_and_serves_programs(http, ports):
     for name, url in ports.items():
         path = "/members" if name == "peer" else "/metrics"
         assert [http.get(url + path, headers=one).status_code for one in (*requests, browser)] == [403, 421, 200, 200]
+        assert ("--cors" in http.get(url + path, headers=requests[0]).text) == (name != "peer")
 
 
 def test_a_browser_may_use_an_advertised_name_whatever_name_the_proxy_uses(http, tmp_path):
