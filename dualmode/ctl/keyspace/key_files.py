@@ -109,7 +109,18 @@ def _entries(content: bytes | bytearray) -> tuple[list[Any], bool]:
     entries = fields.get("keys", fields.get("kvs", [] if fields.keys() == {"header"} else None))
     if not isinstance(entries, list):
         raise KeyFileError('it has no list named "keys" or "kvs"')
+    if "kvs" in fields:
+        _check_complete(entries, has_more=bool(fields.get("more")))
     return entries, "keys" not in fields
+
+
+def _check_complete(entries: list[Any], has_more: bool) -> None:
+    """Raise KeyFileError if etcdctl may have omitted keys or values. An omitted value looks like an empty one."""
+    remedy = "create the file with `dualmode ctl export`"
+    if has_more:
+        raise KeyFileError(f"it has only some of the keys, because of `etcdctl get --limit`; {remedy}")
+    if entries and all(isinstance(it, dict) and not {"value", "value_base64"} & it.keys() for it in entries):
+        raise KeyFileError(f"it has no values, as with `etcdctl get --keys-only`; {remedy}")
 
 
 def _bytes_of(fields: dict[str, Any], name: str, is_base64: bool, place: str) -> bytes:

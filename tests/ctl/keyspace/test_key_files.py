@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dualmode.ctl.keyspace.key_files import KeyFileError, parse
-from tests.ctl.keyspace.exports import file_of
+from tests.ctl.keyspace.exports import INCOMPLETE_OUTPUTS, file_of
 
 DATA = st.binary() | st.text().map(str.encode)
 PAIRS = {"Zürich 😀".encode(): b'a "b"\r\n', b"\xff": b"", b"bytes": b"\0"}
@@ -43,6 +43,16 @@ def test_etcdctl_omits_empty_values_and_lists() -> None:
         b"b": b"v",
     }
     assert parse(b'{"header": {"revision": 1}}') == {}
+
+
+@pytest.mark.parametrize(("flag", "content"), INCOMPLETE_OUTPUTS.items(), ids=list(INCOMPLETE_OUTPUTS))
+def test_incomplete_output_of_etcdctl_is_refused(flag: str, content: bytes) -> None:
+    with pytest.raises(KeyFileError, match=flag):
+        parse(content)
+
+
+def test_an_export_may_have_only_empty_values() -> None:
+    assert parse(file_of({b"a": b""})) == {b"a": b""}
 
 
 def test_no_truncated_file_is_accepted() -> None:

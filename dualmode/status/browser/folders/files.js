@@ -58,6 +58,12 @@ function pairsOf(text) {
   if (file?.kvs && file.keys) throw refusedImport('the file has both "keys" and "kvs"');
   const entries = file?.kvs ?? file?.keys ?? (file?.header && []), seen = new Set(); // etcdctl omits an empty list.
   if (!Array.isArray(entries)) throw refusedImport('the file has no list named "keys" or "kvs"');
+  const remedy = "Create the file with Export or dualmode ctl export";
+  if (file.kvs && file.more) throw refusedImport(`the file has only some of the keys, because of --limit. ${remedy}`);
+  // A value that etcdctl has omitted looks like an empty one.
+  if (file.kvs?.length && entries.every(it => it?.value === undefined && it?.value_base64 === undefined)) {
+    throw refusedImport(`the file has no values, as with --keys-only. ${remedy}`);
+  }
   return entries.map((listed, index) => {
     const entry = file.kvs ? { value: "", ...listed } : { ...listed }; // etcdctl omits an empty value.
     const place = `entry ${index + 1}`;
