@@ -163,7 +163,7 @@ client has changed them meanwhile. If the import stops, repeat it.""",
     roles=["input"],
     flags=[
         boolean("overwrite", "Also replace the values of existing keys, which keep their leases."),
-        boolean("dry-run", "Only list what would be written, and check that the server would accept it."),
+        boolean("dry-run", "Only list what would be written, and check permissions and sizes, but not quotas."),
         text("prefix", "Import only the file's keys that start with this prefix."),
         Flag("dest-prefix", str, None, "Prefix to import under. It replaces --prefix, or else precedes each key."),
     ],

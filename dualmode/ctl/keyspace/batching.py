@@ -9,6 +9,7 @@ from typing import Final, TypeVar
 
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb
+from dualmode.client.recipes import paging
 from dualmode.client.status import CallError
 
 Item = TypeVar("Item")
@@ -39,10 +40,9 @@ def batches(operations: Iterable[pb.RequestOp], max_count: int, max_bytes: int) 
 
 
 def is_too_large(error: CallError) -> bool:
-    """Return whether a member or a proxy has refused a transaction for its size or its number of operations."""
-    return error.message in (errors.REQUEST_TOO_LARGE.message, errors.TOO_MANY_OPERATIONS.message) or (
-        error.code == errors.Code.RESOURCE_EXHAUSTED and "larger than max" in error.message
-    )
+    """Return whether a member or a proxy has refused a transaction for its operations, its size or its response's."""
+    refusals = (errors.REQUEST_TOO_LARGE.message, errors.TOO_MANY_OPERATIONS.message)
+    return error.message in refusals or paging.is_too_large(error)
 
 
 async def in_accepted_batches(
@@ -53,7 +53,8 @@ async def in_accepted_batches(
 ) -> None:
     """Pass all `items` to `send` in order, in batches that shrink until the server accepts them.
 
-    The API does not report a server's limits. `progress` receives the number of items sent. Raises CallError.
+    The API does not report a server's limits. `send` must be safe to repeat, because a member applies a transaction
+    whose response is too large. `progress` receives the number of items sent. Raises CallError.
     """
     max_count, max_bytes, start = _FIRST_BATCH_COUNT, _FIRST_BATCH_BYTES, 0
     while start < len(items):

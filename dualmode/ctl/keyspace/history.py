@@ -11,6 +11,7 @@ from dualmode import errors
 from dualmode.api import mvccpb
 from dualmode.client.core.cluster import Cluster
 from dualmode.client.core.watching import IGNORED_SECONDS, Responses
+from dualmode.client.recipes.paging import is_too_large
 from dualmode.client.status import CallError
 from dualmode.ctl.commands.keys import range_of
 from dualmode.ctl.errors import CommandError, as_command_error
@@ -65,9 +66,12 @@ class RangeHistory:
             try:
                 page = await range_of(self._cluster, key, range_end=self._range_end, limit=limit, revision=revision)
             except CallError as error:
-                if limit <= _FIRST_PAGE_KEYS or error.code not in (Code.DEADLINE_EXCEEDED, Code.RESOURCE_EXHAUSTED):
+                if limit > _FIRST_PAGE_KEYS and error.code in (Code.DEADLINE_EXCEEDED, Code.RESOURCE_EXHAUSTED):
+                    limit = _FIRST_PAGE_KEYS  # The values may be much larger than those of the previous page.
+                elif limit > 1 and is_too_large(error):
+                    limit //= 2
+                else:
                     raise
-                limit = _FIRST_PAGE_KEYS  # The values may be much larger than those of the previous page.
                 continue
             yield page.kvs
             if not page.more:
@@ -163,4 +167,6 @@ def with_remedies(operation: str, permission: str, if_compacted: str) -> Iterato
         yield
     except CallError as error:
         remedy = f"; {remedies[error.message]}" if error.message in remedies else ""
+        if error.retry_after_seconds is not None:  # A new run would start again, and meet the limit at the same place.
+            remedy = "; a longer --command-timeout waits out the limit"
         raise CommandError(f"cannot {operation}: {error.message}{remedy}", as_command_error(error).code) from None

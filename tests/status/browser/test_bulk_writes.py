@@ -9,6 +9,7 @@ import pytest
 
 import dualmode
 from dualmode import Client, Put
+from tests.ctl.keyspace.exports import INCOMPLETE_OUTPUTS
 from tests.status.browser.folders import contents, import_file, wait_for_download
 from tests.status.browser.screen import Screen, needs_browser
 
@@ -201,3 +202,32 @@ def test_an_import_keeps_leases_and_concurrent_changes(
 def test_an_empty_import_says_so(screen: Screen, member: dualmode.Member, tmp_path: Path, content: bytes) -> None:
     import_file(screen, member, tmp_path / "keys.json", content)
     screen.wait_for_text("dialog [role=alert]", "Nothing was imported: the file has no keys.")
+
+
+@pytest.mark.parametrize("flag", INCOMPLETE_OUTPUTS)
+def test_incomplete_output_of_etcdctl_is_not_imported(
+    screen: Screen, member: dualmode.Member, client: Client, tmp_path: Path, flag: str
+) -> None:
+    import_file(screen, member, tmp_path / "keys.json", INCOMPLETE_OUTPUTS[flag])
+    screen.wait_for_text("dialog [role=alert], #notice", "Nothing was imported", flag)
+    assert contents(client) == {}
+
+
+def test_a_folder_is_deleted_in_pages_that_fit_the_range_limit(screen: Screen) -> None:
+    with dualmode.Member(status_page_writes=True, max_range_keys=200) as member, member.client() as client:
+        fill(client, 300)
+        open_dialog(screen, member, "Delete")
+        screen.press("Delete 300 keys", "dialog")
+        screen.wait_for_text("dialog [role=alert], #notice", "300 keys deleted.")
+        assert contents(client) == {}
+
+
+def test_a_write_whose_response_exceeds_the_range_limit_is_not_reported_as_refused(
+    screen: Screen, tmp_path: Path
+) -> None:
+    with dualmode.Member(status_page_writes=True, max_range_bytes=10_000) as member, member.client() as client:
+        client.transact(then=[Put(key, "v" * 8000) for key in "ab"])
+        content = json.dumps({"keys": [{"key": key, "value": "new"} for key in "abc"]}).encode()
+        import_file(screen, member, tmp_path / "keys.json", content)
+        screen.wait_for_text("dialog [role=alert], #notice", "may still have been written")
+        assert client.get("c").text == "new"

@@ -75,8 +75,8 @@ def put_all(client, pairs):
         client.transact(then=puts[start : start + 100])
 
 
-def contents(client):
-    return {kv.key: kv.value for kv in client.scan("")}
+def contents(client, **options):
+    return {kv.key: kv.value for kv in client.scan("", **options)}
 
 
 def before_call(monkeypatch, number, action):
@@ -151,6 +151,22 @@ def test_an_import_adapts_to_the_limits_and_names_a_value_that_never_fits(client
     for flags in (["--dry-run"], []):
         assert 'skip   "app/100 huge" (too large)' in ctl("import", file, *flags, status=1)[0]
         assert contents(client) == ({} if flags else PAIRS)
+
+
+@pytest.mark.parametrize("url", [{"max_range_keys": 5}, {"max_range_bytes": 3000}], indirect=True)
+def test_an_export_and_an_import_adapt_to_the_range_limits(client, ctl, file):
+    put_all(client, dict.fromkeys(PAIRS, b"v" * 1000))
+    assert key_files.parse(ctl("export")[0].encode()) == dict.fromkeys(PAIRS, b"v" * 1000)
+    ctl("import", file, "--overwrite")
+    assert contents(client, page_size=5) == PAIRS
+
+
+@pytest.mark.parametrize("url", [{"max_range_bytes": 3000}], indirect=True)
+def test_an_import_continues_if_its_conflicts_exceed_the_range_limit(client, ctl, file, monkeypatch):
+    theirs = dict.fromkeys((b"app/001", b"app/002"), b"v" * 2000)
+    before_call(monkeypatch, 4, lambda: put_all(client, theirs))
+    assert "2 keys could not be imported" in ctl("import", file, status=1)[1]
+    assert contents(client, page_size=1) == PAIRS | theirs
 
 
 @pytest.mark.parametrize(("code", "is_unsure"), [(Code.UNAVAILABLE, True), (Code.PERMISSION_DENIED, False)])
@@ -238,6 +254,14 @@ def test_an_export_is_of_one_revision_or_leaves_no_file(client, ctl, file, monke
         assert "]}" not in printed
     assert list(file.parent.iterdir()) == [file]
     assert key_files.parse(file.read_bytes()) == PAIRS
+
+
+def test_an_export_that_a_rate_limit_stops_names_the_timeout(ctl, monkeypatch):
+    def fail():
+        raise CallError(Code.RESOURCE_EXHAUSTED, "limit reached", trailers=[(b"grpc-retry-pushback-ms", b"6000")])
+
+    before_call(monkeypatch, 2, fail)
+    assert "limit reached; a longer --command-timeout waits out the limit" in ctl("export", status=1)[1]
 
 
 def test_an_export_refuses_what_it_would_ignore(ctl):

@@ -70,7 +70,14 @@ const PAGE_BYTES = 500_000, PAGE_KEYS = 1000;
 async function* pages(from, to, options = {}) {
   let limit = options.keys_only ? PAGE_KEYS : 10;
   while (from < to) {
-    const page = await range(from, to, { limit, ...options });
+    let page;
+    try {
+      page = await range(from, to, { limit, ...options });
+    } catch (error) {
+      if (limit === 1 || !/--max-range-/.test(error.message)) throw error;
+      limit = Math.floor(limit / 2);
+      continue;
+    }
     yield page;
     if (!page.more || !page.kvs.length) return;
     from = page.kvs[page.kvs.length - 1].key + "\0";

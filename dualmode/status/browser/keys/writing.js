@@ -27,7 +27,7 @@ async function commit(compare, success, conflict) {
 
 // Errors after which a write may still have been applied. A proxy or a load balancer reports a lost connection in its
 // own words, so the HTTP status counts too.
-const UNCERTAIN = /timed out|leader changed|server stopped|deadline exceeded/;
+const UNCERTAIN = /timed out|leader changed|server stopped|deadline exceeded|transaction was applied/;
 const isUncertain = error => error instanceof NoResponse || UNCERTAIN.test(error.message) || [502, 503, 504].includes(error.status);
 
 function describeWriteError(error) {
