@@ -34,15 +34,16 @@ _BEST_FIRST: Final = (SourceHealth.SOUND, SourceHealth.ISOLATED, SourceHealth.CO
 class Source:
     """The endpoints of a cluster, as URLs.
 
-    `cluster(link, *endpoints)` connects to the given ones, by default all. `download(path, endpoint, check_space)`
-    saves a snapshot as `save_snapshot` does, and leaves `reserve_bytes` free as `require_space` describes.
+    `cluster(link, *endpoints)` connects to the given ones, by default all.
+    `download(path, endpoint, check_space, must_be_current)` saves a snapshot as `save_snapshot` does, and leaves
+    `reserve_bytes` free as `require_space` describes.
     """
 
     def __init__(
         self,
         endpoints: Sequence[str],
         cluster: Callable[..., Cluster],
-        download: Callable[[Path, str, Callable[[int], None]], Saved],
+        download: Callable[[Path, str, Callable[[int], None], bool], Saved],
         reserve_bytes: int | None = None,
     ) -> None:
         self._reserve_bytes = reserve_bytes
@@ -97,11 +98,9 @@ class Source:
         yield from sorted(doubtful, key=lambda item: _BEST_FIRST.index(item[1].health))
 
     def _save_from(self, endpoint: str, origin: Origin, path: Path) -> Origin:
-        started = time.monotonic()
+        started, check_space = time.monotonic(), partial(require_space, path.parent, reserve_bytes=self._reserve_bytes)
         try:
-            saved = self._download(
-                path, endpoint, partial(require_space, path.parent, reserve_bytes=self._reserve_bytes)
-            )
+            saved = self._download(path, endpoint, check_space, origin.health is SourceHealth.SOUND)
         finally:
             took_seconds = time.monotonic() - started
             self.rested_at = time.monotonic() + took_seconds

@@ -12,13 +12,14 @@ from typing import IO, Final, NamedTuple
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.api.snapshot_epochs import SnapshotEpochs, epochs_in
-from dualmode.client.core.cluster import Cluster
+from dualmode.client.core.cluster import REQUIRE_LEADER, Cluster
 from dualmode.client.core.link import CallStream
 from dualmode.client.status import CallError
 from dualmode.errors import Code
 from dualmode.runtime.platform import sync_file
 
 _SNAPSHOT: Final = "/etcdserverpb.Maintenance/Snapshot"
+_RANGE: Final = "/etcdserverpb.KV/Range"
 _SPACE_CHECK_BYTES: Final = 4 << 20
 
 
@@ -34,18 +35,25 @@ async def save_snapshot(
     file: str | PathLike[str],
     silence_seconds: float | None = None,
     check_space: Callable[[int], None] | None = None,
+    must_be_current: bool = False,
 ) -> Saved:
     """Save a snapshot. Raises CallError and OSError.
 
     The download fails if the member sends nothing for `silence_seconds`, by default the client's timeout.
     `check_space` regularly receives the number of bytes that remain to be written, and can raise to stop the download.
+    With `must_be_current`, only a member that confirms that it has every acknowledged write supplies the snapshot.
     """
+    timeout_seconds = silence_seconds or cluster.timeout
+
+    async def download(stream: CallStream, _: float) -> Saved | None:
+        if must_be_current:
+            await _wait_until_current(cluster, stream, timeout_seconds)
+        return await _receive(stream, target, timeout_seconds, check_space)
+
     part = f"{os.fspath(file)}.part"
     try:
         with open(part, "wb", opener=partial(os.open, mode=0o600)) as target:  # noqa: ASYNC230 - only fsync is slow
-            saved = await cluster.read_stream(
-                _SNAPSHOT, lambda stream, _: _receive(stream, target, silence_seconds or cluster.timeout, check_space)
-            )
+            saved = await cluster.read_stream(_SNAPSHOT, download)
             if saved is None:
                 raise CallError(Code.DATA_LOSS, "the snapshot is incomplete or corrupt: its hash does not match")
             target.flush()
@@ -56,6 +64,22 @@ async def save_snapshot(
             os.unlink(part)
         raise
     return saved
+
+
+async def _wait_until_current(cluster: Cluster, stream: CallStream, timeout_seconds: float) -> None:
+    """Make a linearizable read at the member of `stream`. Raises CallError or TimeoutError."""
+    # Streams share a connection. Another one may lead to another member, if the endpoint is a load balancer or a name
+    # with several addresses.
+    metadata = (*stream.metadata, *REQUIRE_LEADER)
+    read = cluster.link.stream(stream.server, _RANGE, metadata, cluster.timeout, timeout_seconds)
+    try:
+        read.send(pb.RangeRequest(key=b"health", count_only=True).SerializeToString(), is_last=True)
+        await read.receive(timeout_seconds)
+    except CallError as error:
+        if error.code != Code.DATA_LOSS:  # Under the CORRUPT alarm, nothing is written that a snapshot could lack.
+            raise
+    finally:
+        read.cancel()
 
 
 async def _receive(

@@ -29,6 +29,7 @@ def save(
     file: Path,
     endpoint: str,
     check_space: Callable[[int], None] | None = None,
+    must_be_current: bool = False,
     progress: Progress | None = None,
 ) -> Saved:
     """Save a snapshot of `endpoint` to `file`, as `save_snapshot` does. Raises StorageError or StartError."""
@@ -38,7 +39,7 @@ def save(
         try:
             async with session.connected(endpoint) as cluster, trio.open_nursery() as nursery:
                 nursery.start_soon(_report_size, trio.Path(f"{file}.part"), progress or ProgressPrinter(0))
-                saved = await save_snapshot(cluster, file, _IDLE_TIMEOUT_SECONDS, check_space)
+                saved = await save_snapshot(cluster, file, _IDLE_TIMEOUT_SECONDS, check_space, must_be_current)
                 nursery.cancel_scope.cancel()
         except BaseExceptionGroup as group:
             raise innermost(group) from None
@@ -65,7 +66,7 @@ def save_current(session: Session, file: Path, endpoint: str) -> int:
     if check.error and check.error.is_outage and not check.error.may_have_left:
         raise StorageError(f"cannot take a snapshot from {url}: {check.error}")
     is_rescue = check.error is not None and check.rules_out_quorum()
-    size_bytes = save(session.options, file, endpoint).size_bytes
+    size_bytes = save(session.options, file, endpoint, must_be_current=check.error is None).size_bytes
     if is_rescue:
         session.warn("warning: no member has a quorum, and another one may have later writes than this snapshot")
     elif check.error:

@@ -224,7 +224,7 @@ def test_a_backup_waits_for_an_election(tmp_path):
 def test_the_healthiest_endpoint_supplies_the_backup(member, tmp_path, monkeypatch, health, expected, status):
     tried, origins = [], {name: Origin(1, SourceHealth(word)) for name, word in zip("abc", health.split(), strict=True)}
 
-    def save_from(options, path, endpoint, check_space, progress):
+    def save_from(options, path, endpoint, check_space, must_be_current, progress):
         tried.append(endpoint.removeprefix("http://"))
         return save(options, path, member.url)
 

@@ -9,7 +9,10 @@ import pytest
 import dualmode
 from dualmode.api import etcdserverpb as pb
 from dualmode.backups.errors import CutOffError
+from dualmode.backups.format.names import SourceHealth
+from dualmode.backups.planning.relations import Origin
 from dualmode.backups.recording.currency import CurrencyCheck
+from dualmode.backups.recording.source import Source
 from dualmode.client.status import CONNECTION_REFUSED, NO_RESPONSE, CallError
 from dualmode.errors import Code
 from dualmode.main import main
@@ -128,3 +131,26 @@ def test_a_snapshot_that_may_be_out_of_date_is_saved_but_fails(member, tmp_path,
     assert main(["ctl", "snapshot", "save", str(tmp_path / "s.db"), f"--endpoints={member.url}"], {}) == 5
     assert "was saved, but may lack acknowledged writes" in capsys.readouterr().err
     assert main(["ctl", "snapshot", "status", str(tmp_path / "s.db")], {}) == 0
+
+
+@pytest.mark.slow
+def test_the_member_that_supplies_a_snapshot_confirms_that_it_is_current(tmp_path, monkeypatch):
+    file, backups = tmp_path / "snapshot.db", tmp_path / "backups"
+    with dualmode.Cluster(3) as cluster:
+        leader, cut = cluster.leader, cluster.followers[0]
+        cluster.isolate(cut)
+        with leader.client() as etcd:
+            etcd.put("order", "acknowledged")
+        with dualmode.Client(cut.url, timeout=1) as etcd, pytest.raises(dualmode.EtcdError):
+            etcd.snapshot(file)
+
+        # Behind a load balancer, the earlier checks can reach other members than the download does.
+        monkeypatch.setattr(CurrencyCheck, "wait", lambda check: None)
+        monkeypatch.setattr(Source, "examine", lambda *_, **__: Origin(1, SourceHealth.SOUND))
+        for words in (("ctl", "snapshot", "save", str(file)), ("backup", "take", str(backups))):
+            assert main([*words, f"--endpoints={cut.url}", "--command-timeout=1s"], {}) != 0
+        assert not list(tmp_path.rglob("*.db"))
+
+        with dualmode.Client(cut.url, leader.url, timeout=60) as etcd:
+            etcd.snapshot(file)
+    assert b"acknowledged" in file.read_bytes()

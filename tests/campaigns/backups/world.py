@@ -187,7 +187,7 @@ class World:
         self.stepped.notify_all()
         self.scheduler.sleep(seconds)
 
-    def _download(self, options, path, endpoint, check_space, progress):
+    def _download(self, options, path, endpoint, check_space, must_be_current, progress):
         process = self.scheduler.process
         saved = finish(save_snapshot(Connection(process.server, BlockingLink()), path, None, check_space))
         process.downloaded = process.server.life, process.server.life.revision, process.listed_backups
