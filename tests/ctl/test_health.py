@@ -47,7 +47,9 @@ def test_a_member_is_unhealthy_if_another_one_responds_at_its_url(capsys):
         dualmode.Member(name="hidden", listen_client_urls=url, advertise_client_urls=other.url),
     ):
         assert main(["ctl", f"--endpoints={url}", "endpoint", "health", "--cluster"], {}) == 1
-    assert "(hidden) is unhealthy" in capsys.readouterr().err
+    error = capsys.readouterr().err
+    assert "(hidden) is unhealthy" in error
+    assert "If --endpoints is a proxy" in error
 
 
 def test_the_wait_ends_once_all_members_are_healthy(capsys, monkeypatch):

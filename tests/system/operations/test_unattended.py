@@ -15,6 +15,7 @@ import pytest
 
 import dualmode
 from dualmode.api import etcdserverpb
+from dualmode.main import main
 from dualmode.member.directory import origin_record
 from tests.harness.namespaces import unshare_command
 from tests.harness.processes import environment, free_port
@@ -47,6 +48,26 @@ def test_a_newly_bootstrapped_cluster_renews_and_expires_leases(site: Site) -> N
         assert etcd.refresh_lease(etcd.get("leased").lease) == 3600
         etcd.put("brief", "value", lease=etcd.lease(2, keep_alive=False).grant())
         until(lambda: etcd.get("brief") is None)
+
+
+def test_the_cluster_is_unhealthy_while_a_member_is_not_listed(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
+    """The leader also removes a member that stops during its repair. Another restart would then stop the cluster."""
+    ids, tls = site.bootstrap(), site.tls
+    check = ["ctl", "endpoint", "health", "--cluster", f"--endpoints={site.members[0].url}", "--user=root:secret"]
+    check += [
+        f"--cacert={tls.authority}",
+        f"--cert={tls.nameless}",
+        f"--key={tls.nameless_key}",
+        "--command-timeout=1m",
+    ]
+    site.stop(2)
+    with site.root(0) as etcd:
+        until(lambda: etcd.remove_member(ids["m2"]) is None)
+    assert main(check, {}) == 1
+    assert "fewer members are listed" in capsys.readouterr().err
+    site.launch(2)
+    assert main([*check, "--wait=90s"], {}) == 0
+    assert capsys.readouterr().out.count("is healthy") == 3
 
 
 @pytest.mark.full
