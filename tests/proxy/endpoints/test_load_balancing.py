@@ -64,9 +64,8 @@ async def test_round_robin_skips_a_lost_member() -> None:
         assert {await responder_name(channel, PUT) for _ in range(3)} == {b"m0", b"m1", b"m2"}
         lost = next(member for member in members if parse_address(member.url) != upstreams.order()[0])
         await lost.server.close(drain_seconds=0)
-        await until(lambda: len(upstreams.connections()) == 2)
-        assert upstreams.balancer is not None
-        assert upstreams.balancer.lost == 1
+        await until(lambda: upstreams.balancer.lost)
+        assert (upstreams.balancer.lost, len(upstreams.connections())) == (1, 2)
         assert {await responder_name(channel, PUT) for _ in range(4)} == {
             member.name for member in members if member is not lost
         }
