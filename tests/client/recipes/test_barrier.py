@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import shutil
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from pathlib import Path
 from threading import BrokenBarrierError
 
 import pytest
@@ -83,7 +86,7 @@ def test_a_party_that_dies_breaks_the_barrier_for_waiting_and_later_parties(
             party.wait(60)
 
 
-def test_a_party_that_dies_before_the_group_is_complete_is_not_counted(
+def test_a_party_whose_lease_ends_before_the_group_is_complete_is_not_counted(
     client: dualmode.Client, pool: ThreadPoolExecutor
 ) -> None:
     dead = pool.submit(client.barrier("phases", 2).__enter__)
@@ -126,3 +129,78 @@ def test_wrong_uses_raise(client: dualmode.Client, pool: ThreadPoolExecutor) -> 
         pass
     with client.barrier("phases", 2):
         assert entering.result(60) is barrier
+
+
+def test_the_party_that_completes_a_group_needs_no_time_to_wait(
+    client: dualmode.Client, pool: ThreadPoolExecutor
+) -> None:
+    first = pool.submit(client.barrier("phases", 2, ttl=LONG_TTL).__enter__)
+    eventually(lambda: client.count(PARTIES), "the party waits")
+    with client.barrier("phases", 2, timeout=0) as last:
+        list(pool.map(dualmode.Barrier.wait, [first.result(60), last], [60, 60]))
+
+
+@contextmanager
+def compacting_client(method: str, meanwhile: Callable[[dualmode.Client], object]) -> Iterator[dualmode.Client]:
+    """Yield a client whose first call of `method` is overtaken by `meanwhile` and then by a compaction."""
+    pending = [meanwhile]
+    with dualmode.Member() as member, member.client() as other:
+
+        def trace(call: dualmode.Call) -> AbstractContextManager[None]:
+            if call.method.endswith(method) and pending:
+                pending.pop()(other)
+                other.put("other", "1")
+                other.compact(other.put("other", "2").revision)
+            return nullcontext()
+
+        with member.client(trace=trace) as client:
+            yield client
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("method", ["Range", "Watch"])
+def test_a_party_outlasts_a_compaction(pool: ThreadPoolExecutor, method: str) -> None:
+    def second_party(other: dualmode.Client) -> None:
+        with other.barrier("phases", 2) as barrier:
+            barrier.wait(60)
+
+    def start_second(other: dualmode.Client) -> None:
+        pool.submit(second_party, other)
+        eventually(lambda: any(kv.version == 2 for kv in other.get_prefix(PARTIES)), "the second party waits")
+
+    with compacting_client(method, start_second) as client, client.barrier("phases", 2) as first:
+        first.wait(60)
+
+
+@pytest.mark.slow
+def test_a_party_that_has_missed_its_group_does_not_take_the_next_for_its_own(pool: ThreadPoolExecutor) -> None:
+    def form_two_groups(other: dualmode.Client) -> None:
+        other.barrier("phases", 2, ttl=LONG_TTL).__enter__()
+        group(other, pool, 2)
+
+    with (
+        compacting_client("Watch", form_two_groups) as client,
+        pytest.raises(BrokenBarrierError, match="compacted"),
+        client.barrier("phases", 2),
+    ):
+        pass
+
+
+@pytest.mark.slow
+def test_a_restore_that_forgets_an_arrival_breaks_the_barrier(tmp_path: Path) -> None:
+    data, saved = tmp_path / "data", tmp_path / "saved"
+    with (
+        dualmode.Member(data_dir=data, unsafe_no_fsync=False) as member,
+        member.client(timeout=60) as client,
+        client.barrier("phases", 1, ttl=LONG_TTL) as barrier,
+    ):
+        member.kill()
+        shutil.copytree(data, saved)
+        member.start()
+        barrier.wait(0)
+        member.kill()
+        shutil.rmtree(data)
+        saved.rename(data)
+        member.start()
+        with pytest.raises(BrokenBarrierError, match="restored"):
+            barrier.wait(0)
