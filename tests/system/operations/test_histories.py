@@ -271,9 +271,12 @@ def test_force_new_cluster_applies_only_once(tmp_path: Path) -> None:
 
 
 def test_members_that_a_forcing_has_left_behind_exit_as_removed(cluster: Cluster) -> None:
-    cluster.stop("m1")
+    for name in cluster.members:
+        cluster.kill(name)
     cluster.members["m1"] = replace(cluster.members["m1"], flags=("--force-new-cluster",))
     cluster.restart("m1")
+    for name in ("m2", "m3"):
+        cluster.launch(cluster.members[name])
     for name in ("m2", "m3"):
         old = cluster.members.pop(name)
         assert old.running.wait_for_exit() == 0
