@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import shutil
+
 import pytest
 import trio
 
 from dualmode.config.load import load
 from dualmode.config.option import Mode
-from dualmode.errors import PeerError
+from dualmode.errors import PeerError, StartError
+from dualmode.member.directory import origin_record
 from dualmode.member.startup.forcing import is_flag_pending, refuse_if_harmful
 from dualmode.member.startup.reports import REPORT_PATH, Report, State
 from dualmode.raft.log_end import LogEnd
+from tests.member.directory.creation_times import needs_creation_times, wait_for_later_creation_times
 from tests.member.startup.reports import members, restarting_report, running_report
 
 
@@ -39,11 +43,11 @@ def etcd(number: int, **fields) -> Report:
     return running_report(number, state=State.UNKNOWN, **fields)
 
 
-async def is_refused(data_dir, peers: Peers, voters: int = 3) -> bool:
-    (data_dir / "member").mkdir()
+async def is_refused(data_dir, peers: Peers, voters: int = 3, **own_fields) -> bool:
+    (data_dir / "member").mkdir(exist_ok=True)
     settings = load("member", [f"--data-dir={data_dir}", "--force-new-cluster"], {}).settings(Mode.MEMBER)
     with trio.fail_after(15):
-        await refuse_if_harmful(settings, restarting_report(0, voters), peers)
+        await refuse_if_harmful(settings, restarting_report(0, voters, **own_fields), peers)
     return not is_flag_pending(settings)
 
 
@@ -73,3 +77,22 @@ async def test_the_flag_is_refused_only_on_evidence(tmp_path, autojump_clock, re
 
 async def test_a_leader_that_has_just_lost_this_member_from_its_quorum_is_no_evidence(tmp_path, autojump_clock):
     assert not await is_refused(tmp_path, Peers([running_report(1, 2, has_leader=True)], leads_seconds=3), voters=2)
+
+
+@pytest.mark.parametrize("reports", [[etcd(1), etcd(2)], [running_report(1, log_end=LogEnd(2, 51))]])
+async def test_a_clone_at_another_address_never_starts_as_the_original(tmp_path, autojump_clock, reports):
+    elsewhere = ("http://clone:2380",)
+    for _ in range(2):  # A supervisor restarts it.
+        with pytest.raises(StartError, match="snapshot export"):
+            await is_refused(tmp_path, Peers(reports), peer_urls=elsewhere)
+    assert not await is_refused(tmp_path, Peers([]), peer_urls=elsewhere)
+
+
+@needs_creation_times
+async def test_a_copy_with_the_same_options_does_not_start_as_the_original(tmp_path, autojump_clock):
+    (original := tmp_path / "original").mkdir()
+    origin_record.confirm(original)
+    wait_for_later_creation_times()
+    shutil.copytree(original, tmp_path / "member")
+    with pytest.raises(StartError, match="the others have a quorum"):
+        await is_refused(tmp_path, Peers([running_report(1), running_report(2)]))
