@@ -42,6 +42,28 @@ async def test_a_dial_that_began_before_a_switch_gives_no_connection_and_fails_n
         assert results == [site.upstreams.ready]
 
 
+@pytest.mark.parametrize("endpoints", ["a", "abc"])
+async def test_a_switch_during_the_first_dial_begins_a_new_round(endpoints, autojump_clock):
+    """A worker is told to switch when another worker has found the cluster file outdated. It has no stream yet."""
+    site = Site(endpoints)
+    site.dial_seconds["a"] = 0.4
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(site.upstreams.run)
+        await trio.sleep(0.2)
+        site.upstreams.leave_cluster()
+        assert await site.seconds_until_served() < 0.6
+        nursery.cancel_scope.cancel()
+
+
+async def test_the_loss_of_an_unhealthy_member_fails_no_call_before_a_new_dial(autojump_clock):
+    async with Site("a").running() as site:
+        site.set(a=NO_LEADER)
+        await trio.sleep(3)
+        site.set(a=KILLED)
+        await trio.sleep(0.05)
+        assert site.upstreams.no_endpoint().message == "no endpoint is available: http://a:1: refused"
+
+
 @pytest.mark.parametrize(
     ("states", "is_found", "seconds"),
     [({"b": NO_LEADER}, False, 0), ({"b": FROZEN}, False, LEADER_SEARCH_SECONDS), ({"a": FROZEN}, True, 0)],

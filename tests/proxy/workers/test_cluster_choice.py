@@ -149,3 +149,18 @@ def test_a_restarted_worker_keeps_to_the_cluster_of_the_others(tmp_path, etcd, r
         with ExitStack() as stack:
             found = {cluster_of(stack.enter_context(connect(proxy))) for _ in range(20)}
             assert found - {None} == {id_of(etcd)}
+
+
+@pytest.mark.slow
+def test_all_workers_connect_if_the_cluster_file_names_a_replaced_cluster(tmp_path, etcd, restored):
+    with Relay(etcd.url) as balancer:
+        with start_proxy(tmp_path, balancer.url):
+            pass
+        balancer.redirect(restored.url)
+        with start_proxy(tmp_path, balancer.url, flags=("--workers=3",)) as proxy:
+            log_path = proxy.process.log_path
+            eventually(lambda: "another cluster; serving" in log_path.read_text(), "the proxy switches")
+            eventually(
+                lambda: log_path.read_text().partition("another cluster; serving")[2].count("connected to an") >= 3,
+                "each worker connects",
+            )
