@@ -204,13 +204,12 @@ class MemberDiscovery:
             await self._check(upstreams, itself)
 
     async def _check(self, upstreams: Upstreams, itself: Asker) -> None:
-        before = self.rule.addresses()
         if upstreams.ready is not None:
             await self._query_endpoint(upstreams, itself)
         else:
             await self._rediscover()
         targets = self.rule.addresses()
-        if set(targets) != set(before):
+        if set(targets) != set(upstreams.order()):
             _log.info("endpoints found", endpoints=[str(url) for url in targets])
             upstreams.set_targets(targets)
 

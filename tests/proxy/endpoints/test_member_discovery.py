@@ -42,6 +42,9 @@ class UnreachableUpstreams:
     ready = None
     targets: Sequence[Url] = ()
 
+    def order(self) -> list[Url]:
+        return list(self.targets)
+
     def set_targets(self, targets: Sequence[Url]) -> None:
         self.targets = targets
 
@@ -172,6 +175,21 @@ async def test_srv_records_are_queried_again_when_no_endpoint_is_reachable(
         await trio.sleep(0.1)
         nursery.cancel_scope.cancel()
     assert upstreams.targets == [parse_url("https://new:1")]
+
+
+async def test_the_members_of_a_previous_cluster_are_no_longer_endpoints(
+    tmp_path: Path, autojump_clock: MockClock
+) -> None:
+    discovery = MemberDiscovery(proxy_settings("--endpoints=http://a:2379"), ClusterFile(tmp_path), FakePeers({}))
+    await discovery.start()
+    discovery.rule.follow(1)
+    discovery.rule.learn(LISTED)
+    upstreams: Any = UnreachableUpstreams()
+    upstreams.set_targets(discovery.rule.addresses())
+    discovery.rule.follow(2)
+    with trio.move_on_after(5):
+        await discovery.run(upstreams, NO_IDENTITY)
+    assert upstreams.targets == LISTED[:1]
 
 
 URL = "http://registry/T"
