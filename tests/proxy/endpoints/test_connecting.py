@@ -7,9 +7,10 @@ from types import SimpleNamespace
 
 import pytest
 import trio
+from structlog.testing import capture_logs
 from trio.testing import MockClock
 
-from dualmode.client.allowed_addresses import EndpointInfo, EndpointRule
+from dualmode.client.allowed_addresses import A_LEARNER, EndpointInfo, EndpointRule
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import PeerError
 from dualmode.http.native import ClientConnection
@@ -119,3 +120,16 @@ async def test_a_discovered_endpoint_must_report_its_cluster_but_may_fall_silent
     except PeerError as raised:
         result = type(raised)
     assert result == (error or info)
+
+
+async def test_a_learner_that_cannot_report_its_cluster_is_refused_without_an_error_in_the_log(monkeypatch) -> None:
+    """With authentication, that is true of every learner, so it happens whenever a member is added."""
+
+    async def probe(connection, mark):
+        return EndpointInfo(problem=A_LEARNER)
+
+    monkeypatch.setattr(connecting, "probe_endpoint", probe)
+    connector = EndpointConnector(EndpointRule(cluster_id=1), NO_TLS, ClientConnection, Flusher(), 1.0, 0.0, b"mark")
+    with capture_logs() as records, pytest.raises(RefusedEndpointError, match=A_LEARNER):
+        await connector.probe_connection(SimpleNamespace(target=parse_url("http://a:1")), is_new=True)
+    assert records == []
