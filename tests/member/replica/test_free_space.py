@@ -117,11 +117,13 @@ def on_file_system(number: int, free: int) -> os.statvfs_result:
     return os.statvfs_result(disk(1000, free), {"f_fsid": number})
 
 
-def test_members_on_one_volume_count_equal_parts_of_it_until_they_move_or_are_removed() -> None:
+def test_members_on_one_volume_count_equal_parts_of_it_until_they_move_or_are_removed(tmp_path: Path) -> None:
     disks = {"store": on_file_system(1, 600), "log": on_file_system(2, 500), "other": on_file_system(3, 600)}
+    for name in disks:
+        (tmp_path / name).mkdir()
 
     def space_in(*names: str) -> FreeSpace:
-        return FreeSpace(map(Path, names), 100, lambda path: disks[path.name])
+        return FreeSpace([tmp_path / name for name in names], 100, lambda path: disks[path.name])
 
     space, same, other = space_in("store", "log"), space_in("store").check(), space_in("other").check()
     for reports, free, margin, has_surplus in (
@@ -143,9 +145,17 @@ def test_cloned_machines_and_file_systems_without_an_id_share_nothing(monkeypatc
     boots = iter(boot_ids)
     with monkeypatch.context() as patch:
         patch.setattr(Path, "read_bytes", lambda _: next(boots))
-        space, peer = [FreeSpace([Path("store")], 100, lambda _: on_file_system(number, 600)) for _ in range(2)]
+        space, peer = [FreeSpace([Path("/")], 100, lambda _: on_file_system(number, 600)) for _ in range(2)]
     space.note_peers({2: peer.check()})
     assert space.check().store_free_bytes == 600
+
+
+@pytest.mark.parametrize(("other", "free"), [("/", 300), ("/dev", 600)])
+def test_cloned_volumes_on_one_machine_share_nothing(other: str, free: int) -> None:
+    """Copies of one ext4 image have the same `f_fsid`. `/dev` stands for a copy, because it is on another device."""
+    space, peer = [FreeSpace([Path(one)], 100, lambda _: on_file_system(1, 600)) for one in ("/", other)]
+    space.note_peers({2: peer.check()})
+    assert space.check().store_free_bytes == free
 
 
 def test_a_file_system_without_a_size_is_not_full(tmp_path: Path) -> None:
