@@ -113,7 +113,6 @@ _CLIENT = "--advertise-client-urls=http://127.0.0.1:1 --listen-client-urls="
         ("--corrupt-check-time=-1s", "--corrupt-check-time must not be negative"),
         ("--grpc-keepalive-timeout=-1s", "--grpc-keepalive-timeout must not be negative"),
         ("--auto-compaction-retention=x", 'error parsing CompactionRetention: invalid duration "x"'),
-        ("--auto-compaction-retention=" + "9" * 30, "is longer than 292 years"),
         ("--auto-compaction-retention=-1h", 'error parsing CompactionRetention: "-1h" is negative'),
         (
             "--auto-compaction-mode=revision --auto-compaction-retention=5m",

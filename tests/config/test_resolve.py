@@ -129,6 +129,11 @@ def test_retention_is_converted_to_nanoseconds_or_revisions(mode: str, text: str
     assert retention(mode, text) == kept
 
 
+@pytest.mark.parametrize("hours", ["9999999", "9" * 30])
+def test_more_hours_of_retention_than_a_duration_holds_count_as_the_longest_duration(hours: str) -> None:
+    assert retention("periodic", hours) == (2**63 - 1, 0)
+
+
 def test_the_retention_flag_reaches_the_settings() -> None:
     assert _member("--auto-compaction-retention=90s").core.auto_compaction_seconds == 90.0
     settings = _member("--auto-compaction-mode=revision --auto-compaction-retention=7")
