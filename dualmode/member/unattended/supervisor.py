@@ -10,6 +10,7 @@ from typing import Final
 import trio
 
 from dualmode.api import etcdserverpb
+from dualmode.client.allowed_addresses import dialable
 from dualmode.config.settings import MemberSettings
 from dualmode.diagnosis.waits import WaitKind
 from dualmode.errors import OtherHistoryError, RpcError
@@ -43,7 +44,6 @@ from dualmode.raft import Message
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.runtime import log
 from dualmode.status.metrics import Bindings
-from dualmode.urls import parse_url
 
 #: The pause between two surveys while a member or the leader is missing, and at other times.
 UNSETTLED_SECONDS: Final = 1.0
@@ -223,8 +223,8 @@ class Supervisor:
             self._intended_names = {member.name for member in members}
         with trio.move_on_after(self._member.resources.peer_client.dialer.call_seconds):
             for member in members if len(members) > size else ():
-                for url in member.peer_urls if member.name in self._intended_names else ():
-                    if member.name == self._settings.name or await self._process.hosts.is_configured(parse_url(url)):
+                for url in dialable(member.peer_urls) if member.name in self._intended_names else ():
+                    if member.name == self._settings.name or await self._process.hosts.is_configured(url):
                         sized.add(member.name)
         self._sized_names = frozenset(sized)
 
