@@ -86,6 +86,11 @@ class CallStream:
         self._exchange = exchange
         self._connection = connection
 
+    @property
+    def connect_seconds(self) -> float:
+        """How long the call may wait for a new connection."""
+        return self._exchange.connect_seconds
+
     def has_header(self, name: bytes) -> bool:
         """Return whether the response, as far as it has arrived, has a header of this name."""
         return any(found == name for found, _ in self._exchange.fields)

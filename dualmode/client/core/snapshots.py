@@ -71,7 +71,7 @@ async def _wait_until_current(cluster: Cluster, stream: CallStream, timeout_seco
     # Streams share a connection. Another one may lead to another member, if the endpoint is a load balancer or a name
     # with several addresses.
     metadata = (*stream.metadata, *REQUIRE_LEADER)
-    read = cluster.link.stream(stream.server, _RANGE, metadata, cluster.timeout, timeout_seconds)
+    read = cluster.link.stream(stream.server, _RANGE, metadata, cluster.timeout, stream.connect_seconds)
     try:
         read.send(pb.RangeRequest(key=b"health", count_only=True).SerializeToString(), is_last=True)
         await read.receive(timeout_seconds)

@@ -63,6 +63,15 @@ def test_a_frozen_first_endpoint_is_skipped(
 
 
 @pytest.mark.slow
+def test_a_snapshot_skips_a_frozen_endpoint_within_the_default_timeout(
+    etcd: Server, silent: socket.socket, tmp_path: Path
+) -> None:
+    """With a longer timeout, the keepalive would end the attempt even if nothing else limited it."""
+    with dualmode.Client(address_of(silent), etcd.target) as client:
+        assert client.snapshot(tmp_path / "data") > 0
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("words", [["get", "a"], ["put", "a", "b"]])
 def test_ctl_skips_a_frozen_first_endpoint(etcd: Server, silent: socket.socket, words: list[str]) -> None:
     assert main(["ctl", f"--endpoints={address_of(silent)},{etcd.target}", "--command-timeout=30s", *words], {}) == 0
