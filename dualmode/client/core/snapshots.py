@@ -12,6 +12,7 @@ from typing import IO, Final, NamedTuple
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.api.snapshot_epochs import SnapshotEpochs, epochs_in
+from dualmode.api.snapshot_revision import request_for
 from dualmode.client.core.cluster import REQUIRE_LEADER, Cluster
 from dualmode.client.core.link import CallStream
 from dualmode.client.status import CallError
@@ -46,8 +47,8 @@ async def save_snapshot(
     timeout_seconds = silence_seconds or cluster.timeout
 
     async def download(stream: CallStream, _: float) -> Saved | None:
-        if must_be_current:
-            await _wait_until_current(cluster, stream, timeout_seconds)
+        revision = await _current_revision(cluster, stream, timeout_seconds) if must_be_current else 0
+        stream.send(request_for(revision), is_last=True)
         return await _receive(stream, target, timeout_seconds, check_space)
 
     part = f"{os.fspath(file)}.part"
@@ -66,18 +67,19 @@ async def save_snapshot(
     return saved
 
 
-async def _wait_until_current(cluster: Cluster, stream: CallStream, timeout_seconds: float) -> None:
-    """Make a linearizable read at the member of `stream`. Raises CallError or TimeoutError."""
+async def _current_revision(cluster: Cluster, stream: CallStream, timeout_seconds: float) -> int:
+    """Return the revision of a linearizable read on the connection of `stream`. Raises CallError or TimeoutError."""
     # Streams share a connection. Another one may lead to another member, if the endpoint is a load balancer or a name
     # with several addresses.
     metadata = (*stream.metadata, *REQUIRE_LEADER)
     read = cluster.link.stream(stream.server, _RANGE, metadata, cluster.timeout, stream.connect_seconds)
     try:
         read.send(pb.RangeRequest(key=b"health", count_only=True).SerializeToString(), is_last=True)
-        await read.receive(timeout_seconds)
+        return pb.RangeResponse.FromString(await read.receive(timeout_seconds) or b"").header.revision
     except CallError as error:
         if error.code != Code.DATA_LOSS:  # Under the CORRUPT alarm, nothing is written that a snapshot could lack.
             raise
+        return 0
     finally:
         read.cancel()
 
@@ -91,7 +93,6 @@ async def _receive(
     digest = hashlib.sha256()
     size, newest_blob = 0, b""  # the last blob is the hash of all before it
     response, next_check_bytes = None, 0
-    stream.send(b"", is_last=True)
     try:
         while (message := await stream.receive(silence_seconds)) is not None:
             response = pb.SnapshotResponse.FromString(message)
