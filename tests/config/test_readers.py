@@ -11,14 +11,14 @@ from dualmode.config.resolve import member_settings, proxy_settings
 from tests.config.readers import fields_of, fields_read, recorded
 
 #: Code that every mode runs.
-SHARED = ("serving.py", "start.py", "lifecycle.py", "datadir.py", "log.py", "throttling")
+SHARED = ("serving.py", "start.py", "lifecycle.py", "datadir.py", "log.py", "throttling", "rpc/http_access.py")
 
 #: Options that are handled before the settings are built.
 READ_BEFORE = {"config-file", "help", "version", "proxy"}
 
-#: (class, field) of the shared settings that a proxy does not use.
+#: (class, field) of the shared settings that a proxy does not use. The same holds for `client_cert_file`, but the
+#: scan finds it in `serving.py`, which reads it for a member's peer port.
 UNREAD_BY_PROXIES = {
-    ("TlsSettings", "client_cert_file"): "calls to members use --cert",
     ("TlsSettings", "client_key_file"): "calls to members use --key",
 }
 

@@ -33,7 +33,7 @@ from dualmode.errors import PeerError
 from dualmode.peer.client import PeerClient
 async def use():
     try:
-        await PeerClient(None).version("http:")
+        await PeerClient(None).version("unix:///dev/null")
     except PeerError:
         pass
 """
