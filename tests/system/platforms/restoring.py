@@ -90,7 +90,7 @@ class Deployment:
         self.wait_until_stored(self.write(f"put wanted/{occasion} yes"))
         expected, choice = self.keys(self._addresses[0]), ""
         if occasion == "earlier-time":
-            now = self._host.run("sleep 2; date -u; sleep 2")  # A time selects a state to within about a second.
+            now = self._host.run("sleep 2; date -Iseconds; sleep 2")  # A time selects a state to within a second.
             choice = f"--to '{now}'"
         elif occasion == "snapshot-file":
             self._host.run(f"{etcdctl(self._addresses[0])} snapshot save snapshot.db")
