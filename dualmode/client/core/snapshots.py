@@ -11,8 +11,8 @@ from os import PathLike
 from typing import IO, Final, NamedTuple
 
 from dualmode.api import etcdserverpb as pb
+from dualmode.api.snapshot_currency import CURRENT_SNAPSHOT_REQUEST
 from dualmode.api.snapshot_epochs import SnapshotEpochs, epochs_in
-from dualmode.api.snapshot_revision import request_for
 from dualmode.client.core.cluster import REQUIRE_LEADER, Cluster
 from dualmode.client.core.link import CallStream
 from dualmode.client.status import CallError
@@ -47,8 +47,8 @@ async def save_snapshot(
     timeout_seconds = silence_seconds or cluster.timeout
 
     async def download(stream: CallStream, _: float) -> Saved | None:
-        revision = await _current_revision(cluster, stream, timeout_seconds) if must_be_current else 0
-        stream.send(request_for(revision), is_last=True)
+        has_read = must_be_current and await _read_on_connection(cluster, stream, timeout_seconds)
+        stream.send(CURRENT_SNAPSHOT_REQUEST if has_read else b"", is_last=True)
         return await _receive(stream, target, timeout_seconds, check_space)
 
     part = f"{os.fspath(file)}.part"
@@ -67,21 +67,25 @@ async def save_snapshot(
     return saved
 
 
-async def _current_revision(cluster: Cluster, stream: CallStream, timeout_seconds: float) -> int:
-    """Return the revision of a linearizable read on the connection of `stream`. Raises CallError or TimeoutError."""
+async def _read_on_connection(cluster: Cluster, stream: CallStream, timeout_seconds: float) -> bool:
+    """Make a linearizable read on the connection of `stream`, because an etcd member makes none for a snapshot.
+
+    Return False under the CORRUPT alarm, which forbids reads. Raises CallError or TimeoutError.
+    """
     # Streams share a connection. Another one may lead to another member, if the endpoint is a load balancer or a name
     # with several addresses.
     metadata = (*stream.metadata, *REQUIRE_LEADER)
     read = cluster.link.stream(stream.server, _RANGE, metadata, cluster.timeout, stream.connect_seconds)
     try:
         read.send(pb.RangeRequest(key=b"health", count_only=True).SerializeToString(), is_last=True)
-        return pb.RangeResponse.FromString(await read.receive(timeout_seconds) or b"").header.revision
+        await read.receive(timeout_seconds)
     except CallError as error:
         if error.code != Code.DATA_LOSS:  # Under the CORRUPT alarm, nothing is written that a snapshot could lack.
             raise
-        return 0
+        return False
     finally:
         read.cancel()
+    return True
 
 
 async def _receive(

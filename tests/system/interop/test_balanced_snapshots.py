@@ -37,7 +37,7 @@ def test_a_member_that_is_cut_off_supplies_no_snapshot(tmp_path):
                 eventually(lambda: is_listening(port), "HAProxy listens")
                 cluster.isolate(cut)
                 with leader.client() as etcd:
-                    etcd.put("order", "acknowledged")
+                    etcd.users.add_role("acknowledged")  # This write does not raise the revision.
                 url = f"http://127.0.0.1:{port}"
                 with dualmode.Client(url, timeout=2) as etcd, pytest.raises(dualmode.EtcdError):
                     etcd.snapshot(file)

@@ -1,0 +1,23 @@
+"""The request for a snapshot with every acknowledged write, which an unknown field marks.
+
+A load balancer that routes each call can send a linearizable read to one member and the snapshot's request to another.
+So the member that supplies the snapshot makes such a read itself. etcd and 0.11.0 ignore the field.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from dualmode.api import etcdserverpb
+from dualmode.api.protobuf_versions import unknown_fields_of
+from dualmode.runtime.varints import varint
+
+_FIELD: Final = 1001
+#: A serialised SnapshotRequest with the field.
+CURRENT_SNAPSHOT_REQUEST: Final = varint(_FIELD << 3) + varint(1)
+
+
+def requires_current(request: etcdserverpb.SnapshotRequest) -> bool:
+    """Return whether `request` is for a snapshot with every acknowledged write."""
+    unknown = unknown_fields_of(request)
+    return any(unknown[position].field_number == _FIELD for position in range(len(unknown)))
