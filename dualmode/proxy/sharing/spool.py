@@ -3,6 +3,8 @@
 A spool is a sequence of bytes that grows at its end. The bytes go to an unlinked file that only this process can open.
 From the first append that the file cannot take, they go to a *window*, which grows while there is spare memory.
 
+A disk keeps the blocks of a deleted file, so each file is encrypted with its own key, which exists only in memory.
+
 Files are written in a thread, because the kernel throttles writes to a slow disk. They are read on the event loop,
 normally from the page cache.
 """
@@ -12,7 +14,7 @@ from __future__ import annotations
 import os
 import tempfile
 import weakref
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 import trio
@@ -24,6 +26,7 @@ from dualmode.runtime.memory_budget import Account
 #: How long a response waits for the disk before it continues without its file.
 WRITE_TIMEOUT_SECONDS: Final = 10.0
 _USUAL_DIRECTORIES: Final = ("/tmp", "/var/tmp")  # noqa: S108 - the files have no names
+_AES_BLOCK_BYTES: Final = 16
 _SET_DIRECTORY: Final = "set TMPDIR to a writable directory on a disk with free space"
 
 _log = log.get("proxy")
@@ -59,13 +62,24 @@ class _File:
 
     def __init__(self, directories: Sequence[str]) -> None:
         self._directories = directories
+        self._key = b""
         self.descriptor = -1
 
-    def write(self, content: Callable[[], bytes], offset: int) -> str:
-        """Write `content()` at `offset`. Return the problem, or an empty string."""
+    def apply_key_stream(self, data: bytes, offset: int) -> bytes:
+        """Encrypt or decrypt the bytes at `offset`. Encrypting two contents at one offset would reveal both."""
+        # Most proxies never create a file, and `cryptography` is slow to import.
+        from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
+
+        block, skipped_bytes = divmod(offset, _AES_BLOCK_BYTES)
+        stream = Cipher(algorithms.AES(self._key), modes.CTR(block.to_bytes(_AES_BLOCK_BYTES, "big"))).encryptor()
+        stream.update(bytes(skipped_bytes))
+        return stream.update(data)
+
+    def write(self, data: bytes | None, size_bytes: int, offset: int) -> str:
+        """Write `data` at `offset`, or only occupy `size_bytes` there. Return the problem, or an empty string."""
         if self.descriptor < 0 and (problem := self._create()):
             return problem
-        left = memoryview(content())
+        left = memoryview(bytes(size_bytes) if data is None else self.apply_key_stream(data, offset))
         try:
             while left:
                 written_bytes = os.pwrite(self.descriptor, left, offset)
@@ -82,7 +96,7 @@ class _File:
             except OSError as error:
                 problems.append(f"{directory}: {error.strerror}")
             else:
-                self.descriptor = file.fileno()
+                self.descriptor, self._key = file.fileno(), os.urandom(32)
                 weakref.finalize(self, file.close)
                 return ""
         return f"{', '.join(problems) or 'the temporary directory is in memory'}; {_SET_DIRECTORY}"
@@ -111,11 +125,11 @@ class Spool:
 
     async def reserve(self, size_bytes: int) -> bool:
         """Make room for the next append in the file or in spare memory, and return whether that succeeded."""
-        return await self._write(lambda: bytes(size_bytes), size_bytes) or self._widen(size_bytes)
+        return await self._write(None, size_bytes) or self._widen(size_bytes)
 
     async def append(self, data: bytes) -> None:
         """Add `data` to the file, or else to the window, which must not be full."""
-        if not await self._write(lambda: data, len(data)):
+        if not await self._write(data, len(data)):
             self._excess.resize(0 if self._widen(len(data)) else len(data))
             self.window += data
         self.size_bytes += len(data)
@@ -127,7 +141,7 @@ class Spool:
         self._spare.resize(len(self.window) + size_bytes)
         return True
 
-    async def _write(self, content: Callable[[], bytes], size_bytes: int) -> bool:
+    async def _write(self, data: bytes | None, size_bytes: int) -> bool:
         if self._file is None or not self.has_file_space:
             return False
         space, more_bytes = self._space, max(self.size_bytes + size_bytes - self._taken_bytes, 0)
@@ -138,7 +152,7 @@ class Spool:
             problem = f"the disk has not completed a write in {WRITE_TIMEOUT_SECONDS:g} s"
             with trio.move_on_after(WRITE_TIMEOUT_SECONDS):
                 problem = await trio.to_thread.run_sync(
-                    self._file.write, content, self.size_bytes, abandon_on_cancel=True, limiter=space.writer
+                    self._file.write, data, size_bytes, self.size_bytes, abandon_on_cancel=True, limiter=space.writer
                 )
         if problem:
             self.has_file_space = False
@@ -152,7 +166,7 @@ class Spool:
             return bytes(self.window[in_window : in_window + most_bytes])
         assert self._file is not None, "the spool is open"
         if data := os.pread(self._file.descriptor, min(most_bytes, -in_window), offset):
-            return data
+            return self._file.apply_key_stream(data, offset)
         raise OSError("the file is shorter than what was written to it")
 
     def drop_window(self) -> None:

@@ -2,6 +2,7 @@
 
 import errno
 import os
+import random
 import threading
 import weakref
 from functools import partial
@@ -27,6 +28,39 @@ async def test_the_file_has_no_name_is_private_and_closes_with_its_spool(tmp_pat
     file = weakref.ref(spool._file)
     spool.close()
     await until(lambda: file() is None)
+
+
+def stored(spool):
+    return os.pread(spool._file.descriptor, 10_000, 0)
+
+
+async def test_the_disk_learns_nothing_about_the_bytes(tmp_path):
+    space = SpoolSpace([str(tmp_path)], 10_000)
+    first, second = new_spool(space), new_spool(space)
+    for spool in (first, first, second, second):
+        await spool.append(b"a secret of 32 bytes, repeatedly")
+    blocks = [stored(spool)[start : start + 16] for spool in (first, second) for start in range(0, 64, 16)]
+    assert len(set(blocks)) == 8
+    assert b"secret" not in stored(first)
+
+
+async def test_reserved_space_does_not_show_the_key_stream(tmp_path):
+    spool = new_spool(SpoolSpace([str(tmp_path)], 100))
+    assert await spool.reserve(32)
+    assert stored(spool) == bytes(32)
+
+
+async def test_any_part_of_the_file_reads_as_it_was_appended(tmp_path):
+    rng, spool, whole = random.Random(0), new_spool(SpoolSpace([str(tmp_path)], 10_000)), b""
+    for _ in range(30):
+        data = rng.randbytes(rng.randint(1, 70))
+        await spool.reserve(rng.randint(1, 90))
+        await spool.append(data)
+        whole += data
+    assert spool.has_file_space
+    for offset in range(len(whole)):
+        size_bytes = rng.randint(1, 50)
+        assert spool.read(offset, size_bytes) == whole[offset : offset + size_bytes]
 
 
 async def test_all_spools_share_one_limit(tmp_path):
