@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Mapping
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from random import Random
 from typing import Any, Final
+
+from tests.campaigns.comparison.outcomes import RECOMMENDED_MIB
 
 #: The flags of each kind of `dualmode proxy`.
 PROXIES: Final = {
@@ -145,7 +148,15 @@ def draw(seed: int) -> Day:
         steps.append(_outage(rng))
     if rng.random() < 0.5:
         steps.insert(0, _step(rng, "expiry", client=_CLIENTS, ttl_seconds=[4]))
-    return Day(settings, tuple(steps))
+    return Day(_with_advised_memory(settings, steps), tuple(steps))
+
+
+def _with_advised_memory(settings: Settings, steps: Iterable[Step]) -> Settings:
+    """Return `settings` with the limit that docs/deploying.md advises behind HAProxy, if the usual one is too low."""
+    bursts_bytes = [step.arguments["count"] * step.arguments["size_bytes"] for step in steps if step.name == "burst"]
+    advised_mib = 4 * math.ceil(max(bursts_bytes) / 2**20)
+    is_raised = settings.path == "haproxy" and advised_mib > RECOMMENDED_MIB
+    return replace(settings, memory_limit_mib=advised_mib) if is_raised else settings
 
 
 def _step(rng: Random, name: str, **choices: list[Any]) -> Step:
