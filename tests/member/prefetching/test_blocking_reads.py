@@ -89,6 +89,8 @@ async def slow_member(directory: Path, start_prefetch: Any = start_in_thread, **
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(time, "perf_counter", lambda: 1 + engine.reads.total() * READ_SECONDS)
             patch.setattr(ProcessorWaits, "seconds", lambda _: 0.0)  # Real waits are no part of that time.
+            # Applying gets as long a turn as other tasks took, so a garbage collection would allow many steps.
+            patch.setattr(time, "thread_time", lambda: 0.0)
             yield member, engine.reads
 
 
