@@ -61,3 +61,15 @@ def parse_resolver_config(text: str, host_name: str) -> ResolverConfig:
         min(numbers["ndots"], _MOST_DOTS),
         min(max(numbers["timeout"], 1), _LONGEST_TIMEOUT_SECONDS),
     )
+
+
+def host_to_dial(absolute_name: str, hosts_file: str) -> str:
+    """Return `absolute_name`, but without its final dot if it is an IP address or the text `hosts_file` lists it.
+
+    Unlike Go, the C library looks for a name with that dot only in DNS.
+    """
+    name = absolute_name.removesuffix(".")
+    with suppress(ValueError):
+        return str(ipaddress.ip_address(name))
+    lines = hosts_file.lower().splitlines()
+    return name if any(name.lower() in line.partition("#")[0].split()[1:] for line in lines) else absolute_name

@@ -79,3 +79,15 @@ async def test_the_search_does_not_pass_a_name_that_got_no_response(serve):
     lookup = serve({"*.db.svc.test.": SILENCE, "*": RECORD}, POD._replace(timeout_seconds=1))
     with pytest.raises(PeerError, match="lifetime expired"):
         await lookup("_s._tcp.etcd")
+
+
+@pytest.mark.parametrize(
+    ("target", "expected"),
+    [("m1.test.", "m1.test"), ("M2.", "M2"), ("192.0.2.9.", "192.0.2.9"), ("m3.test.", "m3.test."), ("m1.", "m1.")],
+)
+async def test_a_host_that_needs_no_name_server_has_no_final_dot(serve, tmp_path, monkeypatch, target, expected):
+    """With the dot, the C library neither finds a name in the hosts file nor recognises an address."""
+    (tmp_path / "hosts").write_text("\n192.0.2.1 M1.test\n192.0.2.2\tm2.test m2 # m3.test\n")
+    monkeypatch.setattr("dualmode.client.srv._HOSTS_FILE", tmp_path / "hosts")
+    [record] = await serve({"*": f"0 0 2379 {target}"})("_s._tcp.etcd")
+    assert record.host == expected
