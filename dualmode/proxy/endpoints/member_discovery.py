@@ -234,7 +234,9 @@ class MemberDiscovery:
 
     def _note(self, members: Iterable[Member]) -> None:
         listed = list(members)
-        client_urls = dialable([url for one in listed for url in one.client_urls])
+        # An SRV record's host has a final dot, which the member's own URL lacks.
+        named = {url._replace(host=url.host.removesuffix(".")): url for url in self.rule.named}
+        client_urls = [named.get(url, url) for url in dialable([url for one in listed for url in one.client_urls])]
         if not client_urls:
             return
         known = [url for url in self.rule.learned if url in client_urls]

@@ -177,6 +177,17 @@ async def test_srv_records_are_queried_again_when_no_endpoint_is_reachable(
     assert upstreams.targets == [parse_url("https://new:1")]
 
 
+async def test_a_member_that_advertises_the_name_of_its_srv_record_is_one_endpoint(tmp_path: Path) -> None:
+    async def lookup(name: str) -> list[SrvRecord]:
+        return [SrvRecord("a.test.", 1, 0, 0)]
+
+    discovery = MemberDiscovery(proxy_settings("--discovery-srv=example"), ClusterFile(tmp_path), FakePeers({}), lookup)
+    [named] = await discovery.start()
+    discovery._note([Member(1, (), "a", ("https://a.test:1",)), Member(2, (), "b", ("https://b.test:1",))])
+    assert discovery.rule.addresses() == [named, parse_url("https://b.test:1")]
+    assert discovery.is_listed(named)
+
+
 async def test_the_members_of_a_previous_cluster_are_no_longer_endpoints(
     tmp_path: Path, autojump_clock: MockClock
 ) -> None:
