@@ -6,7 +6,7 @@ never holds up a checkpoint. Every commit is synced, and then copied into the da
 
 SQLite normally maps the index of its log from a `-shm` file. A copy-on-write file system needs a new block for a write
 to that mapping, and kills the process with SIGBUS if it has none. The VFS `unix-excl` keeps the index in the process's
-own memory instead, and so locks other processes out while the database is open for writing.
+own memory instead, and so locks other processes out while the database is open.
 """
 
 from __future__ import annotations
@@ -79,6 +79,8 @@ class Database:
                     _create(self._path)
             self._check_header(read_only)
             self._writer = resources.enter_context(closing(_connect(self._path, "ro" if read_only else "rw")))
+            if read_only:
+                _index_log_in_memory(self._path, self._writer)
             self._writer.executescript(_SETTINGS)
             self._reader = resources.enter_context(closing(_connect(self._path, "ro")))
             self._reader.executescript(_SETTINGS)
@@ -236,6 +238,19 @@ def _connect(path: Path, mode: str) -> sqlite3.Connection:
     )
     connection.text_factory = bytes
     return connection
+
+
+def _index_log_in_memory(path: Path, read_only: sqlite3.Connection) -> None:
+    """Make a new `read_only` connection work without a `-shm` file, which a full disk could not hold.
+
+    `unix-excl` takes effect only through a writable connection, whose index the later connections share. That
+    connection is not the last to close, so it neither checkpoints nor deletes the log. SQLite's `readonly_shm` is no
+    alternative: it fails on a log that has only its header, which a crash can leave.
+    """
+    with closing(_connect(path, "rw")) as writable:
+        for connection in (writable, read_only):
+            with suppress(sqlite3.Error):  # Both must open the log even if it is damaged. The next read reports that.
+                connection.execute("PRAGMA schema_version").fetchall()
 
 
 def _create(path: Path) -> None:

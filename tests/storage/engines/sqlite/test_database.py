@@ -103,6 +103,39 @@ def test_an_open_store_maps_no_file(file):
         assert [one.name for one in sorted(file.parent.glob("rows.*"))] == ["rows.sqlite", "rows.sqlite-wal"]
 
 
+KILLED = """
+import os, sys
+from dualmode.storage.backend import Backend
+from dualmode.storage.engines.sqlite.database import Database
+
+backend = Backend.open(sys.argv[1])
+Database.checkpoint = lambda self: None
+batch = backend.new_batch()
+batch.put(b"K000", b"new")
+backend.write(batch)
+backend.flush()
+os._exit(0)
+"""
+
+
+@pytest.mark.parametrize("log", ["commit", "header", "empty", "damaged header", "damaged schema"])
+def test_inspecting_the_store_of_a_killed_process_writes_nothing(file, log):
+    """A member does this at each start, also on a full disk."""
+    subprocess.run([sys.executable, "-c", KILLED, file.parent], check=True, timeout=120)
+    wal = file.with_name("rows.sqlite-wal")
+    commit = wal.read_bytes()
+    wal.write_bytes({"commit": commit, "header": commit[:32], "damaged header": b"?" + commit[1:]}.get(log, b""))
+    if log == "damaged schema":
+        file.write_bytes(file.read_bytes().replace(b"CREATE TABLE", b"CREATE FABLE"))
+    before = {one.name: one.read_bytes() for one in file.parent.iterdir()}
+    if log == "damaged schema":
+        with pytest.raises(CorruptionError):
+            read_all(file.parent)
+    else:
+        assert read_all(file.parent) == ROWS | ({b"K000": b"new"} if log == "commit" else {})
+    assert {one.name: one.read_bytes() for one in file.parent.iterdir()} == before
+
+
 def test_blocks_never_pass_through_text(file, monkeypatch):
     """SQLite's operations on text are undefined for zero bytes. In version 3.34, `group_concat` stops at the first."""
 
