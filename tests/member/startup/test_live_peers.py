@@ -11,7 +11,7 @@ from dualmode.config.load import load
 from dualmode.config.option import Mode
 from dualmode.errors import PeerError, StartError
 from dualmode.member.directory import origin_record
-from dualmode.member.startup.forcing import is_flag_pending, refuse_if_harmful
+from dualmode.member.startup.forcing import is_flag_pending, refuse_if_clone, refuse_if_harmful, set_flag_used
 from dualmode.member.startup.reports import REPORT_PATH, Report, State
 from dualmode.raft.log_end import LogEnd
 from tests.member.directory.creation_times import needs_creation_times, wait_for_later_creation_times
@@ -96,3 +96,23 @@ async def test_a_copy_with_the_same_options_does_not_start_as_the_original(tmp_p
     shutil.copytree(original, tmp_path / "member")
     with pytest.raises(StartError, match="the others have a quorum"):
         await is_refused(tmp_path, Peers([running_report(1), running_report(2)]))
+
+
+async def test_a_member_that_responds_at_its_registered_url_has_not_moved(tmp_path, autojump_clock):
+    """Operators drop --initial-advertise-peer-urls once a member has data. Its default is then advertised."""
+    default, others = ("http://localhost:2380",), [running_report(1), running_report(2)]
+    with pytest.raises(StartError, match="snapshot export"):
+        await is_refused(tmp_path, Peers([running_report(0, run="original"), *others]), peer_urls=default)
+    assert await is_refused(tmp_path, Peers([restarting_report(0), *others]), peer_urls=default)
+
+
+async def test_a_used_flag_stops_only_a_clone_and_only_beside_a_quorum(tmp_path, autojump_clock):
+    (tmp_path / "member").mkdir()
+    settings = load("member", [f"--data-dir={tmp_path}", "--force-new-cluster"], {}).settings(Mode.MEMBER)
+    set_flag_used(settings, True)
+    clone, quorum = restarting_report(0, peer_urls=("http://clone:2380",)), Peers([etcd(1), etcd(2)])
+    with pytest.raises(StartError, match="snapshot export"):
+        await refuse_if_clone(settings, clone, quorum)
+    await refuse_if_clone(settings, restarting_report(0), quorum)
+    await refuse_if_clone(settings, clone, Peers([running_report(1, log_end=LogEnd(2, 51))]))
+    assert not is_flag_pending(settings)

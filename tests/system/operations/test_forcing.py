@@ -15,6 +15,7 @@ from tests.harness.cluster import Cluster
 from tests.harness.grpc_client import try_put
 from tests.harness.waiting import eventually
 from tests.member.conversion.sites import back_to_etcd
+from tests.member.directory.creation_times import needs_creation_times
 from tests.releases import LAST_RELEASE
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow, pytest.mark.full]
@@ -70,6 +71,25 @@ def test_a_member_that_gets_the_flag_beside_a_quorum_rejoins_it(cluster, others)
     cluster.restart("a")
     assert "the others have a quorum" in cluster.members["a"].running.log_since_launch()
     assert keys_at(cluster, "a") == keys_at(cluster, "b") == keys_at(cluster, "c")
+
+
+@needs_creation_times
+def test_a_clone_exits_although_its_original_has_used_up_the_flag(cluster, tmp_path):
+    start(cluster)
+    member = cluster.members["a"]
+    member.flags += FORCE
+    for _ in range(2):  # The flag is refused, and then ignored.
+        cluster.stop("a")
+        cluster.restart("a")
+    cluster.stop("a")
+    member.directory = shutil.copytree(member.directory, tmp_path / "clone")
+    for _ in range(2):  # A supervisor restarts it.
+        cluster.launch(member)
+        eventually(lambda: "may be running elsewhere" in member.running.log_since_launch(), "the clone is refused")
+        member.running.kill()
+    member.flags = member.flags[:-1]
+    cluster.restart("a")
+    assert keys_at(cluster, "a") == keys_at(cluster, "b")
 
 
 def test_a_watch_through_the_proxy_fails_as_compacted_and_the_next_one_works(cluster):
