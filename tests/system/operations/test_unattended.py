@@ -175,6 +175,20 @@ def test_a_single_member_grows_to_three(site: Site) -> None:
 
 
 @pytest.mark.full
+def test_a_single_member_that_keeps_its_size_serves_while_it_waits_to_grow(site: Site) -> None:
+    site.launch(0, size=1)
+    site.put(0, "early")
+    site.stop(0)
+    site.launch(0, size=3, flags=("--cluster-size=1",))
+    assert site.has(0, "early")
+    site.launch(1, 2, size=3)
+    ids = site.populate()
+    site.stop(0)
+    site.launch(0, size=3)
+    assert site.wait_for_voters(0, 1, 2) == ids
+
+
+@pytest.mark.full
 def test_the_cluster_grows_shrinks_and_follows_new_addresses(site: Site) -> None:
     """Members join, leave and update their peer URLs by themselves when --cluster-size or their ports change.
 
