@@ -87,7 +87,13 @@ async def test_the_search_does_not_pass_a_name_that_got_no_response(serve):
 )
 async def test_a_host_that_needs_no_name_server_has_no_final_dot(serve, tmp_path, monkeypatch, target, expected):
     """With the dot, the C library neither finds a name in the hosts file nor recognises an address."""
-    (tmp_path / "hosts").write_text("\n192.0.2.1 M1.test\n192.0.2.2\tm2.test m2 # m3.test\n")
+    (tmp_path / "hosts").write_bytes(b"# caf\xe9\n\n192.0.2.1 M1.test\n192.0.2.2\tm2.test m2 # m3.test\n")
     monkeypatch.setattr("dualmode.client.srv._HOSTS_FILE", tmp_path / "hosts")
     [record] = await serve({"*": f"0 0 2379 {target}"})("_s._tcp.etcd")
     assert record.host == expected
+
+
+async def test_a_lookup_needs_no_hosts_file(serve, tmp_path, monkeypatch):
+    monkeypatch.setattr("dualmode.client.srv._HOSTS_FILE", tmp_path / "missing")
+    [record] = await serve({"*": "0 0 2379 m1.test."})("_s._tcp.etcd")
+    assert record.host == "m1.test."

@@ -50,6 +50,12 @@ async def test_reserved_space_does_not_show_the_key_stream(tmp_path):
     assert stored(spool) == bytes(32)
 
 
+async def test_spare_memory_can_be_reserved_without_a_file():
+    spool = new_spool(SpoolSpace())
+    assert await spool.reserve(32)
+    assert not spool.has_file_space
+
+
 async def test_any_part_of_the_file_reads_as_it_was_appended(tmp_path):
     rng, spool, whole = random.Random(0), new_spool(SpoolSpace([str(tmp_path)], 10_000)), b""
     for _ in range(30):
@@ -85,6 +91,24 @@ async def test_a_failing_disk_loses_nothing(tmp_path, monkeypatch, is_hung):
     await spool.append(b"efgh")
     may_return.set()
     assert (spool.read(0, 100), spool.read(4, 100), spool.has_file_space) == (b"abcd", b"efgh", False)
+
+
+async def test_a_hung_disk_holds_only_one_thread(tmp_path, monkeypatch):
+    space, may_return, threads = SpoolSpace([str(tmp_path)], 100), threading.Event(), []
+
+    def hang(*_):
+        threads.append(threading.current_thread())
+        may_return.wait(60)
+        raise OSError(errno.EIO, "Input/output error")
+
+    monkeypatch.setattr(os, "pwrite", hang)
+    monkeypatch.setattr(spool_module, "WRITE_TIMEOUT_SECONDS", 0.1)
+    for _ in range(3):
+        await new_spool(space).append(b"abcd")
+    count = len(threads)
+    may_return.set()
+    await until(lambda: not space.writer.borrowed_tokens)
+    assert count <= 1
 
 
 def test_a_directory_in_memory_is_not_used(tmp_path, monkeypatch):
