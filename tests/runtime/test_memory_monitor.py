@@ -17,6 +17,12 @@ MIB = 1 << 20
 V1_MOUNT = "40 36 0:36 {} rw,relatime shared:9 - cgroup cgroup rw,cpu,memory"
 
 
+@pytest.fixture(autouse=True)
+def new_process():
+    """Forget the mounts of an earlier test, whose `tmp_path` pytest may use again."""
+    cgroups._directories_of.cache_clear()
+
+
 @pytest.mark.parametrize(
     ("groups", "mounts", "files", "expected"),
     [
