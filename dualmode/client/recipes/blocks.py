@@ -34,7 +34,7 @@ class _PairedExit:
 def paired_exit(method: Method) -> Method:
     """Make a `with` statement call the exit `method` on its own `as` target instead of on the context manager.
 
-    Other callers, such as `ExitStack`, still call it on the context manager.
+    Other callers, such as `ExitStack` before Python 3.15, still call it on the context manager.
     """
     return cast(Method, _PairedExit(method))
 
