@@ -11,6 +11,7 @@ import trio
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import Code
 from dualmode.member.watch.revocation import WatchRevoker
+from tests.harness.waiting import until
 from tests.member.auth.client import FAST_BCRYPT, Client, set_up_users
 from tests.member.auth.harness import READ, permission
 from tests.member.harness import running_member
@@ -34,28 +35,21 @@ def cancelled(stream: FakeStream) -> list[int]:
     return [response.watch_id for response in responses]
 
 
-async def until_checked(stream: FakeStream) -> None:
-    """Wait until the watch on `stream` is cancelled. Older streams are checked first."""
-    with trio.fail_after(30):
-        while not stream.sent:  # noqa: ASYNC110
-            await trio.sleep(0.01)
-
-
 async def test_a_change_of_one_role_cancels_only_the_watches_that_have_lost_their_permission(tmp_path):
     async with running_member(tmp_path, auth=FAST_BCRYPT) as member:
         root = await set_up_users(Client(member))
         alice, keys = await root.log_in("alice", "wonder"), [b"r", b"b"] * 50
         of_root, of_alice = ([watch(user, *keys) for _ in range(50)] for user in (root, alice))
-        last = watch(alice, b"r")
         await root("Auth.UserChangePassword", name="alice", password="which ends her token")
         await root("Auth.RoleGrantPermission", name="reader", perm=permission(READ, b"more"))
         await root("Auth.RoleRevokePermission", role="reader", key=b"r", range_end=b"s")
-        await until_checked(last)
-        assert [cancelled(stream) for stream in of_alice] == [list(range(0, 100, 2))] * 50
+        # A check that began before the revocation cancels only the later watches, and the next check the others.
+        await until(lambda: member.watch_hub.watchers <= 7_500)
+        assert [sorted(cancelled(stream)) for stream in of_alice] == [list(range(0, 100, 2))] * 50
         assert member.watch_hub.watchers == 7_500
 
         await root("Auth.UserDelete", name="alice")
-        await until_checked(of_alice[-1])
+        await until(lambda: member.watch_hub.watchers <= 5_000)
         assert not any(stream.sent for stream in of_root)
 
 
