@@ -19,6 +19,7 @@ import grpc
 
 from tests.harness.grpc_client import Client
 from tests.harness.ledger import Ledger
+from tests.harness.servers import Certificates
 from tests.harness.waiting import eventually
 
 #: The range of all keys that writers use.
@@ -192,13 +193,25 @@ class ConcurrentWriters:
         self._success_times: list[float] = []
 
     @contextmanager
-    def running(self, targets: Sequence[str], timeout_seconds: float = 2.0, pause_seconds: float = 0) -> Iterator[None]:
+    def running(
+        self,
+        targets: Sequence[str],
+        timeout_seconds: float = 2.0,
+        pause_seconds: float = 0,
+        tls: Certificates | None = None,
+        token: str = "",
+    ) -> Iterator[None]:
         """Write for the duration of the block. Each writer keeps its target until a call fails, then tries the next."""
         stop = threading.Event()
         self._success_times.clear()
 
+        def connect(index: int) -> Client:
+            client = Client(targets[index % len(targets)], tls, timeout_seconds)
+            client.token = token
+            return client
+
         def write(writer: Writer, index: int) -> None:
-            client, failures = Client(targets[index % len(targets)], timeout_seconds=timeout_seconds), 0
+            client, failures = connect(index), 0
             while not stop.wait(pause_seconds):
                 if writer.step(client) is None:
                     self._success_times.append(time.monotonic())
@@ -209,7 +222,7 @@ class ConcurrentWriters:
                     stop.wait(_RETRY_SECONDS)
                 if len(targets) > 1:  # A new channel does not wait for the old one's reconnection backoff.
                     client.close()
-                    client = Client(targets[index % len(targets)], timeout_seconds=timeout_seconds)
+                    client = connect(index)
             client.close()
 
         with ThreadPoolExecutor(len(self.writers)) as pool:

@@ -1,18 +1,13 @@
 """A cluster with mutual TLS and authentication, and its proxy, are upgraded and rolled back under writes."""
 
 import secrets
-import threading
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
 
 import pytest
 
 from tests.campaigns.comparison.programs import oracle
-from tests.harness.cluster import ROOT_PASSWORD, Cluster
-from tests.harness.ledger import Ledger
+from tests.harness.cluster import ROOT_PASSWORD, TIMEOUT_SECONDS, Cluster
 from tests.harness.servers import DUALMODE, make_certificates, make_proxy
-from tests.harness.waiting import eventually
-from tests.harness.writer import PAIRS_AND_NEW_KEYS, PREFIX, PREFIX_END, Writer, check_server
+from tests.harness.writer import PAIRS_AND_NEW_KEYS, PREFIX, PREFIX_END, ConcurrentWriters, check_server
 from tests.releases import LAST_RELEASE, missing_commits
 
 pytestmark = [
@@ -31,41 +26,20 @@ def programs(tmp_path):
     return oracle(LAST_RELEASE, tmp_path).command, DUALMODE
 
 
-@contextmanager
-def writing(writer, client):
-    is_done = threading.Event()
-
-    def write():
-        while not is_done.wait(PAUSE_SECONDS):
-            writer.step(client)
-
-    with ThreadPoolExecutor(1) as pool:
-        written = pool.submit(write)
-        try:
-            yield
-        finally:
-            is_done.set()
-        written.result()
-
-
-def wait_for_writes(writer):
-    wanted = writer.succeeded + 20
-    eventually(lambda: writer.succeeded >= wanted, "writes succeed")
-
-
-def replace_members(cluster, program, client, writer):
+def replace_members(cluster, program, proxy, writers):
     """Restart each member with `program`, and check that a watch at the proxy has every revision in between."""
+    client = cluster.connect(proxy).log_in("root", ROOT_PASSWORD)
     first = client.Range(key=PREFIX).header.revision + 1
     request = {"create_request": {"key": PREFIX, "range_end": PREFIX_END, "start_revision": first}}
     watch = client.stream("etcdserverpb.Watch/Watch", request, timeout_seconds=600)
     assert next(watch).created
-    with writing(writer, client):
+    with writers.running([proxy.target], TIMEOUT_SECONDS, PAUSE_SECONDS, cluster.tls, client.token):
         for name in NAMES:
             cluster.stop(name)
-            wait_for_writes(writer)
+            writers.wait_for(20)
             cluster.members[name].program = (*program, "member")
             cluster.restart(name)
-            wait_for_writes(writer)
+            writers.wait_for(20)
     last, revisions = client.Range(key=PREFIX).header.revision, []
     while last not in revisions:
         response = next(watch)
@@ -80,7 +54,7 @@ def test_no_write_or_event_is_lost(tmp_path, programs):
     tls, key = make_certificates(tmp_path / "certs"), tmp_path / "jwt.key"
     key.write_text(secrets.token_hex())
     flags = (f"--auth-token=jwt,priv-key={key},sign-method=HS256,ttl=1h",)
-    writer = Writer(Ledger(), PAIRS_AND_NEW_KEYS, seed=0)
+    writers = ConcurrentWriters(PAIRS_AND_NEW_KEYS, 1)
     with Cluster(tmp_path, flags, tls, has_relays=False, has_metrics_ports=True, probe="/readyz") as cluster:
         cluster.start_new(dict.fromkeys(NAMES, (*previous, "member")))
         cluster.enable_authentication()
@@ -89,7 +63,7 @@ def test_no_write_or_event_is_lost(tmp_path, programs):
             upstream_flags = tuple(tls.without_user().client_flags())
             with make_proxy(tmp_path, cluster.endpoints(), tls, flags=upstream_flags, program=proxy_program) as proxy:
                 proxy.start()
-                replace_members(cluster, member_program, cluster.connect(proxy).log_in("root", ROOT_PASSWORD), writer)
+                replace_members(cluster, member_program, proxy, writers)
             cluster.wait_until_equal()
             for member in cluster.members.values():
-                check_server(writer.ledger, cluster.connect(member).log_in("root", ROOT_PASSWORD))
+                check_server(writers.ledger, cluster.connect(member).log_in("root", ROOT_PASSWORD))
