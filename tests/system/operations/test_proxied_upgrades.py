@@ -67,3 +67,5 @@ def test_no_write_or_event_is_lost(tmp_path, programs):
             cluster.wait_until_equal()
             for member in cluster.members.values():
                 check_server(writers.ledger, cluster.connect(member).log_in("root", ROOT_PASSWORD))
+    # A restart may fail the write that is in flight, but the cluster keeps serving.
+    assert writers.errors.total() <= writers.ledger.acknowledged // 20, writers.errors
