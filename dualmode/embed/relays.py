@@ -9,10 +9,12 @@ from __future__ import annotations
 
 import asyncio
 import os
+import socket
 import threading
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from dualmode.embed.ports import Port
@@ -53,11 +55,13 @@ class Relays:
         #: The members that each isolated member still reaches.
         self._isolated: dict[str, tuple[str, ...]] = {}
         self._connections: set[_Connection] = set()
-        self._lookup_lock, self._listening_lock = asyncio.Lock(), asyncio.Lock()
+        self._lookup_lock = asyncio.Lock()
         #: For each member, the ports of its relay and of the member itself.
         self._routes: dict[str, tuple[int, int]] = {}
         #: The listeners of the relays that accept connections.
-        self._servers: dict[str, asyncio.Server] = {}
+        self._listeners: dict[str, socket.socket] = {}
+        #: The task of each connection, to which the loop keeps only a weak reference.
+        self._tasks: set[asyncio.Task[None]] = set()
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, name="dualmode relays", daemon=True)
         self._thread.start()
@@ -75,21 +79,8 @@ class Relays:
 
         Members tell a crash from a freeze by the refusal, and elect a leader without waiting for the timeout.
         """
-        relay_port, member_port = self._routes[name]
-
-        async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            with suppress(asyncio.CancelledError):  # `close` cancels it, which asyncio would log as an error.
-                await self._relay(name, member_port, reader, writer)
-
-        async def change() -> None:
-            async with self._listening_lock:
-                if is_listening and name not in self._servers:
-                    self._servers[name] = await asyncio.start_server(relay, "127.0.0.1", relay_port)
-                elif not is_listening and name in self._servers:
-                    self._servers.pop(name).close()
-
         if not self._loop.is_closed():
-            asyncio.run_coroutine_threadsafe(change(), self._loop).result()
+            self._run(partial(self._listen if is_listening else self._stop_listening, name))
 
     def isolate(self, name: str, *, still_reaches: tuple[str, ...] = ()) -> None:
         """Stop all traffic to and from the member `name`, except that with the members in `still_reaches`."""
@@ -123,7 +114,8 @@ class Relays:
         """Stop the thread. This does nothing the second time, or in a forked child."""
         if os.getpid() != self._owner_pid or self._loop.is_closed():
             return
-        self._run(self._close_servers)
+        for name in self._routes:
+            self.set_listening(name, False)
         asyncio.run_coroutine_threadsafe(_cancel_other_tasks(), self._loop).result()
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join()
@@ -142,9 +134,29 @@ class Relays:
 
         asyncio.run_coroutine_threadsafe(act(), self._loop).result()
 
-    def _close_servers(self) -> None:
-        for server in self._servers.values():
-            server.close()
+    def _listen(self, name: str) -> None:
+        # An `asyncio.Server` takes several steps to accept a connection. If it is closed in between, it leaves the
+        # socket open, and its finalizer fails in whichever test is running by then.
+        if name not in self._listeners:
+            listener = self._listeners[name] = socket.create_server(("127.0.0.1", self._routes[name][0]))
+            listener.setblocking(False)
+            listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # Accepted sockets inherit this.
+            self._loop.add_reader(listener, self._accept, name)
+
+    def _stop_listening(self, name: str) -> None:
+        if listener := self._listeners.pop(name, None):
+            self._loop.remove_reader(listener)
+            listener.close()
+
+    def _accept(self, name: str) -> None:
+        try:
+            accepted, (_, origin_port) = self._listeners[name].accept()
+        except OSError:  # If the connection is still waiting, the loop calls this again.
+            return
+        task = self._loop.create_task(self._relay(name, accepted, origin_port))
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        task.add_done_callback(lambda _: accepted.close())  # The task may be cancelled before its first step.
 
     def _abort(self, connection: _Connection) -> None:
         connection.is_cut = True
@@ -172,22 +184,22 @@ class Relays:
                     one.origin = owners.get(one.ports, "")
         return self._separates(connection.destination, connection.origin or "")
 
-    async def _relay(self, name: str, port: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        try:
-            member_reader, member_writer = await asyncio.open_connection("127.0.0.1", port)
-        except OSError:
-            writer.transport.abort()
-            return
-        ports = writer.get_extra_info("peername")[1], writer.get_extra_info("sockname")[1]
-        connection = _Connection(name, ports, (writer, member_writer))
-        self._connections.add(connection)
-        try:
+    async def _relay(self, name: str, accepted: socket.socket, origin_port: int) -> None:
+        relay_port, member_port = self._routes[name]
+        with ExitStack() as stack:
+            try:
+                reader, writer = await asyncio.open_connection(sock=accepted)
+                stack.callback(writer.transport.abort)
+                member_reader, member_writer = await asyncio.open_connection("127.0.0.1", member_port)
+                stack.callback(member_writer.transport.abort)
+            except OSError:
+                return
+            connection = _Connection(name, (origin_port, relay_port), (writer, member_writer))
+            self._connections.add(connection)
+            stack.callback(self._connections.discard, connection)
             if await self._touches_isolated_member(connection):
                 self._abort(connection)
             await asyncio.gather(_pipe(connection, reader, member_writer), _pipe(connection, member_reader, writer))
-        finally:
-            self._connections.discard(connection)
-            connection.abort()
 
 
 async def _cancel_other_tasks() -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import socket
 import threading
@@ -24,6 +25,27 @@ def test_active_relays_close_without_logging(caplog: pytest.LogCaptureFixture) -
                 client.sendall(b"a")
                 assert accepted.recv(1) == b"a"
                 relays.close()
+                assert client.recv(1) == b""
+    assert [record.message for record in caplog.records] == []
+
+
+@pytest.mark.parametrize("stops_listening_first", [False, True])
+@pytest.mark.parametrize("count", [1, 2, 3, 5, 8, 13, 21, 34])
+def test_closing_ends_the_connections_that_are_just_being_accepted(
+    caplog: pytest.LogCaptureFixture, count: int, stops_listening_first: bool
+) -> None:
+    """Peers dial a member again as soon as it is killed, which is when its relay stops listening."""
+    with ExitStack() as stack:
+        gc.disable()  # The collector would close a forgotten socket.
+        stack.callback(gc.enable)
+        stack.callback((relays := Relays(dict)).close)
+        server = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
+        port = int(relays.open("m1", server.getsockname()[1]).rpartition(":")[2])
+        clients = [stack.enter_context(socket.create_connection(("127.0.0.1", port), 30)) for _ in range(count)]
+        relays.set_listening("m1", not stops_listening_first)
+        relays.close()
+        for client in clients:
+            with suppress(ConnectionResetError):
                 assert client.recv(1) == b""
     assert [record.message for record in caplog.records] == []
 
@@ -56,8 +78,9 @@ def test_a_connections_origin_is_looked_up_only_during_a_partition(monkeypatch: 
                 return False
 
         def serve(accepted: socket.socket) -> None:
-            if accepted.recv(1):
-                accepted.sendall(b"b")
+            with accepted:
+                if accepted.recv(1):
+                    accepted.sendall(b"b")
 
         def accept_forever() -> None:
             with suppress(OSError):
