@@ -166,6 +166,20 @@ def test_only_the_newest_compacted_revisions_stay_open(limit_mib, compacts_each,
     assert [client.error is not None for client in clients] == [True] * 2 + [False] * count
 
 
+def member_garbage():
+    """Return the objects of a member that only the collector frees.
+
+    Other garbage does not count, because the finalizers and threads of earlier tests can create it at any time.
+    """
+    gc.set_debug(gc.DEBUG_SAVEALL)
+    try:
+        gc.collect()
+        return [one for one in gc.garbage if type(one).__module__.startswith(("dualmode.member", "dualmode.storage"))]
+    finally:
+        gc.set_debug(0)
+        gc.garbage.clear()
+
+
 @pytest.mark.parametrize("steps", [0, 3, 100])
 def test_a_stream_that_closes_during_a_large_revision_is_freed_without_the_collector(steps):
     watches, budget = WatchHarness(bounds=SMALL), small_budget(100_000)
@@ -184,7 +198,7 @@ def test_a_stream_that_closes_during_a_large_revision_is_freed_without_the_colle
             watches.hub.catch_up()
         watches.hub.close_stream(stream)
         del stream
-        assert gc.collect() == 0
+        assert member_garbage() == []
     finally:
         gc.enable()
     assert (budget.responses.used_bytes, budget.standing.used_bytes) == (0, 0)
