@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 import gc
 import os
 import socket
 import threading
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, suppress
 
 import pytest
 
@@ -22,10 +23,12 @@ def test_active_relays_close_without_logging(caplog: pytest.LogCaptureFixture) -
         with socket.create_connection(("127.0.0.1", port), timeout=30) as client:
             accepted, _ = server.accept()
             with accepted:
+                accepted.settimeout(30)
                 client.sendall(b"a")
                 assert accepted.recv(1) == b"a"
                 relays.close()
                 assert client.recv(1) == b""
+                assert accepted.recv(1) == b""
     assert [record.message for record in caplog.records] == []
 
 
@@ -48,6 +51,51 @@ def test_closing_ends_the_connections_that_are_just_being_accepted(
             with suppress(ConnectionResetError):
                 assert client.recv(1) == b""
     assert [record.message for record in caplog.records] == []
+
+
+def test_a_relay_refuses_connections_until_it_listens_again() -> None:
+    with closing(Relays(dict)) as relays, socket.create_server(("127.0.0.1", 0)) as server:
+        server.settimeout(30)
+        port = int(relays.open("m1", server.getsockname()[1]).rpartition(":")[2])
+        for _ in range(2):
+            relays.set_listening("m1", False)
+        with pytest.raises(ConnectionRefusedError):
+            socket.create_connection(("127.0.0.1", port), 30).close()
+        for _ in range(2):
+            relays.set_listening("m1", True)
+        with socket.create_connection(("127.0.0.1", port), 30) as client, server.accept()[0] as accepted:
+            accepted.sendall(b"a")
+            assert client.recv(1) == b"a"
+
+
+def test_a_connection_to_a_member_that_is_down_is_closed(caplog: pytest.LogCaptureFixture) -> None:
+    with closing(Relays(dict)) as relays, socket.socket() as member:
+        member.bind(("127.0.0.1", 0))
+        port = int(relays.open("m1", member.getsockname()[1]).rpartition(":")[2])
+        with socket.create_connection(("127.0.0.1", port), 30) as client, suppress(ConnectionResetError):
+            assert client.recv(1) == b""
+    assert [record.message for record in caplog.records] == []
+
+
+def test_a_relay_sends_small_messages_without_delay(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Nagle's algorithm would delay Raft messages, and asyncio does not disable it on every socket."""
+    no_delay: list[bool] = []
+    real = asyncio.StreamWriter.write
+
+    def write(writer: asyncio.StreamWriter, data: bytes) -> None:
+        if data == b"small message":
+            no_delay.append(bool(writer.get_extra_info("socket").getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)))
+        real(writer, data)
+
+    monkeypatch.setattr(asyncio.StreamWriter, "write", write)
+    with closing(Relays(dict)) as relays, socket.create_server(("127.0.0.1", 0)) as server:
+        server.settimeout(30)
+        port = int(relays.open("m1", server.getsockname()[1]).rpartition(":")[2])
+        with socket.create_connection(("127.0.0.1", port), 30) as client, server.accept()[0] as accepted:
+            for sender, receiver in ((client, accepted), (accepted, client)):
+                sender.sendall(b"small message")
+                assert receiver.recv(100) == b"small message"
+    assert no_delay == [True, True]
 
 
 def test_a_connections_origin_is_looked_up_only_during_a_partition(monkeypatch: pytest.MonkeyPatch) -> None:
