@@ -36,7 +36,7 @@ class _Connection:
 
     def abort(self) -> None:
         for writer in self.writers:
-            writer.transport.abort()
+            _abort_stream(writer)
 
 
 class Relays:
@@ -62,7 +62,7 @@ class Relays:
         self._listeners: dict[str, socket.socket] = {}
         #: The task of each connection, to which the loop keeps only a weak reference.
         self._tasks: set[asyncio.Task[None]] = set()
-        self._loop = asyncio.new_event_loop()
+        self._loop = asyncio.SelectorEventLoop()  # The program's policy may choose a loop that raises other errors.
         self._thread = threading.Thread(target=self._loop.run_forever, name="dualmode relays", daemon=True)
         self._thread.start()
 
@@ -146,6 +146,7 @@ class Relays:
     def _stop_listening(self, name: str) -> None:
         if listener := self._listeners.pop(name, None):
             self._loop.remove_reader(listener)
+            _shut_down(listener)
             listener.close()
 
     def _accept(self, name: str) -> None:
@@ -189,9 +190,9 @@ class Relays:
         with ExitStack() as stack:
             try:
                 reader, writer = await asyncio.open_connection(sock=accepted)
-                stack.callback(writer.transport.abort)
+                stack.callback(_abort_stream, writer)
                 member_reader, member_writer = await asyncio.open_connection("127.0.0.1", member_port)
-                stack.callback(member_writer.transport.abort)
+                stack.callback(_abort_stream, member_writer)
             except OSError:
                 return
             connection = _Connection(name, (origin_port, relay_port), (writer, member_writer))
@@ -200,6 +201,17 @@ class Relays:
             if await self._touches_isolated_member(connection):
                 self._abort(connection)
             await asyncio.gather(_pipe(connection, reader, member_writer), _pipe(connection, member_reader, writer))
+
+
+def _shut_down(sock: socket.socket) -> None:
+    """Make `sock` unusable. Closing is not enough, because a forked child's copy would keep it open."""
+    with suppress(OSError):  # It has been closed already, or is a listener on a system other than Linux.
+        sock.shutdown(socket.SHUT_RDWR)
+
+
+def _abort_stream(writer: asyncio.StreamWriter) -> None:
+    _shut_down(writer.get_extra_info("socket"))
+    writer.transport.abort()
 
 
 async def _cancel_other_tasks() -> None:

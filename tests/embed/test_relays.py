@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import multiprocessing
 import os
 import socket
 import threading
@@ -66,6 +67,25 @@ def test_a_relay_refuses_connections_until_it_listens_again() -> None:
         with socket.create_connection(("127.0.0.1", port), 30) as client, server.accept()[0] as accepted:
             accepted.sendall(b"a")
             assert client.recv(1) == b"a"
+
+
+@pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning")
+def test_a_forked_child_keeps_neither_a_listener_nor_a_connection_open() -> None:
+    with closing(Relays(dict)) as relays, socket.create_server(("127.0.0.1", 0)) as server:
+        server.settimeout(30)
+        port = int(relays.open("m1", server.getsockname()[1]).rpartition(":")[2])
+        with (
+            socket.create_connection(("127.0.0.1", port), 30) as client,
+            server.accept()[0] as accepted,
+            multiprocessing.get_context("fork").Pool(1),
+        ):
+            accepted.settimeout(30)
+            relays.isolate("m1")
+            assert (client.recv(1), accepted.recv(1)) == (b"", b"")
+            relays.set_listening("m1", False)
+            with pytest.raises(ConnectionRefusedError):
+                socket.create_connection(("127.0.0.1", port), 30).close()
+            relays.set_listening("m1", True)
 
 
 def test_a_connection_to_a_member_that_is_down_is_closed(caplog: pytest.LogCaptureFixture) -> None:
