@@ -282,7 +282,7 @@ async def test_clients_that_are_far_behind_keep_their_watch_while_memory_is_spar
     """Creating it again would need a valid token and uncompacted history."""
     revisions = list(range(6, 6 + 1_000_000 // value_bytes))
     async with limited_proxy() as proxy:
-        proxy.budget.resize(32 << 20, 0)
+        proxy.budget.resize(64 << 20, 0)
         sinks = []
         for _ in range(4):
             if is_json:
@@ -310,7 +310,7 @@ async def test_clients_that_are_far_behind_keep_their_watch_while_memory_is_spar
 
 async def test_a_stalled_client_leaves_half_of_the_spare_memory_and_resumes_after_its_backlog():
     async with limited_proxy() as proxy:
-        proxy.budget.resize(16 << 20, 0)
+        proxy.budget.resize(32 << 20, 0)
         sink, output = await watch(proxy)
         proxy.link.unsent, proxy.link.blocked = 300_000, {1}
         await feed(proxy.member, framed(*(response(events([one], 50_000)) for one in range(6, 46))), 50_000)
@@ -325,6 +325,7 @@ async def test_without_a_file_a_stalled_client_delays_no_other_while_memory_is_s
     batches = [events([6] * 40), events([7])]
     expected = [response(batch, watch_id=0) for batch in batches]
     async with limited_proxy() as proxy:
+        proxy.budget.resize(2 * LIMIT_BYTES, 0)
         (sink, stalled), (_, other) = await watch(proxy), await watch(proxy)
         proxy.link.blocked.add(1)
         await feed(proxy.member, framed(*map(response, batches)))
@@ -348,6 +349,7 @@ async def test_without_a_file_a_stalled_client_is_paused_before_its_responses_us
 async def test_without_a_file_a_response_takes_no_more_than_the_spare_memory():
     data = framed(response(events([6] * 200)))
     async with limited_proxy() as proxy:
+        proxy.budget.resize(2 * LIMIT_BYTES, 0)
         sink, output = await watch(proxy)
         proxy.link.blocked.add(1)
         await feed(proxy.member, data[:400_000])
