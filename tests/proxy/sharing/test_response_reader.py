@@ -24,7 +24,7 @@ from dualmode.runtime import memory_budget
 from dualmode.runtime.memory_budget import Account, MemoryBudget
 from tests.proxy.sharing.fake_proxy import RANGE, WATCH, sharing_proxy
 
-#: At this limit, responses of 64 KiB are gathered, an event may take 128 KiB, and 256 KiB are spare.
+#: At this limit, responses of 64 KiB are gathered, an event may take 128 KiB, and 128 KiB are spare.
 LIMIT_BYTES = 2 << 20
 CREATED_AT = 5
 AMPLE_BYTES = 1 << 30
