@@ -16,11 +16,16 @@ from dualmode.embed import relays as relays_module
 from dualmode.embed.relays import Relays
 
 
+def open_relay(relays: Relays, member: socket.socket) -> int:
+    """Add a relay named m1 in front of the bound socket `member`, and return its port."""
+    return int(relays.open("m1", member.getsockname()[1]).rpartition(":")[2])
+
+
 def test_active_relays_close_without_logging(caplog: pytest.LogCaptureFixture) -> None:
     """A relay forwards TCP connections to a member, so that a test cluster can be partitioned."""
     relays = Relays(dict)
     with socket.create_server(("127.0.0.1", 0)) as server:
-        port = int(relays.open("m1", server.getsockname()[1]).rpartition(":")[2])
+        port = open_relay(relays, server)
         with socket.create_connection(("127.0.0.1", port), timeout=30) as client:
             accepted, _ = server.accept()
             with accepted:
@@ -44,7 +49,7 @@ def test_closing_ends_the_connections_that_are_just_being_accepted(
         stack.callback(gc.enable)
         stack.callback((relays := Relays(dict)).close)
         server = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
-        port = int(relays.open("m1", server.getsockname()[1]).rpartition(":")[2])
+        port = open_relay(relays, server)
         clients = [stack.enter_context(socket.create_connection(("127.0.0.1", port), 30)) for _ in range(count)]
         relays.set_listening("m1", not stops_listening_first)
         relays.close()
@@ -57,7 +62,7 @@ def test_closing_ends_the_connections_that_are_just_being_accepted(
 def test_a_relay_refuses_connections_until_it_listens_again() -> None:
     with closing(Relays(dict)) as relays, socket.create_server(("127.0.0.1", 0)) as server:
         server.settimeout(30)
-        port = int(relays.open("m1", server.getsockname()[1]).rpartition(":")[2])
+        port = open_relay(relays, server)
         for _ in range(2):
             relays.set_listening("m1", False)
         with pytest.raises(ConnectionRefusedError):
@@ -73,7 +78,7 @@ def test_a_relay_refuses_connections_until_it_listens_again() -> None:
 def test_a_forked_child_keeps_neither_a_listener_nor_a_connection_open() -> None:
     with closing(Relays(dict)) as relays, socket.create_server(("127.0.0.1", 0)) as server:
         server.settimeout(30)
-        port = int(relays.open("m1", server.getsockname()[1]).rpartition(":")[2])
+        port = open_relay(relays, server)
         with (
             socket.create_connection(("127.0.0.1", port), 30) as client,
             server.accept()[0] as accepted,
@@ -91,7 +96,7 @@ def test_a_forked_child_keeps_neither_a_listener_nor_a_connection_open() -> None
 def test_a_connection_to_a_member_that_is_down_is_closed(caplog: pytest.LogCaptureFixture) -> None:
     with closing(Relays(dict)) as relays, socket.socket() as member:
         member.bind(("127.0.0.1", 0))
-        port = int(relays.open("m1", member.getsockname()[1]).rpartition(":")[2])
+        port = open_relay(relays, member)
         with socket.create_connection(("127.0.0.1", port), 30) as client, suppress(ConnectionResetError):
             assert client.recv(1) == b""
     assert [record.message for record in caplog.records] == []
@@ -110,7 +115,7 @@ def test_a_relay_sends_small_messages_without_delay(monkeypatch: pytest.MonkeyPa
     monkeypatch.setattr(asyncio.StreamWriter, "write", write)
     with closing(Relays(dict)) as relays, socket.create_server(("127.0.0.1", 0)) as server:
         server.settimeout(30)
-        port = int(relays.open("m1", server.getsockname()[1]).rpartition(":")[2])
+        port = open_relay(relays, server)
         with socket.create_connection(("127.0.0.1", port), 30) as client, server.accept()[0] as accepted:
             for sender, receiver in ((client, accepted), (accepted, client)):
                 sender.sendall(b"small message")
@@ -133,7 +138,7 @@ def test_a_connections_origin_is_looked_up_only_during_a_partition(monkeypatch: 
     monkeypatch.setattr(relays_module, "connection_owners", connection_owners)
     relays = Relays(lambda: {"m2": os.getpid()})
     with socket.create_server(("127.0.0.1", 0)) as server:
-        port = int(relays.open("m1", server.getsockname()[1]).rpartition(":")[2])
+        port = open_relay(relays, server)
 
         def dial() -> socket.socket:
             return socket.create_connection(("127.0.0.1", port), timeout=30)
@@ -184,7 +189,7 @@ def test_connections_that_arrive_during_a_lookup_share_the_next_one(monkeypatch:
         stack.callback((relays := Relays(lambda: {"m1": 0, "m2": 0, "m3": 0})).close)
         server = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
         server.settimeout(60)
-        port = int(relays.open("m1", server.getsockname()[1]).rpartition(":")[2])
+        port = open_relay(relays, server)
         relays.isolate("m2")
         monkeypatch.setattr(relays_module, "connection_owners", connection_owners)
         clients = []
