@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from zlib import crc32
 
 ENCRYPTED_SUFFIX: Final = ".age"
-#: The least distance of a restored revision from any known one. It is what Kubernetes recommends.
+#: The jump of a restored revision that Kubernetes recommends. Every revision that follows the clock is above it.
 MINIMUM_BUMP: Final = 1_000_000_000
 _STEM: Final = "[0-9]{8}T[0-9]{6}Z-r[0-9]+"
 _NAME: Final = re.compile(r"(([0-9]{8}T[0-9]{6}Z)-r([0-9]+))\.db(?:\.age)?(.*)", re.DOTALL)

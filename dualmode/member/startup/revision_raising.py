@@ -60,7 +60,7 @@ def complete(settings: MemberSettings, opened: OpenMember) -> None:
 
 
 def _raise_revision(settings: MemberSettings, opened: OpenMember) -> None:
-    from dualmode.backups.planning.revisions import forced_revision  # deferred: few starts need it
+    from dualmode.backups.planning.revisions import new_revision  # deferred: few starts need it
 
     store, storage = opened.store, opened.raft_storage
     apply_log(opened, settings.core, lambda index: None)
@@ -71,7 +71,7 @@ def _raise_revision(settings: MemberSettings, opened: OpenMember) -> None:
     opened.wal.append([], hard_state)
     opened.wal.save_snapshot(base.index, base.term, encode_conf_state(base.conf_state))
     last_revision = store.revision
-    skip_to(store, forced_revision(last_revision, time.time()))
+    skip_to(store, new_revision([last_revision], time.time()))
     store.begin_batch()
     store.compact(store.revision)
     base.write(store)

@@ -60,7 +60,8 @@ def following_forcings(history: History) -> Iterator[None]:
     it, so those are read from the store.
     """
 
-    def observe(store: Any, revision: int) -> None:
+    def observe(store: Any, _: int) -> None:
+        revision = store.revision + 1
         records = store.backend.scan(rows.revision_row(history.store.revision + 1, 0), rows.REVISION_END)
         try:
             for main, group in groupby(records, lambda record: rows.revision_of(record[0])[0]):
@@ -71,10 +72,7 @@ def following_forcings(history: History) -> Iterator[None]:
         history.checker.note_compaction(revision)
         skip_to(store, revision)
 
-    with (
-        patch("dualmode.backups.planning.revisions.forced_revision", lambda revision, now: revision + 1),
-        patch("dualmode.member.startup.revision_raising.skip_to", observe),
-    ):
+    with patch("dualmode.member.startup.revision_raising.skip_to", observe):
         yield
 
 
