@@ -95,7 +95,6 @@ class _Header(NamedTuple):
     #: The ID that the sender has stored for the recipient's data directory.
     yours: str
     epoch_id: str = _NOTHING
-    #: 0.11.0 sends none.
     release: str = ""
 
 
@@ -181,10 +180,10 @@ class KnownDataDirs:
             self.on_learnt()
 
 
-def release_in(header: bytes | None) -> str:
-    """Return the dualmode release that a data directory header names, or an empty string."""
+def release_in(header: bytes | None) -> str | None:
+    """Return the release that a data directory header names, which may be "", or None if there is no such header."""
     received = _parse(header)
-    return received.release if received else ""
+    return received.release if received else None
 
 
 def _parse(header: bytes | None) -> _Header | None:

@@ -8,7 +8,9 @@ from __future__ import annotations
 from typing import Final
 
 from dualmode.http.interface import Pairs, RequestHead
+from dualmode.peer.data_dir_identity import HEADER, release_in
 from dualmode.peer.interface import MemberIdentity
+from dualmode.version import OLDEST_PEER
 
 CLUSTER: Final = b"x-etcd-cluster-id"
 VERSION: Final = b"x-server-version"
@@ -61,6 +63,12 @@ def is_before(version: str, major: int, minor: int, patch: int) -> bool:
     return (*release_of(version), int(digits) if digits.isascii() and digits.isdigit() else 0) < (major, minor, patch)
 
 
+def is_outdated(header: bytes | None) -> bool:
+    """Return whether a data directory header names a release before `OLDEST_PEER`, or none. etcd sends no header."""
+    release = release_in(header)
+    return release is not None and (not release or release_of(release) < release_of(OLDEST_PEER))
+
+
 def refusal_of(head: RequestHead, identity: MemberIdentity) -> str | None:
     """Return etcd's reason for rejecting the request with status 412, or None if it is acceptable."""
     if release_of(head.get(VERSION)) < release_of(identity.min_cluster_version):
@@ -69,7 +77,7 @@ def refusal_of(head: RequestHead, identity: MemberIdentity) -> str | None:
         return INCOMPATIBLE_VERSION
     if head.get(CLUSTER) != b"%x" % identity.cluster_id:
         return CLUSTER_MISMATCH
-    return None
+    return INCOMPATIBLE_VERSION if is_outdated(head.get(HEADER)) else None
 
 
 def sender_of(head: RequestHead) -> tuple[int, tuple[str, ...]]:

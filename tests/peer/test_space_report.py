@@ -1,7 +1,5 @@
 """The disk space that peers report in link heartbeats."""
 
-import struct
-
 import pytest
 
 from dualmode.peer.space_report import SpaceReport, decode_report
@@ -13,11 +11,7 @@ FIRST, SECOND = SpaceReport(1, -2, 3, 4, 8, 9), SpaceReport(2**63, 5, -6, 7)
 
 def test_a_report_may_be_missing_or_have_later_fields():
     encoded = FIRST.encode()
-    assert [decode_report(one) for one in (b"", encoded[:31], encoded, encoded + b"more")] == [None, None, FIRST, FIRST]
-
-
-def test_a_report_of_the_previous_release_offers_no_loan():
-    assert decode_report(struct.pack(">Qqqq", 1, -2, 3, 4)) == SpaceReport(1, -2, 3, 4, 0)
+    assert [decode_report(one) for one in (b"", encoded[:-1], encoded, encoded + b"more")] == [None, None, FIRST, FIRST]
 
 
 def test_more_space_than_a_field_can_hold_is_still_ample():

@@ -289,8 +289,7 @@ class Site:
         async def find() -> ClusterMember:
             if proxy_url or self.has_http_proxy:
                 page = await asyncio.to_thread(self.cluster.http.get, f"{proxy_url or self._proxy_url}/proxy/endpoints")
-                # Up to 0.11.0, only the endpoints in use are up.
-                urls = [one["endpoint"] for one in page.json()["endpoints"] if one.get("in_use", one["up"])]
+                urls = [one["endpoint"] for one in page.json()["endpoints"] if one["in_use"]]
             else:
                 urls = [member.url for member in self.members if await self.metric(member, "etcd_server_is_leader")]
             if not urls:
