@@ -32,6 +32,7 @@ class Handshake:
         "_allows_plain",
         "_allows_tls",
         "_error",
+        "_explains",
         "_host",
         "_now",
         "_socket_stream",
@@ -39,6 +40,7 @@ class Handshake:
         "names",
         "peer",
         "received",
+        "refusal",
     )
 
     def __init__(
@@ -49,7 +51,12 @@ class Handshake:
         now: Callable[[], float],
         allows_plain: bool,
         allows_tls: bool,
+        explains: bool = False,
     ) -> None:
+        """With `explains`, a verified HTTP/1.1 client that is not admitted gets a `refusal` instead of an error."""
+        self._explains = explains
+        #: Why the client is not admitted, or "". Its connection must then serve nothing but this text.
+        self.refusal = ""
         self._socket_stream = socket_stream
         self._tls = tls
         self._now = now
@@ -130,11 +137,18 @@ class Handshake:
             return None
         if not self.peer.is_tls:
             assert self._tls is not None
-            self._tls.check_client(session, self._now())
-            self.names = self._tls.names_to_verify(session, self._host)
             self.peer = PeerIdentity(self.peer.address, True, session.common_name)
+            try:
+                self._tls.check_client(session, self._now())
+                self.names = self._tls.names_to_verify(session, self._host)
+            except PeerError as error:
+                self._error = error
         if self._error is not None:
-            raise self._error
+            if not self._explains or session.alpn == "h2":
+                raise self._error
+            self.refusal = str(self._error)
+            self.log_rejection(self.refusal)
+            return WireProtocol.HTTP1
         if self.names:
             return WireProtocol.UNDECIDED
         return _ALPN.get(session.alpn or "")

@@ -12,6 +12,7 @@ from dualmode.edge.tls import ServerTls
 from dualmode.errors import StartError
 from dualmode.http.interface import Classifier, HttpServerConnection
 from dualmode.http.native import ServerConnection
+from dualmode.http.routing import Mux
 from dualmode.runtime import platform
 from dualmode.runtime.frozen import frozen
 from dualmode.runtime.memory_budget import (
@@ -71,6 +72,8 @@ class ServerOptions:
     serves_http2: bool = True
     #: Required if a listener accepts TLS.
     tls: ServerTls | None = None
+    #: Returns the mux that tells a client why its certificate is not admitted. With None, its connection is closed.
+    refusing_mux: Callable[[str], Mux] | None = None
     connections: int = field(default_factory=connection_limit)
     #: Enforces `--max-connections` and `--max-connections-per-address`. The default has no limits.
     admission: Admission = field(default_factory=Admission)

@@ -1,15 +1,27 @@
-"""Log messages for requests that a peer rejects, and for those that this member rejects."""
+"""The requests that a peer rejects, and those that this member rejects: their responses and log messages."""
 
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Callable
 from typing import Final
 
 import trio
 
+from dualmode.edge.mux import text_route
 from dualmode.http.interface import RequestHead
+from dualmode.http.routing import PeerIdentity, Route
+from dualmode.peer.data_dir_identity import HEADER
 from dualmode.peer.failures import Failure, FailureKind
-from dualmode.peer.identity_headers import CLUSTER, CLUSTER_MISMATCH, INCOMPATIBLE_VERSION, VERSION, sender_of
+from dualmode.peer.identity_headers import (
+    CLUSTER,
+    CLUSTER_MISMATCH,
+    INCOMPATIBLE_VERSION,
+    VERSION,
+    addressee_of,
+    refusal_of,
+    sender_of,
+)
 from dualmode.peer.interface import MemberIdentity
 from dualmode.runtime import conditions, log
 from dualmode.runtime.conditions import Problem
@@ -23,6 +35,8 @@ _log = log.get("rafthttp")
 
 #: The body of the 412 response to a request that is addressed to a different member.
 ADDRESSEE_MISMATCH: Final = "to field mismatch"
+#: The start of the 412 response to a caller whose certificate is not admitted. etcd logs the body of that status.
+_CERTIFICATE_REFUSED: Final = "TLS: "
 #: By the body of a 412 response, which is part of etcd's protocol.
 _FAILURES: Final = {
     CLUSTER_MISMATCH: Failure(
@@ -46,12 +60,45 @@ def is_removal_notice(status: int, text: str) -> bool:
     return status == 410 or (status == 403 and "removed member" in text)
 
 
+def certificate_refusal(status: int, text: str) -> str:
+    """Return the message for a response that refuses this member's certificate, or "" for any other response."""
+    if status != 412 or not text.startswith(_CERTIFICATE_REFUSED):
+        return ""
+    return f"the peer refuses this member: {text.removeprefix(_CERTIFICATE_REFUSED).strip()[:500]}"
+
+
 def describe_refusal(status: int, text: str) -> Failure | None:
     """Return the failure that an error response means, or None if the peer just does not know this member yet."""
     if status == 404:
         return None
+    if refusal := certificate_refusal(status, text):
+        return Failure(refusal, FailureKind.TLS)
     known = (failure for sign, failure in _FAILURES.items() if status == 412 and sign in text)
     return next(known, Failure(f"the peer rejected the request: {status} {text.strip()[:200]}", FailureKind.REJECTED))
+
+
+class RefusingMux:
+    """The whole peer port for a caller whose certificate is not admitted. It is told the reason, or of its removal."""
+
+    def __init__(self, reason: str, is_from_removed: Callable[[RequestHead], bool] = lambda head: False) -> None:
+        self._reason = reason.removeprefix(_CERTIFICATE_REFUSED)
+        self._is_from_removed = is_from_removed
+
+    def resolve(self, head: RequestHead, peer: PeerIdentity) -> Route:
+        if self._is_from_removed(head):  # Its host is no longer a member's, and it exits only if it learns why.
+            return text_route(410, "removed member\n")
+        return text_route(412, f"{_CERTIFICATE_REFUSED}{self._reason}\n")
+
+
+def is_from_removed(identity: MemberIdentity, is_removed: Callable[[int], bool], head: RequestHead) -> bool:
+    """Return whether a removed member requests a stream from this one, and not from a cluster that it has replaced."""
+    sender = sender_of(head)[0]
+    return (
+        is_removed(sender)
+        and refusal_of(head, identity) is None
+        and addressee_of(head) == b"%x" % identity.member_id
+        and identity.data_dirs.conflict(sender, head.get(HEADER)) is None
+    )
 
 
 class RefusedRequests:

@@ -13,11 +13,8 @@ from dualmode.serving import Serving
 @pytest.mark.parametrize(
     ("peer_flags", "remedy"),
     [
-        ("--peer-trusted-ca-file=a/ca.pem", "--peer-cert-allowed-cn"),
-        ("--peer-trusted-ca-file=both.pem", "--peer-cert-allowed-cn"),
+        ("--peer-trusted-ca-file=a/ca.pem", None),
         ("", "--peer-trusted-ca-file"),
-        ("--peer-trusted-ca-file=a/ca.pem --peer-cert-allowed-cn=peer", None),
-        ("--peer-trusted-ca-file=a/ca.pem --peer-cert-allowed-hostname=localhost", None),
         ("--peer-trusted-ca-file=b/ca.pem", None),
     ],
 )
@@ -25,8 +22,6 @@ async def test_the_warning_names_the_missing_option(tmp_path, monkeypatch, peer_
     monkeypatch.chdir(tmp_path)
     for name in "ab":
         main(["certs", "create", "--dir", name], {})
-    both = "".join((tmp_path / name / "ca.pem").read_text() for name in "ba")
-    (tmp_path / "both.pem").write_text(both, newline="\r\n")
     flags = [f"--{name}-urls=https://127.0.0.1:0" for name in ("listen-client", "advertise-client", "listen-peer")]
     flags += ["--cert-file=a/server.pem", "--key-file=a/server-key.pem", "--trusted-ca-file=a/ca.pem"]
     flags += ["--peer-cert-file=b/peer.pem", "--peer-key-file=b/peer-key.pem", *peer_flags.split()]

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
 from dualmode.api import etcdserverpb
+from dualmode.errors import Code, RpcError
 from dualmode.member.replica.replica import Replica
 from dualmode.member.state.replicated import ReplicatedState
 from dualmode.status.health import Versions
@@ -28,7 +29,9 @@ def alarm_text(alarm: etcdserverpb.AlarmMember) -> str:
 class MemberFacts:
     """The state of a member for /health, /readyz, /version and /debug/vars."""
 
-    def __init__(self, replica: Replica, state: ReplicatedState) -> None:
+    def __init__(self, replica: Replica, state: ReplicatedState, is_refused: Callable[[], bool] = bool) -> None:
+        """`is_refused` returns whether the peers refuse this member's calls."""
+        self._is_refused = is_refused
         self._replica = replica
         self._state = state
 
@@ -65,6 +68,8 @@ class MemberFacts:
 
     async def linearizable_read(self) -> None:
         """Wait until a linearizable read is possible, which needs a quorum unless this is the only voter."""
+        if self._is_refused():
+            raise RpcError(Code.UNAVAILABLE, "dualmode: TLS fails for this member's calls to its peers; see its log")
         await self._replica.pending.wait_until_readable()
 
     async def serializable_read(self) -> None:

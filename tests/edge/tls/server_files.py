@@ -49,14 +49,19 @@ class TlsServerFiles:
         (self.directory / name).write_bytes(data)
         return str(self.directory / name)
 
-    def refusal(self, *chain: Issued, now: float = 0.0) -> str:
-        """Connect with a certificate chain, and return why the server refuses it, or "" if it does not."""
+    def accept(self, *chain: Issued, now: float = 0.0) -> TlsSession:
+        """Connect with a certificate chain, and return the server's session. Raises PeerError if it refuses that."""
         file = self.write("client", chain[0].key_pem + b"".join(one.pem for one in chain))
         client = ClientTls(ClientTlsOptions(cert_file=file, insecure_skip_verify=True)).session(now, "server")
         server = self.tls.session(now)
+        handshake(client, server)
+        self.tls.check_client(server, now)
+        return server
+
+    def refusal(self, *chain: Issued, now: float = 0.0) -> str:
+        """Connect with a certificate chain, and return why the server refuses it, or "" if it does not."""
         try:
-            handshake(client, server)
-            self.tls.check_client(server, now)
+            server = self.accept(*chain, now=now)
             self.tls.check_validity(server.peer_chain(), now)
             assert server.common_name
         except PeerError as error:

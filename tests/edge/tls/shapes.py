@@ -64,7 +64,8 @@ def issue(
 ) -> Issued:
     """Issue a certificate that expires after `valid`. Without an issuer it is self-signed."""
     key = key or ec.generate_private_key(ec.SECP256R1())
-    subject, now = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)]), datetime.now(UTC)
+    attribute = (NameOID.COMMON_NAME, name) if name else (NameOID.ORGANIZATION_NAME, "nameless")
+    subject, now = x509.Name([x509.NameAttribute(*attribute)]), datetime.now(UTC)
     builder = x509.CertificateBuilder(
         issuer_name=issuer.certificate.subject if issuer else subject,
         subject_name=subject,

@@ -55,8 +55,8 @@ def test_a_peer_with_a_disallowed_name_is_rejected(tmp_path: Path, rule: str, re
         eventually(lambda: refusal in member.running.log_since_launch(), "the refusal is logged")
         eventually(lambda: "ready to serve" in member.running.log_since_launch(), "the member serves")
         assert request_as_peer(cluster.members["d1"].peer_url, certificates).status_code == 200
-        with pytest.raises(httpx.TransportError):
-            request_as_peer(member.peer_url, certificates)
+        refused = request_as_peer(member.peer_url, certificates)
+        assert (refused.status_code, refusal in refused.text) == (412, True)
 
 
 def request_as_peer(url: str, certificates: Certificates) -> httpx.Response:

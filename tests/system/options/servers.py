@@ -114,7 +114,7 @@ async def listening(settings: Any, mux: Mux | None = None) -> AsyncIterator[Serv
     async with trio.open_nursery() as nursery:
         await nursery.start(serving.run, mux, mux, ())
         if cluster:
-            await nursery.start(serving.run_peers, mux)
+            await nursery.start(serving.run_peers, mux, lambda head: False)
         yield serving
         nursery.cancel_scope.cancel()
 
