@@ -84,9 +84,15 @@ async def test_a_deletion_that_exceeds_a_batch_is_applied_too(tmp_path):
         assert len(forced.store.select(b"a", b"z")) == 2
 
 
-@pytest.mark.parametrize(("size", "adds_voter"), [(1, False), (1, True), (2, False)])
-async def test_a_member_that_was_in_every_quorum_keeps_its_history(tmp_path, size, adds_voter):
-    crash_with(tmp_path, size, adds_voter=adds_voter)
+async def test_one_of_two_voters_raises_the_revision_because_the_other_may_have_been_forced(tmp_path):
+    crash_with(tmp_path, 2)
+    with await start(tmp_path, FORCE) as forced:
+        assert forced.store.compacted > RAISED
+
+
+@pytest.mark.parametrize("adds_voter", [False, True])
+async def test_the_only_voter_keeps_its_history(tmp_path, adds_voter):
+    crash_with(tmp_path, 1, adds_voter=adds_voter)
     with await start(tmp_path, FORCE) as forced:
         assert (forced.store.revision, forced.store.compacted) == (1, -1)
 

@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dualmode.member.state.cluster.conf_changes import add_change, add_member_entry, promote_change, remove_change
-from dualmode.member.state.cluster.force_new_cluster import may_lack_commits, single_member_entries
+from dualmode.member.state.cluster.force_new_cluster import single_member_entries, was_only_voter
 from dualmode.peer.member import Member
 from dualmode.raft import ConfChange, ConfChangeType, ConfState, Entry, EntryType, decode_change
 
@@ -97,6 +97,9 @@ def test_any_membership_is_reduced_to_one_voter_and_never_to_none(
     assert not current_learners
 
 
+ADD_2 = add_change(0, Member(2, URLS))
+
+
 def _log(*changes: ConfChange | None) -> list[Entry]:
     """Return the entries from index 1 on, in which None stands for a write."""
     return [
@@ -108,15 +111,17 @@ def _log(*changes: ConfChange | None) -> list[Entry]:
 @pytest.mark.parametrize(
     ("before", "entries", "commit_index", "expected"),
     [
-        pytest.param(ConfState((1, 2, 3)), [], 0, True, id="one of three"),
+        pytest.param(ConfState((1, 2, 3)), [], 0, False, id="one of three"),
         pytest.param(ConfState((1, 2)), [], 0, False, id="one of two"),
-        pytest.param(ConfState((1,), (2, 3)), [], 0, False, id="the only voter"),
-        pytest.param(ConfState((2,), (1,)), [], 0, True, id="a learner"),
-        pytest.param(ConfState((1,)), _log(add_change(0, Member(2, URLS))), 1, False, id="after adding a second"),
-        pytest.param(ConfState((1, 2), (3,)), _log(promote_change(0, 3)), 0, True, id="an uncommitted promotion"),
-        pytest.param(ConfState((1, 2, 3)), _log(remove_change(0, 3), None), 1, True, id="a removal a moment ago"),
-        pytest.param(ConfState((1, 2, 3)), _log(remove_change(0, 3), None), 2, False, id="an earlier removal"),
+        pytest.param(ConfState((1,), (2, 3)), [], 0, True, id="the only voter"),
+        pytest.param(ConfState((2,), (1,)), [], 0, False, id="a learner"),
+        pytest.param(ConfState((1,)), _log(ADD_2, None), 1, True, id="a second voter that never started"),
+        pytest.param(ConfState((1,)), _log(ADD_2, None), 2, False, id="a second voter that has acknowledged a write"),
+        pytest.param(ConfState((1,), (3,)), _log(ADD_2, promote_change(0, 3)), 1, False, id="an uncommitted third"),
+        pytest.param(ConfState((1,)), _log(ADD_2, remove_change(0, 1)), 1, False, id="its own uncommitted removal"),
+        pytest.param(ConfState((1, 2)), _log(remove_change(0, 2), None), 1, False, id="a removal a moment ago"),
+        pytest.param(ConfState((1, 2)), _log(remove_change(0, 2), None), 2, True, id="an earlier removal"),
     ],
 )
-def test_member_1_may_lack_commits_if_the_others_were_a_quorum(before, entries, commit_index, expected) -> None:
-    assert may_lack_commits(1, before, entries, commit_index) is expected
+def test_member_1_was_the_only_voter(before, entries, commit_index, expected) -> None:
+    assert was_only_voter(1, before, entries, commit_index) is expected
