@@ -390,13 +390,16 @@ def test_a_new_epoch_with_a_lower_revision_continues_the_backups_and_keeps_the_l
     assert newest_backup(Directory(directory)).name == newest
 
 
-def test_forcing_a_wiped_member_supersedes_no_backup(tmp_path):
+@pytest.mark.parametrize("is_copied", [False, True], ids=["at its own revision", "at a raised revision"])
+def test_forcing_a_wiped_member_supersedes_no_backup(tmp_path, is_copied):
     same_id = {"initial_advertise_peer_urls": "http://localhost:2380", "data_dir": tmp_path / "data"}
     with dualmode.Member(**same_id) as lost:
         put(lost, a="1")
         assert take(lost, tmp_path / "b") == 0
     shutil.rmtree(tmp_path / "data")
     dualmode.Member(**same_id).start().stop()
+    if is_copied:
+        same_id["data_dir"] = shutil.copytree(tmp_path / "data", tmp_path / "copy")
     with dualmode.Member(**same_id, force_new_cluster=True) as wiped:
         assert take(wiped, tmp_path / "b") == 1
 
