@@ -31,6 +31,7 @@ class FakeDatabase:
 
     def __init__(self) -> None:
         self.memory_bytes = self.running_flushes = self.errors = self.flushes = 0
+        self.unflushed_memtables = self.table_bytes = 0
         self.is_stopped = False
         self.stop_error = errno.ENOSPC
         self.filter_changes: list[bool] = []
@@ -41,6 +42,8 @@ class FakeDatabase:
             "rocksdb.cur-size-all-mem-tables": self.memory_bytes,
             "rocksdb.num-running-flushes": self.running_flushes,
             "rocksdb.background-errors": self.errors,
+            "rocksdb.num-immutable-mem-table": self.unflushed_memtables,
+            "rocksdb.total-sst-files-size": self.table_bytes,
         }.get(name)
 
     def flush(self, wait: bool) -> None:
@@ -134,11 +137,19 @@ def test_after_a_failed_flush_writes_wait_for_rocksdb_to_recover() -> None:
 
 
 @pytest.mark.parametrize(("stop_error", "needs_restart"), [(errno.EDQUOT, True), (errno.ENOSPC, False)])
-def test_an_exceeded_quota_stops_the_member_once_the_reserve_fits_again(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, stop_error: int, needs_restart: bool
+@pytest.mark.parametrize(
+    ("unflushed_memtables", "table_bytes", "needed_bytes"),
+    [
+        pytest.param(1, 1000 * MIB, 9 * MIB, id="a flush"),
+        pytest.param(0, 12 * MIB, 21 * MIB, id="a compaction of a small store"),
+        pytest.param(0, 1000 * MIB, FREE_SPACE_BYTES, id="a compaction of a large store"),
+    ],
+)
+def test_an_exceeded_quota_stops_the_member_once_the_failed_work_fits(
+    tmp_path, monkeypatch, stop_error, needs_restart, unflushed_memtables, table_bytes, needed_bytes
 ) -> None:
     """RocksDB would refuse writes for good, but a restart without space would only fail in the same way."""
-    now, left_bytes, tests = 0.0, FREE_SPACE_BYTES - 1, []
+    now, left_bytes, tests = 0.0, needed_bytes - 1, []
 
     def allocate(descriptor: int, size_bytes: int) -> None:
         tests.append(now)
@@ -149,10 +160,15 @@ def test_an_exceeded_quota_stops_the_member_once_the_reserve_fits_again(
     database, failures = FakeDatabase(), FailureLatch(tmp_path)
     flushing = FlushControl(database, tmp_path, failures, FlushHarness().statvfs, lambda: now)
     database.errors, database.is_stopped, database.stop_error = 1, True, stop_error
+    database.memory_bytes, database.unflushed_memtables, database.table_bytes = (
+        8 * MIB,
+        unflushed_memtables,
+        table_bytes,
+    )
     for now in (0, QUOTA_TEST_SECONDS - 0.1, QUOTA_TEST_SECONDS):  # noqa: B007
         assert not flushing.has_recovered
     assert tests == ([0, QUOTA_TEST_SECONDS] if needs_restart else [])
-    now, left_bytes = 2 * QUOTA_TEST_SECONDS, FREE_SPACE_BYTES
+    now, left_bytes = 2 * QUOTA_TEST_SECONDS, needed_bytes
     if needs_restart:
         with pytest.raises(StorageError, match=r"file system quota.*start the member again") as raised:
             _ = flushing.has_recovered
