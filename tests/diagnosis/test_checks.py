@@ -276,6 +276,13 @@ def test_a_step_that_needs_no_operator_is_not_given_as_a_remedy(kind, remedy):
     assert found.remedy == remedy
 
 
+def test_a_manual_member_is_not_told_to_force_while_names_fail_to_resolve():
+    peers = tuple(ObservedPeer(name, error="no address", error_kind=FailureKind.UNRESOLVED) for name in ("m2", "m3"))
+    [found] = findings(peers=peers, lacks_leader=True)
+    assert "resolver" in found.remedy
+    assert "force" not in found.remedy
+
+
 def outdated(name):
     return ObservedPeer(name, error="it runs an old dualmode", error_kind=FailureKind.OUTDATED)
 

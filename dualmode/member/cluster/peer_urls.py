@@ -92,9 +92,14 @@ def describe_mismatch(name: str, listed: Sequence[str], advertised: Sequence[str
 async def resolve_host(host: str, port: int) -> set[tuple[str, int]]:
     """Return the TCP addresses of `host` and `port`; none if the name cannot be resolved."""
     try:
-        found = await trio.socket.getaddrinfo(decode_zone(host), port, type=socket.SOCK_STREAM)
+        return await look_up_host(host, port)
     except (OSError, UnicodeError):
         return set()
+
+
+async def look_up_host(host: str, port: int) -> set[tuple[str, int]]:
+    """Return the TCP addresses of `host` and `port`. Raises `OSError` or `UnicodeError`."""
+    found = await trio.socket.getaddrinfo(decode_zone(host), port, type=socket.SOCK_STREAM)
     _, percent, zone = host.partition("%")  # A link-local address cannot be reached without its zone.
     return {(str(address[0]) + percent + zone, int(address[1])) for *_, address in found}
 

@@ -20,6 +20,8 @@ class Survey:
     foreign: tuple[Report, ...] = ()
     #: Those of `silent` that run, but with which TLS fails.
     tls_failures: tuple[str, ...] = ()
+    #: Those of `silent` whose names cannot be resolved.
+    lookup_failures: tuple[str, ...] = ()
     #: The reports of a second cluster that was forced on a member which this one had removed.
     outcasts: tuple[Report, ...] = ()
 

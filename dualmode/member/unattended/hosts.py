@@ -19,8 +19,9 @@ from typing import Final
 
 import trio
 
+from dualmode.errors import reason_of
 from dualmode.http.interface import RequestHead
-from dualmode.member.cluster.peer_urls import Resolve, resolve_host
+from dualmode.member.cluster.peer_urls import Resolve, look_up_host
 from dualmode.peer.identity_headers import sender_of
 from dualmode.urls import Url, is_loopback, parse_url
 
@@ -39,14 +40,16 @@ class Hosts:
         configured: Sequence[Url],
         own_urls: Sequence[str],
         token: str,
-        resolve: Resolve = resolve_host,
+        resolve: Resolve = look_up_host,
         listening: Sequence[Url] = (),
     ) -> None:
         """`own_urls` are the peer URLs that this member advertises, and `listening` those on which it listens."""
         self._own_urls = [url for url in map(parse_url, own_urls) if not url.is_unix]
         self._listening = tuple(listening)
         self.configured = tuple(configured)
-        self._resolve = resolve
+        self._look_up = resolve
+        #: The resolver's reason for each configured name at its last failed lookup.
+        self.lookup_errors: dict[str, str] = {}
         self._token_digest = hashlib.sha256(token.encode(errors="replace")).hexdigest()
         #: The headers with which this member introduces itself in a survey.
         self.introduction = {"X-PeerURLs": ",".join(own_urls), _DIGEST_HEADER: self._token_digest}
@@ -74,6 +77,14 @@ class Hosts:
         """Return the current addresses of a configured host, and allow them."""
         addresses = self._resolved[host] = await self._resolve(host.host, host.port)
         return addresses
+
+    async def _resolve(self, name: str, port: int) -> set[tuple[str, int]]:
+        try:
+            return await self._look_up(name, port)
+        except (OSError, UnicodeError) as error:
+            if any(host.host == name for host in self.configured):
+                self.lookup_errors[name] = reason_of(error)
+            return set()
 
     def listens_at(self, address: str, port: int) -> bool:
         """Return whether a connection to this IP address can only reach this very process."""

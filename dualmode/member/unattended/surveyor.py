@@ -28,6 +28,7 @@ class _Outcome:
     #: Why it counts as silent, or "". A report that comes with a problem is from another cluster.
     problem: str = ""
     is_tls_failure: bool = False
+    is_lookup_failure: bool = False
     #: Whether any process has responded there, if only with an error.
     has_responded: bool = False
     is_this_process: bool = False
@@ -60,12 +61,13 @@ class Surveyor:
         outcomes.append(await self._query(own, url, None))
 
     async def _add_host(self, outcomes: list[_Outcome], own: Report, host: Url) -> None:
-        addresses: set[tuple[str, int]] = set()
+        addresses, reason = set[tuple[str, int]](), "the name server does not respond"
         with trio.move_on_after(self._client.dialer.call_seconds):
             addresses = await self._hosts.resolve(host)
+            reason = self._hosts.lookup_errors.get(host.host, "the name has no address")
         if not addresses:
-            problem = f"{host.host} (the name has no address)"
-            outcomes.append(_Outcome(str(host), host, problem=problem, seems_own=await self._is_own(host, "")))
+            problem, seems_own = f"{host.host} (cannot resolve it: {reason})", await self._is_own(host, "")
+            outcomes.append(_Outcome(str(host), host, problem=problem, is_lookup_failure=True, seems_own=seems_own))
         async with trio.open_nursery() as nursery:
             for address, _ in addresses:
                 nursery.start_soon(self._add_address, outcomes, own, host, address)
@@ -127,6 +129,7 @@ def _survey_of(outcomes: Sequence[_Outcome]) -> Survey:
         silent=tuple(sorted(one.problem for one in silent)),
         foreign=tuple(foreign.values()),
         tls_failures=tuple(sorted({one.problem for one in silent if one.is_tls_failure})),
+        lookup_failures=tuple(sorted({one.problem for one in silent if one.is_lookup_failure})),
     )
 
 

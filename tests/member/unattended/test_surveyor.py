@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import socket
 from typing import Any
 
 import pytest
+import trio
 
+from dualmode.diagnosis.findings import RemedyKind
 from dualmode.errors import ErrorResponseError, PeerError
 from dualmode.member.startup.reports import Report, State
 from dualmode.member.startup.survey import Survey
+from dualmode.member.unattended.advice import without_leader, without_witnesses
 from dualmode.member.unattended.hosts import Hosts
 from dualmode.member.unattended.surveyor import Surveyor
 from dualmode.peer.dial import DEFAULT_DIALER
@@ -64,7 +68,27 @@ async def test_a_stale_address_counts_as_unresponsive_but_an_unused_address_fami
 
 async def test_unresolved_foreign_and_unrecognized_hosts_count_as_unresponsive_or_unknown() -> None:
     """Another cluster's token and a malformed report count as `silent`. A host with no report (None) is UNKNOWN."""
-    assert (await survey({})).silent == ("etcd.ns (the name has no address)",)
+    assert (await survey({})).silent == ("etcd.ns (cannot resolve it: the name has no address)",)
+
+
+async def fail_lookup(host: str, port: int):
+    raise socket.gaierror(socket.EAI_AGAIN, "Temporary failure in name resolution")
+
+
+async def never_respond(host: str, port: int):
+    await trio.sleep_forever()
+
+
+@pytest.mark.parametrize(
+    ("resolve", "reason"), [(fail_lookup, "Temporary failure in name resolution"), (never_respond, "does not respond")]
+)
+async def test_the_advice_passes_on_a_failed_lookup_and_replaces_nothing(autojump_clock, resolve, reason) -> None:
+    own, client = running_report(0), FakeHosts({})
+    found = await Surveyor(Hosts([Url("https", "etcd.ns", 2380)], [], "", resolve), client).survey(own, ())
+    for advice in (without_witnesses(own, found, ["m1", "m2"]), without_leader(own, found)):
+        assert reason in advice.text
+        assert "force" not in advice.text
+        assert advice.remedy_kind is RemedyKind.START_MEMBERS
     found = await survey({"10.0.0.1": empty_report(1, token="other").to_json(), "10.0.0.2": {}, "10.0.0.3": None})
     assert len(found.silent) == 2
     assert [report.state for report in found.reports] == [State.UNKNOWN]
