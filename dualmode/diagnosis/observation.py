@@ -47,6 +47,10 @@ class ObservedCertificate:
     file: str
     remaining_seconds: float
     lifetime_seconds: float = math.inf
+    #: The subject, if this is an intermediate CA that the other side may not need.
+    optional_issuer: str = ""
+    #: A message for each certificate of the file that OpenSSL skips.
+    skipped: tuple[str, ...] = ()
 
 
 @frozen

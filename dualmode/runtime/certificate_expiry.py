@@ -18,8 +18,19 @@ def describe_remaining(seconds: float) -> str:
     return f"{seconds / 86_400:.1f} days" if seconds >= 86_400 else f"{seconds / 3600:.1f} hours"
 
 
+def describe_expired_issuer(subject: str, file: str) -> str:
+    """Return the message for an expired intermediate CA, if it is not known which CAs the other side trusts."""
+    return (
+        f"the intermediate CA {subject} in {file} has expired, so only clients that trust that CA itself can connect; "
+        "if all do, remove it from the file, and otherwise replace it"
+    )
+
+
 def self_signed_remedy(file: str) -> str:
     """Return how to renew `file` if it is the certificate that --auto-tls has generated, and otherwise ""."""
     if not file.endswith("fixtures/client/cert.pem"):
         return ""
-    return f"to renew the certificate of --auto-tls, delete {file}, restart, and give clients that trust it the new one"
+    return (
+        f"a start replaces the certificate of --auto-tls once it has expired or you have deleted {file}; give clients "
+        "that trust it the new one"
+    )

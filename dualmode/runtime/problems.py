@@ -277,6 +277,10 @@ class Problem(StrEnum):
         "frequent-logins", NOTE, "slow", "clients keep logging in instead of reusing a token",
         "Clients keep logging in instead of reusing a token: 20 times in 30 s, and not in one burst",
     )
+    CERTIFICATE_SKIPPED = (
+        "certificate-skipped", NOTE, "certificates", "a certificate in a file is not loaded",
+        "OpenSSL skips a block of a PEM file, for example because it is indented",
+    )
     TLS_REJECTIONS = (
         "connections-rejected", NOTE, "certificates", "TLS handshakes keep failing",
         "A member has kept rejecting TLS handshakes for 10 s",

@@ -355,6 +355,8 @@ class ConnectionSession:
                 ": the server closed the connection without responding; it may require https:// or a certificate, "
                 "or be waiting to start"
             )
+            if self._tls is not None:
+                hint += "; or the client's certificate may be revoked or not allowed, which the server logs"
             self.lose(self._reason if self._is_greeted else self._reason + hint)
 
     def tick(self, now: float) -> None:

@@ -92,7 +92,9 @@ async def _inspect_failures(outcomes: Outcomes, tls: ClientTlsOptions) -> dict[s
 def _expiring_certificates(session: ConcurrentSession) -> list[Finding]:
     """Report this command's certificates that expire soon. `check_dates` names those that have caused a failure."""
     own = [
-        ObservedCertificate(file, one.not_after.timestamp() - time.time(), one.lifetime_seconds)
+        ObservedCertificate(
+            file, one.not_after.timestamp() - time.time(), one.lifetime_seconds, one.optional_issuer, one.skipped
+        )
         for file, one in OwnCertificates(session).monitor.validities().items()
     ]
     return list(certificate_findings([one for one in own if one.remaining_seconds > 0]))

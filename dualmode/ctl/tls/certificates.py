@@ -1,22 +1,30 @@
 """Generation of a CA, and of certificates for servers, members and users.
 
-All keys are ECDSA on P-256, which every client supports.
+All new keys are ECDSA on P-256, which every client supports. An existing CA may have another kind of key.
 """
 
 from __future__ import annotations
 
 import datetime
-import ipaddress
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
 from cryptography import x509
-from cryptography.exceptions import InvalidSignature
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from dualmode.ctl.tls.hosts import general_name
+from dualmode.edge.tls.certificates import read_certificates
+
+PrivateKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey | ed25519.Ed25519PrivateKey | ed448.Ed448PrivateKey
+
+DEFAULT_DAYS: Final = 365
+MAX_DAYS: Final = 3650
+#: How much longer a CA is valid than its first certificates, so that it can renew them.
+CA_EXTRA_DAYS: Final = 3650
 ORGANIZATION: Final = "dualmode development"
 #: Allows for clock skew between machines.
 _BACKDATED: Final = datetime.timedelta(minutes=5)
@@ -39,7 +47,7 @@ class Pair:
     """A certificate and its key."""
 
     certificate: x509.Certificate
-    key: ec.EllipticCurvePrivateKey
+    key: PrivateKey
 
     @property
     def certificate_pem(self) -> bytes:
@@ -53,25 +61,54 @@ class Pair:
 
 
 def make_ca(now: datetime.datetime, days: int) -> Pair:
-    """Create a self-signed CA that cannot have intermediate CAs."""
+    """Create a self-signed CA. It may have one intermediate CA, so that it can cross-sign its successor."""
     key = ec.generate_private_key(ec.SECP256R1())
     # During a rotation, two CAs are trusted. Some verifiers try only the first that has the issuer's subject.
     name = _name(
         f"dualmode development CA {x509.SubjectKeyIdentifier.from_public_key(key.public_key()).digest[:4].hex()}"
     )
-    builder = _builder(name, name, key, now, days).add_extension(
-        x509.BasicConstraints(ca=True, path_length=0), critical=True
-    )
-    return Pair(_sign(builder.add_extension(_usage(signs_certificates=True), critical=True), key, key), key)
+    return Pair(_sign_ca(_builder(name, name, key, now, days), key, path_length=1), key)
+
+
+def can_cross_sign(authority: x509.Certificate) -> bool:
+    """Return whether verifiers accept an intermediate CA below `authority`."""
+    try:
+        constraints = authority.extensions.get_extension_for_class(x509.BasicConstraints).value
+    except x509.ExtensionNotFound:
+        return False
+    return constraints.path_length != 0 and authority.subject == authority.issuer
+
+
+def cross_sign(authority: Pair, successor: Pair, now: datetime.datetime) -> x509.Certificate:
+    """Return the intermediate certificate with which those of `successor` are valid under `authority` too."""
+    days = (successor.certificate.not_valid_after_utc - now).days
+    builder = _builder(successor.certificate.subject, authority.certificate.subject, successor.key, now, days)
+    return _sign_ca(builder.add_extension(_key_id(authority), critical=False), authority.key, path_length=0)
+
+
+def sign_revocations(
+    issuer: x509.Name, key: PrivateKey, entries: Iterable[x509.RevokedCertificate], now: datetime.datetime
+) -> bytes:
+    """Return a revocation list as PEM."""
+    next_update = now + datetime.timedelta(days=MAX_DAYS)
+    builder = x509.CertificateRevocationListBuilder(issuer, now - _BACKDATED, next_update, [], list(entries))
+    return builder.sign(key, _hash(key)).public_bytes(serialization.Encoding.PEM)
 
 
 def load_pair(certificate_pem: bytes, key_pem: bytes) -> Pair:
-    """Parse a PEM certificate and its key. Raises ValueError if either is invalid or they do not match."""
-    certificate = x509.load_pem_x509_certificate(certificate_pem)
-    key = serialization.load_pem_private_key(key_pem, password=None)
-    if not isinstance(key, ec.EllipticCurvePrivateKey) or key.public_key() != certificate.public_key():
+    """Return a key with its certificate, which may be one of several. Raises ValueError if none matches."""
+    if not (certificates := read_certificates(certificate_pem)):
+        raise ValueError("there is no PEM certificate")
+    try:
+        key = serialization.load_pem_private_key(key_pem, password=None)
+    except TypeError:
+        raise ValueError("the key is encrypted; decrypt it with `openssl pkey`") from None
+    except (ValueError, UnsupportedAlgorithm):
+        raise ValueError("there is no PEM key of a supported kind") from None
+    matching = [one for one in certificates if one.public_key() == key.public_key()]
+    if not matching or not isinstance(key, PrivateKey):
         raise ValueError("the key does not belong to the certificate")
-    return Pair(certificate, key)
+    return Pair(max(matching, key=lambda one: one.not_valid_after_utc), key)
 
 
 def issue(
@@ -92,11 +129,12 @@ def issue(
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(_usage(signs_certificates=False), critical=True)
         .add_extension(x509.ExtendedKeyUsage(purposes), critical=False)
+        .add_extension(_key_id(authority), critical=False)
     )
     names = [general_name(host) for host in dict.fromkeys(hosts)]
     if names:
         builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
-    return Pair(_sign(builder, key, authority.key), key)
+    return Pair(builder.sign(authority.key, _hash(authority.key)), key)
 
 
 def is_issued_by(authority: x509.Certificate, certificate: x509.Certificate) -> bool:
@@ -106,22 +144,6 @@ def is_issued_by(authority: x509.Certificate, certificate: x509.Certificate) -> 
     except (ValueError, TypeError, InvalidSignature):
         return False
     return True
-
-
-def hosts_of(certificate: x509.Certificate) -> set[x509.GeneralName]:
-    """Return the host names and addresses that a certificate is valid for."""
-    try:
-        return set(certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value)
-    except x509.ExtensionNotFound:
-        return set()
-
-
-def general_name(host: str) -> x509.GeneralName:
-    """Return `host` as an IP address if it is one, and otherwise as a DNS name."""
-    try:
-        return x509.IPAddress(ipaddress.ip_address(host))
-    except ValueError:
-        return x509.DNSName(host)
 
 
 def describe(certificate: x509.Certificate, now: datetime.datetime) -> list[tuple[str, str]]:
@@ -151,7 +173,7 @@ def _describe_extension(value: x509.ExtensionType) -> list[tuple[str, str]]:
 
 
 def _builder(
-    subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePrivateKey, now: datetime.datetime, days: int
+    subject: x509.Name, issuer: x509.Name, key: PrivateKey, now: datetime.datetime, days: int
 ) -> x509.CertificateBuilder:
     return (
         x509.CertificateBuilder()
@@ -165,14 +187,22 @@ def _builder(
     )
 
 
-def _sign(
-    builder: x509.CertificateBuilder, key: ec.EllipticCurvePrivateKey, authority_key: ec.EllipticCurvePrivateKey
-) -> x509.Certificate:
-    if key is not authority_key:
-        # Strict verifiers, the default since Python 3.13, require an authority key identifier.
-        named = x509.AuthorityKeyIdentifier.from_issuer_public_key(authority_key.public_key())
-        builder = builder.add_extension(named, critical=False)
-    return builder.sign(authority_key, hashes.SHA256())
+def _sign_ca(builder: x509.CertificateBuilder, key: PrivateKey, path_length: int) -> x509.Certificate:
+    builder = builder.add_extension(x509.BasicConstraints(ca=True, path_length=path_length), critical=True)
+    return builder.add_extension(_usage(signs_certificates=True), critical=True).sign(key, _hash(key))
+
+
+def _key_id(authority: Pair) -> x509.AuthorityKeyIdentifier:
+    """Return the extension that strict verifiers require. CAs derive their identifiers in different ways."""
+    try:
+        own = authority.certificate.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
+    except x509.ExtensionNotFound:
+        return x509.AuthorityKeyIdentifier.from_issuer_public_key(authority.key.public_key())
+    return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(own)
+
+
+def _hash(key: PrivateKey) -> hashes.SHA256 | None:
+    return None if isinstance(key, ed25519.Ed25519PrivateKey | ed448.Ed448PrivateKey) else hashes.SHA256()
 
 
 def _usage(signs_certificates: bool) -> x509.KeyUsage:

@@ -1,4 +1,4 @@
-"""Find the certificate with which a CA file expires. There is no I/O here."""
+"""Find the certificate with which a CA file or a chain expires. There is no I/O here."""
 
 from __future__ import annotations
 
@@ -30,6 +30,18 @@ def limiting_ca(bundle: Sequence[x509.Certificate], in_use: Iterable[x509.Certif
     issuing = [ca for ca in bundle if ca not in parents] or bundle
     needed = [issuing, *(_issuers(one, bundle) for one in in_use)]
     return min((last_end(cas, frozenset()) for cas in needed if cas), key=_expiry)
+
+
+def needed_chain(chain: Sequence[x509.Certificate], trusted: Sequence[x509.Certificate]) -> list[x509.Certificate]:
+    """Return the shortest part of `chain` that leads from its first certificate to a trusted CA, or none if none does.
+
+    A verifier ignores the rest, such as a copy of its CA that an earlier CA has cross-signed.
+    """
+    needed = list(chain[:1])
+    while needed and needed[-1] not in trusted and not _issuers(needed[-1], trusted):
+        above = [issuer for issuer in _issuers(needed[-1], chain) if issuer not in needed]
+        needed = [*needed, max(above, key=_expiry)] if above else []
+    return needed
 
 
 def _issuers(certificate: x509.Certificate, bundle: Sequence[x509.Certificate]) -> list[x509.Certificate]:

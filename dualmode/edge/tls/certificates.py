@@ -5,8 +5,6 @@ Import this module only when it is needed: `cryptography` is slow to import, and
 
 from __future__ import annotations
 
-import base64
-import re
 import warnings
 from collections.abc import Iterable
 from contextlib import suppress
@@ -17,6 +15,7 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.x509.oid import NameOID
 
 from dualmode.edge.tls.host_names import is_valid_for
+from dualmode.edge.tls.pem import describe_skipped, split
 
 #: What `cryptography` raises for malformed input. It parses lazily, so reading an attribute can raise them too.
 PARSE_ERRORS: Final = (
@@ -29,29 +28,28 @@ PARSE_ERRORS: Final = (
     x509.UnsupportedGeneralNameType,
 )
 
-_PEM_CERTIFICATE = re.compile(rb"-----BEGIN (?:TRUSTED |X509 )?CERTIFICATE-----(.*?)-----END", re.DOTALL)
-
 # `cryptography` warns of unusual names and serial numbers without naming the file. `irregularities` reports them.
 warnings.filterwarnings("ignore", module=r"dualmode\.(edge|ctl)\.tls\.")
 
 
 def read_certificates(pem: bytes) -> list[x509.Certificate]:
-    """Return the certificates in a PEM file, skipping blocks that cannot be parsed."""
+    """Return the certificates that OpenSSL finds in a PEM file, skipping blocks that cannot be parsed."""
     found = []
-    for block in _PEM_CERTIFICATE.findall(pem):
+    for block in split(pem).certificates:
         with suppress(*PARSE_ERRORS):
-            certificate = x509.load_der_x509_certificate(base64.b64decode(block))
+            certificate = x509.load_der_x509_certificate(block)
             _ = certificate.subject, certificate.issuer, certificate.not_valid_after_utc
             found.append(certificate)
     return found
 
 
 def irregularities(file: str, pem: bytes) -> list[str]:
-    """Return a message for each warning of `cryptography` about a PEM file, such as for the three letters of C=USA."""
+    """Return a message for each certificate that OpenSSL skips, and for oddities such as the three letters of C=USA."""
     with warnings.catch_warnings(record=True, action="always") as caught:
         read_certificates(pem)
     causes = dict.fromkeys(str(warning.message) for warning in caught or ())
-    return [f"a certificate in {file} is not standard, so other programs may reject it: {cause}" for cause in causes]
+    odd = [f"a certificate in {file} is not standard, so other programs may reject it: {cause}" for cause in causes]
+    return [*describe_skipped(file, pem), *odd]
 
 
 def is_for_any(der: bytes, hosts: Iterable[str]) -> bool:
@@ -67,5 +65,6 @@ def is_for_any(der: bytes, hosts: Iterable[str]) -> bool:
 
 def common_name(pem: bytes) -> str:
     """Return the common name of a PEM certificate, or "" if it has none. Raises one of PARSE_ERRORS."""
-    names = x509.load_pem_x509_certificate(pem).subject.get_attributes_for_oid(NameOID.COMMON_NAME)
+    certificate, *_ = map(x509.load_der_x509_certificate, split(pem).certificates[:1])
+    names = certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
     return str(names[0].value) if names else ""

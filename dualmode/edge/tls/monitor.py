@@ -9,8 +9,14 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 import trio
 
+from dualmode.edge.tls.pem import describe_skipped
 from dualmode.runtime import log
-from dualmode.runtime.certificate_expiry import describe_remaining, notice_seconds, self_signed_remedy
+from dualmode.runtime.certificate_expiry import (
+    describe_expired_issuer,
+    describe_remaining,
+    notice_seconds,
+    self_signed_remedy,
+)
 from dualmode.runtime.lazy_imports import import_in_thread, lazily
 
 if TYPE_CHECKING:
@@ -34,6 +40,10 @@ class Validity(NamedTuple):
 
     not_after: datetime
     not_before: datetime
+    #: The subject, if this is an intermediate CA that the other side may not need.
+    optional_issuer: str = ""
+    #: A message for each certificate of the file that OpenSSL skips.
+    skipped: tuple[str, ...] = ()
 
     @property
     def lifetime_seconds(self) -> float:
@@ -74,19 +84,21 @@ class CertificateMonitor:
     def validities(self) -> dict[str, Validity]:
         """Return the validity of the certificate with which each readable file expires."""
         loaded = [user.loaded_files(trio.current_time()) for user in self._users]
-        versions = {}
+        versions, skipped = {}, {}
         for file in self._files:
             in_use = {files[file] for files in loaded if file in files} or {_contents(file)}
             versions[file] = [found for pem in in_use if (found := certificates.read_certificates(pem))]
+            skipped[file] = tuple(message for pem in in_use for message in describe_skipped(file, pem))
+        trusted = [ca for file in self._ca_files for bundle in versions[file] for ca in bundle]
         own = [one for file in self._chain_files for chain in versions[file] for one in chain]
         times = {}
         for file, contents in versions.items():
             if file in self._ca_files:
-                limiting = [bundles.limiting_ca(bundle, own) for bundle in contents]
+                limiting = [_validity(bundles.limiting_ca(bundle, own)) for bundle in contents]
             else:
-                limiting = [one for chain in contents for one in chain]
+                limiting = [one for chain in contents for one in _chain_validities(chain, trusted)]
             if limiting:
-                times[file] = min(map(_validity, limiting))
+                times[file] = min(limiting)._replace(skipped=skipped[file])
         return times
 
     def metric(self) -> dict[tuple[str, ...], float]:
@@ -118,7 +130,9 @@ class CertificateMonitor:
         now = self._now()
         for file, validity in self.validities().items():
             seconds = (validity.not_after - now).total_seconds()
-            if seconds < validity.notice_seconds:
+            if seconds <= 0 and validity.optional_issuer:
+                yield describe_expired_issuer(validity.optional_issuer, file), validity.not_after
+            elif seconds < validity.notice_seconds:
                 state = f"expires in {describe_remaining(seconds)}" if seconds > 0 else "has expired"
                 remedy = self_signed_remedy(file) or "replace the file (no restart is needed)"
                 yield f"the certificate in {file} {state}; {remedy}", validity.not_after
@@ -148,6 +162,13 @@ class CertificateMonitor:
 
 def _validity(certificate: x509.Certificate) -> Validity:
     return Validity(certificate.not_valid_after_utc, certificate.not_valid_before_utc)
+
+
+def _chain_validities(chain: list[x509.Certificate], trusted: list[x509.Certificate]) -> list[Validity]:
+    if needed := bundles.needed_chain(chain, trusted):
+        return list(map(_validity, needed))
+    issuers = [_validity(one)._replace(optional_issuer=one.subject.rfc4514_string()) for one in chain[1:]]
+    return [_validity(chain[0]), *issuers]
 
 
 def _read(file: str) -> list[x509.Certificate]:

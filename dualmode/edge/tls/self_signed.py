@@ -1,4 +1,4 @@
-"""The self-signed certificate of `--auto-tls`, generated once and stored in the data directory.
+"""The self-signed certificate of `--auto-tls`, stored in the data directory and replaced once it has expired.
 
 As in etcd, it is an ECDSA certificate for the listen hosts, under `<data-dir>/fixtures`. It uses P-256 rather than
 etcd's P-521, because every client supports it and a handshake costs a fifth as much.
@@ -16,6 +16,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from dualmode.edge.tls.certificates import read_certificates
 from dualmode.errors import StartError
 from dualmode.runtime.directories import make_private_directory, write_durably
 
@@ -25,9 +26,9 @@ _YEAR = datetime.timedelta(days=365)
 def self_signed_pair(
     directory: Path, hosts: Iterable[str], now: datetime.datetime, validity_years: int = 1
 ) -> tuple[str, str]:
-    """Return the paths of `cert.pem` and `key.pem`, generating them unless both exist. Raises StartError."""
+    """Return the paths of `cert.pem` and `key.pem`, which are generated if missing or expired. Raises StartError."""
     cert_file, key_file = directory / "cert.pem", directory / "key.pem"
-    if cert_file.exists() and key_file.exists():
+    if cert_file.exists() and key_file.exists() and not _has_expired(cert_file, now):
         return str(cert_file), str(key_file)
     if validity_years < 1:
         raise StartError(f"self-signed-cert-validity is {validity_years}, it must be at least one year")
@@ -38,6 +39,7 @@ def self_signed_pair(
         key_bytes = key.private_bytes(
             serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
         )
+        cert_file.unlink(missing_ok=True)  # After a crash, it must not remain beside the new key.
         write_durably(key_file, key_bytes, 0o600)
         write_durably(cert_file, certificate.public_bytes(serialization.Encoding.PEM), 0o644)
     except OSError as error:
@@ -45,6 +47,13 @@ def self_signed_pair(
             f"{error.filename or directory}: cannot save the self-signed certificate: {error.strerror}"
         ) from error
     return str(cert_file), str(key_file)
+
+
+def _has_expired(cert_file: Path, now: datetime.datetime) -> bool:
+    try:
+        return any(one.not_valid_after_utc < now for one in read_certificates(cert_file.read_bytes())[:1])
+    except OSError:  # Loading the file reports this.
+        return False
 
 
 def _certificate(

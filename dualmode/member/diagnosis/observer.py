@@ -127,7 +127,13 @@ class Observer:
             is_serving=self.serving.is_set(),
             read_error=read_error,
             certificates=tuple(
-                ObservedCertificate(file, one.not_after.timestamp() - time.time(), one.lifetime_seconds)
+                ObservedCertificate(
+                    file,
+                    one.not_after.timestamp() - time.time(),
+                    one.lifetime_seconds,
+                    one.optional_issuer,
+                    one.skipped,
+                )
                 for file, one in self._validities.items()
             ),
             conditions=self.conditions.current(),

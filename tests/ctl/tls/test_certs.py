@@ -14,11 +14,14 @@ from pathlib import Path
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import padding, rsa
+from cryptography.hazmat.primitives.asymmetric import ed25519, padding, rsa
 
-from dualmode.ctl.tls.certificates import load_pair, make_ca
+from dualmode.ctl.tls.certificates import load_pair, make_ca, sign_revocations
 from dualmode.ctl.tls.certs import main
-from tests.edge.tls.shapes import IS_CA, issue, with_three_letter_country
+from dualmode.ctl.tls.hosts import hosts_of
+from dualmode.edge.tls import ClientTls, ClientTlsOptions, ServerTls, TlsOptions
+from tests.edge.tls.sessions import exchange
+from tests.edge.tls.shapes import IS_CA, Issued, issue, with_three_letter_country
 
 
 @pytest.fixture
@@ -31,13 +34,14 @@ def _create(directory: Path, *arguments: str) -> int:
 
 
 def _contents(directory: Path) -> dict[str, bytes]:
-    return {path.name: path.read_bytes() for path in directory.iterdir()}
+    return {path.name: path.read_bytes() for path in directory.glob("*.pem")}
 
 
 @pytest.mark.parametrize(("ca", "is_signed"), [("certs", True), ("other", False)])
 def test_show_reports_a_certificate_from_another_ca(directory, capsys, ca, is_signed) -> None:
     assert _create(directory) == _create(directory.with_name("other")) == 0
-    main(["show", "--ca", str(directory.with_name(ca) / "ca.pem"), str(directory / "peer.pem")])
+    status = main(["show", "--ca", str(directory.with_name(ca) / "ca.pem"), str(directory / "peer.pem")])
+    assert status == (0 if is_signed else 1)
     assert ("problem:   no CA in" in capsys.readouterr().out) != is_signed
 
 
@@ -56,7 +60,7 @@ def test_show_names_a_sha1_signature_unless_it_is_a_roots_own(tmp_path, capsys) 
     (tmp_path / "other").write_bytes(issue("other", None, IS_CA).pem)
 
     def problems(ca_name, name):
-        assert main(["show", "--ca", str(tmp_path / ca_name), str(tmp_path / name)]) == 0
+        assert main(["show", "--ca", str(tmp_path / ca_name), str(tmp_path / name)]) == (ca_name == "other")
         return [line[11:] for line in capsys.readouterr().out.splitlines() if line.startswith("problem:")]
 
     assert problems("ca", "leaf") == ["OpenSSL rejects its SHA1 signature; reissue it with SHA-256"]
@@ -108,12 +112,23 @@ def test_force_regenerates_all_files(directory: Path) -> None:
     after = _contents(directory)
     assert after.keys() == before.keys()
     assert all(after[name] != before[name] for name in before)
+    assert set(before.values()) == {file.read_bytes() for file in directory.glob("replaced/*/*")}
 
 
-@pytest.mark.parametrize("missing", ["ca.pem", "ca-key.pem", "server.pem", "server-key.pem", "client-root-key.pem"])
-def test_an_incomplete_pair_is_not_overwritten(
-    missing: str, directory: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+@pytest.mark.parametrize("missing", ["server.pem", "server-key.pem", "client-root-key.pem"])
+def test_an_incomplete_pair_is_replaced_and_its_rest_is_kept(missing, directory):
+    _create(directory, "--hosts", "m1")
+    (directory / missing).unlink()
+    before = _contents(directory)
+    assert _create(directory) == 0
+    name = missing.removesuffix(".pem").removesuffix("-key")
+    load_pair((directory / f"{name}.pem").read_bytes(), (directory / f"{name}-key.pem").read_bytes())
+    assert set(before.values()) < {file.read_bytes() for file in directory.rglob("*.pem")}
+    assert (_contents(directory)["ca-key.pem"], _hosts(directory / "server.pem")) == (before["ca-key.pem"], ["m1"])
+
+
+@pytest.mark.parametrize("missing", ["ca.pem", "ca-key.pem"])
+def test_an_incomplete_ca_is_not_overwritten(missing: str, directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
     _create(directory)
     (directory / missing).unlink()
     before = _contents(directory)
@@ -146,6 +161,8 @@ def test_an_unparsable_existing_ca_certificate_is_reported(directory: Path, caps
         ["--client-cn", "../../etc/passwd"],
         ["--client-cn", ""],
         ["--client-cn", "a" * 65],
+        ["--client-cn", "peer"],
+        ["--client-cn", "server"],
         ["--days", "0"],
         ["--nonsense"],
     ],
@@ -265,3 +282,109 @@ def test_a_closed_pipe_is_left_to_the_program_after_all_files_are_created(direct
     ):
         _create(directory)
     assert (len(_contents(directory)), capsys.readouterr().err) == (10, "")
+
+
+def _hosts(file):
+    return hosts_of(x509.load_pem_x509_certificate(file.read_bytes()))
+
+
+def _pair(directory, name):
+    return load_pair((directory / f"{name}.pem").read_bytes(), (directory / f"{name}-key.pem").read_bytes())
+
+
+def test_hosts_accumulate_within_a_command_and_across_commands(directory):
+    _create(directory, "--hosts", "m1", "--hosts", "https://M2:2379")
+    _create(directory, "--hosts", "m3,[fd00::1]:2380")
+    assert _hosts(directory / "server.pem") == _hosts(directory / "peer.pem") == ["m3", "fd00::1", "m1", "m2"]
+    _create(directory, "--force", "--hosts", "m4")
+    assert _hosts(directory / "server.pem") == ["m4"]
+
+
+@pytest.mark.parametrize(("age_days", "is_renewed"), [(240, False), (246, True), (-1, True)])
+def test_a_certificate_is_renewed_when_it_is_due(directory, monkeypatch, age_days, is_renewed):
+    with monkeypatch.context() as patch:
+        patch.setattr("dualmode.ctl.tls.certificates._BACKDATED", datetime.timedelta(age_days))
+        _create(directory, "--hosts", "m1", "--client-cn", "anna", "--days", str(max(1, 365 - age_days)))
+    before = _contents(directory)
+    assert _create(directory) == 0
+    changed = {name for name, content in before.items() if _contents(directory)[name] != content}
+    assert changed == (before.keys() - {"ca.pem", "ca-key.pem"} if is_renewed else set())
+    assert _hosts(directory / "peer.pem") == ["m1"]
+
+
+def test_a_revoked_user_gets_a_new_certificate_only_on_request(directory):
+    _create(directory, "--client-cn", "anna")
+    ca, now = _pair(directory, "ca"), datetime.datetime.now(datetime.UTC)
+    revoked = {name: _pair(directory, name).certificate for name in ("client-anna", "peer")}
+    entries = [x509.RevokedCertificateBuilder(one.serial_number, now).build() for one in revoked.values()]
+    (directory / "crl.pem").write_bytes(sign_revocations(ca.certificate.subject, ca.key, entries, now))
+    _create(directory)
+    assert [name for name, one in revoked.items() if _pair(directory, name).certificate == one] == ["client-anna"]
+    _create(directory, "--client-cn", "anna")
+    assert _pair(directory, "client-anna").certificate != revoked["client-anna"]
+
+
+def _write_ca(directory, ca):
+    directory.mkdir()
+    (directory / "ca.pem").write_bytes(ca.pem)
+    (directory / "ca-key.pem").write_bytes(ca.key_pem)
+
+
+@pytest.mark.parametrize(
+    "make_key", [lambda: rsa.generate_private_key(65537, 2048), ed25519.Ed25519PrivateKey.generate]
+)
+def test_a_ca_with_another_kind_of_key_and_its_own_key_identifier_issues(directory, make_key):
+    key, name = make_key(), x509.Name.from_rfc4514_string("CN=own")
+    now, day = datetime.datetime.now(datetime.UTC), datetime.timedelta(1)
+    builder = x509.CertificateBuilder(name, name, key.public_key(), 1, now - day, now + day).add_extension(IS_CA, True)
+    builder = builder.add_extension(x509.SubjectKeyIdentifier(b"any bytes"), False)
+    _write_ca(
+        directory, Issued(builder.sign(key, hashes.SHA256() if isinstance(key, rsa.RSAPrivateKey) else None), key)
+    )
+    assert _create(directory) == 0
+    client = ClientTls(ClientTlsOptions(str(directory / "ca.pem"))).session(0.0, "localhost")
+    client.start()
+    exchange(client, ServerTls(TlsOptions(f"{directory}/server.pem", f"{directory}/server-key.pem"), print).session(0))
+    assert client.is_established
+
+
+def test_an_expired_ca_issues_nothing(directory, capsys):
+    _write_ca(directory, issue("ca", None, IS_CA, valid=datetime.timedelta(-1)))
+    assert (_create(directory), len(_contents(directory))) == (1, 2)
+    assert "ca.pem expired on" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("file", "trusted", "error"),
+    [
+        ("leaf middle", "root", ""),
+        ("leaf expired-middle", "middle", ""),
+        ("leaf expired-middle middle", "root", ""),
+        ("leaf expired-middle", "root", "CN=middle has expired"),
+        ("leaf", "expired-middle", "CN=middle has expired"),
+        ("expired-leaf", "", "CN=leaf has expired"),
+        ("leaf", "root", "is not trusted"),
+        ("stranger root", "root", "is not trusted"),
+    ],
+)
+def test_show_fails_for_a_certificate_that_is_expired_or_untrusted(tmp_path, capsys, file, trusted, error):
+    root, past = issue("root", None, IS_CA), datetime.timedelta(-1)
+    middle = issue("middle", root, IS_CA)
+    known = {"root": root, "middle": middle, "leaf": issue("leaf", middle), "stranger": issue("stranger", None)}
+    known["expired-middle"] = issue("middle", root, IS_CA, key=middle.key, valid=past)
+    known["expired-leaf"] = issue("leaf", middle, valid=past)
+    for name, parts in (("file", file), ("ca", trusted)):
+        (tmp_path / name).write_bytes(b"".join(known[part].pem for part in parts.split()))
+    assert main(["show", str(tmp_path / "file"), *([f"--ca={tmp_path / 'ca'}"] if trusted else [])]) == bool(error)
+    assert error in capsys.readouterr().err
+
+
+def test_show_names_a_block_that_openssl_skips_and_refuses_a_damaged_file(tmp_path, capsys):
+    first, second, file = issue("first", None, IS_CA).pem, issue("second", None, IS_CA).pem, tmp_path / "ca.pem"
+    file.write_bytes(b" " + first + second)
+    assert main(["show", str(file)]) == 0
+    printed = capsys.readouterr()
+    assert ("CN=first" in printed.out, "skips the certificate in line 1 " in printed.err) == (False, True)
+    file.write_bytes(first + second.rstrip() + first)
+    assert main(["show", str(file)]) == 1
+    assert "refuses the whole file" in capsys.readouterr().err

@@ -43,3 +43,16 @@ def test_a_ca_file_expires_with_the_chain_that_is_needed(tmp_path, bundle, own, 
     cert_file.write_bytes(b"".join(map(issued, own.split())))
     validity = CertificateMonitor([str(cert_file)], [str(ca_file)]).validities()[str(ca_file)]
     assert validity.not_after == NOW + timedelta(days)
+
+
+@pytest.mark.parametrize(
+    ("bundle", "days", "optional_issuer"),
+    [("issuing/issuing/900", 90, ""), ("root/root/900", 3, ""), ("", 3, "CN=issuing")],
+    ids=["a surplus cross-signed copy", "a needed intermediate", "the trusted CAs are unknown"],
+)
+def test_a_chain_expires_with_the_part_that_is_needed(tmp_path, bundle, days, optional_issuer):
+    chain, ca = tmp_path / "chain.pem", tmp_path / "ca.pem"
+    chain.write_bytes(issued("leaf/issuing/90") + issued("issuing/root/3"))
+    ca.write_bytes(b"".join(map(issued, bundle.split())))
+    found = CertificateMonitor([str(chain)], [str(ca)]).validities()[str(chain)]
+    assert (found.not_after, found.optional_issuer) == (NOW + timedelta(days), optional_issuer)

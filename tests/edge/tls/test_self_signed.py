@@ -27,6 +27,15 @@ def test_the_certificate_is_generated_once_and_reused(tmp_path: Path) -> None:
     assert Path(pair[0]).read_bytes() != contents[0]
 
 
+def test_an_expired_certificate_is_replaced(tmp_path: Path) -> None:
+    file = Path(self_signed_pair(tmp_path, ["m1"], NOW)[0])
+    first = file.read_bytes()
+    for days, is_kept in ((-400, True), (364, True), (366, False)):
+        pair = self_signed_pair(tmp_path, ["m1"], NOW + datetime.timedelta(days))
+        assert (file.read_bytes() == first) == is_kept
+    ServerTls(TlsOptions(*pair), print)
+
+
 def test_the_certificate_is_valid_for_the_listen_hosts(tmp_path: Path) -> None:
     cert, key = self_signed_pair(tmp_path, ["127.0.0.1", "localhost", "127.0.0.1"], NOW, validity_years=3)
     for host in ("127.0.0.1", "localhost"):

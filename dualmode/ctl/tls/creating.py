@@ -1,0 +1,174 @@
+"""`dualmode certs create`, which brings a directory of certificates up to date.
+
+Each run issues what is missing, due or revoked, and keeps the rest. A file that it replaces is first copied to
+`replaced/`, so no key is ever lost, and the next run repairs what an interrupted one has left.
+"""
+
+from __future__ import annotations
+
+import datetime
+import fcntl
+import hashlib
+import os
+import sys
+from collections.abc import Sequence
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import Final
+
+from cryptography import x509
+
+from dualmode.ctl.command_line.flags import UsageError
+from dualmode.ctl.tls.certificates import CA_EXTRA_DAYS, CLIENT, SERVER, Pair, is_issued_by, issue, load_pair, make_ca
+from dualmode.ctl.tls.hosts import hosts_of, parse_host
+from dualmode.ctl.tls.renewal import MEMBER_NAMES, check_user, identity, reason_to_replace
+from dualmode.edge.tls.certificates import common_name, read_certificates
+from dualmode.edge.tls.revocation import RevocationList
+from dualmode.runtime.directories import make_private_directory, write_durably
+
+LOCAL_HOSTS: Final = "localhost,127.0.0.1,::1"
+
+
+def create(words: Sequence[str], dir: Path, hosts: str, client_cn: str, days: int, force: bool) -> None:  # noqa: A002
+    """Issue the certificates that `dir` needs. Raises OSError, ValueError or UsageError."""
+    if words:
+        raise UsageError(f"certs create accepts only flags, got {words[0]}")
+    names = [parse_host(host.strip()) for host in hosts.split(",") if host.strip()]
+    if not names:
+        raise UsageError("--hosts requires at least one host name or address")
+    try:
+        users = [check_user(user) for user in dict.fromkeys(client_cn.split(","))]
+    except ValueError as error:
+        raise UsageError(f"--client-cn: {error}") from None
+    dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+    with ExitStack() as stack:
+        stack.callback(os.close, descriptor := os.open(dir, os.O_RDONLY))
+        with suppress(OSError):  # Network file systems cannot lock a directory.
+            fcntl.flock(descriptor, fcntl.LOCK_EX)
+        issuer = _Issuer(_Files(dir), datetime.datetime.now(datetime.UTC), days, force)
+        issuer.update_members(names, are_requested=hosts != LOCAL_HOSTS)
+        # The proxy's certificate has no common name, or members would treat all its clients as that user.
+        issuer.update("proxy", "")
+        for user in dict.fromkeys([*users, *issuer.current_users()]):
+            issuer.update(f"client-{user}", user)
+
+
+class _Files:
+    """A directory with the files NAME.pem and NAME-key.pem."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+
+    def paths(self, name: str) -> tuple[Path, Path]:
+        """Return the paths of the certificate and the key."""
+        return self.directory / f"{name}.pem", self.directory / f"{name}-key.pem"
+
+    def certificates(self, name: str) -> list[x509.Certificate]:
+        """Return the certificates in NAME.pem, or none if it is missing."""
+        file = self.paths(name)[0]
+        return read_certificates(file.read_bytes()) if file.exists() else []
+
+    def pair(self, name: str) -> Pair:
+        """Return a certificate and its key. Raises ValueError if either is missing or invalid."""
+        certificate, key = self.paths(name)
+        try:
+            return load_pair(certificate.read_bytes(), key.read_bytes())
+        except FileNotFoundError as error:
+            raise ValueError(f"{error.filename} is missing") from None
+        except ValueError as error:
+            raise ValueError(f"{certificate} with {key}: {error}") from error
+
+    def revoked(self) -> RevocationList | tuple[()]:
+        """Return the certificates in crl.pem. Raises ValueError if it is damaged."""
+        file = self.directory / "crl.pem"
+        try:
+            return RevocationList(file.read_bytes()) if file.exists() else ()
+        except ValueError as error:
+            raise ValueError(f"{file}: not a certificate revocation list, or a damaged one; restore it") from error
+
+    def write(self, name: str, pair: Pair, reason: str) -> None:
+        """Store a pair, and keep a copy of the files that it replaces."""
+        certificate, key = self.paths(name)
+        note = ""
+        if earlier := {file.name: file.read_bytes() for file in (certificate, key) if file.exists()}:
+            copies = self.directory / "replaced" / hashlib.sha256(b"".join(earlier.values())).hexdigest()[:12]
+            make_private_directory(copies)
+            for file, content in earlier.items():
+                write_durably(copies / file, content, 0o600)
+            note = f"; the previous one {reason}, and is in {copies}"
+        write_durably(key, pair.key_pem, 0o600)
+        write_durably(certificate, pair.certificate_pem, 0o644)
+        print(f"made {certificate} and {key}{note}")
+
+
+class _Issuer:
+    """The CA of a directory, which is created if there is none or `force` is set."""
+
+    def __init__(self, files: _Files, now: datetime.datetime, days: int, force: bool) -> None:
+        self._files, self._now, self._days, self._force = files, now, days, force
+        self._revoked = files.revoked()
+        ca_file = files.paths("ca")[0]
+        if force or not any(file.exists() for file in (*files.paths("ca"), *self._issued_files())):
+            files.write("ca", make_ca(now, days + CA_EXTRA_DAYS), "was given up")
+            self._authority = files.pair("ca")
+        else:
+            self._authority = self._existing_authority()
+            print(f"kept {ca_file}")
+        self._trusted = files.certificates("ca")  # two CAs, while one replaces the other
+        if (expiry := self._authority.certificate.not_valid_after_utc) < now:
+            raise ValueError(f"{ca_file} expired on {expiry:%Y-%m-%d}; create a new CA in another --dir")
+        if expiry < now + datetime.timedelta(days=days):
+            print(
+                f"warning: {ca_file} is valid only until {expiry:%Y-%m-%d}, and so is every certificate that it "
+                "signs; to replace the CA, see `dualmode help tls`",
+                file=sys.stderr,
+            )
+
+    def _issued_files(self) -> list[Path]:
+        patterns = ("server.pem", "peer.pem", "proxy.pem", "client-*.pem")
+        return [file for pattern in patterns for file in self._files.directory.glob(pattern)]
+
+    def _existing_authority(self) -> Pair:
+        remedy = "restore it, or create a new CA in another --dir"
+        if not any(file.exists() for file in self._files.paths("ca")):
+            raise ValueError(f"{self._issued_files()[0]} exists but the CA is missing; {remedy}")
+        try:
+            return self._files.pair("ca")
+        except ValueError as error:
+            raise ValueError(f"{error}; {remedy}") from error
+
+    def update_members(self, hosts: Sequence[str], are_requested: bool) -> None:
+        """Update server.pem and peer.pem, which keep their hosts. Unless `are_requested`, `hosts` are a default."""
+        earlier = {
+            name: [host for one in self._files.certificates(name)[:1] for host in hosts_of(one)]
+            for name in ("server", "peer")
+        }
+        for name, own in earlier.items():
+            kept = own or [host for others in earlier.values() for host in others]
+            wanted = [*hosts, *(() if self._force else kept)] if are_requested else kept or hosts
+            self.update(name, name, wanted)
+
+    def current_users(self) -> list[str]:
+        """Return the users whose certificates and keys are here, and who have not lost their access."""
+        users = []
+        for file in sorted(self._files.directory.glob("client-*.pem")):
+            with suppress(ValueError):
+                pair, user = self._files.pair(file.stem), file.stem.removeprefix("client-")
+                is_trusted = any(is_issued_by(ca, pair.certificate) for ca in self._trusted)
+                is_ours = common_name(pair.certificate_pem) == user and user not in MEMBER_NAMES
+                if is_ours and is_trusted and identity(pair.certificate) not in self._revoked:
+                    users.append(user)
+        return users
+
+    def update(self, name: str, subject: str, hosts: Sequence[str] = ()) -> None:
+        """Issue the pair `name` for the common name `subject`, unless the existing one can stay."""
+        try:
+            certificate = self._files.pair(name).certificate
+            reason = reason_to_replace(certificate, hosts, self._trusted, self._revoked, self._now)
+        except ValueError:
+            reason = "had no matching certificate and key"
+        if reason:
+            pair = issue(self._authority, subject, hosts, SERVER if hosts else CLIENT, self._now, self._days)
+            self._files.write(name, pair, reason)
+        else:
+            print(f"kept {self._files.paths(name)[0]}")
