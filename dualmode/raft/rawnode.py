@@ -180,6 +180,11 @@ class RawNode:
         """Start an election immediately."""
         step(self.core, Message(MessageType.HUP))
 
+    def campaign_in(self, term: int) -> None:
+        """Start an election in a later `term`, which voters treat like a transfer of the leadership to this node."""
+        self.core.become_follower(term - 1, NONE)
+        elections.hup(self.core, transfer=True)
+
     def propose(self, data: bytes) -> None:
         """Propose one entry, forwarding it to the leader if necessary. Raises `ProposalDropped`."""
         self._propose_entry(Entry(data=data))

@@ -44,6 +44,11 @@ class Problem(StrEnum):
         "waiting", CRITICAL, "member-waiting", "waiting to start",
         "A member does not serve clients yet",
     )
+    AWAITING_RESTORE = (
+        "awaiting-restore", CRITICAL, "everything-lost", "the cluster is empty, and waits for `dualmode restore`",
+        "`--await-restore` is set, and no key has been written",
+        ("reads-fail", "requests-rejected"),
+    )
     LOST_WRITES = (
         "lost-writes", CRITICAL, "lost-writes", "a member may have writes that the cluster lacks",
         "A waiting member may have the only copy of some writes",
@@ -233,6 +238,10 @@ class Problem(StrEnum):
     BUG = (
         "internal-error", WARNING, "settings", "a bug in dualmode makes calls fail",
         "Unexpected exceptions have kept occurring for 10 s",
+    )
+    REPLACED_STATE = (
+        "replaced-state", WARNING, "everything-lost", "a member keeps the state that a restore has replaced",
+        "A member keeps its store from before the last restore. A note unless its disk is nearly full",
     )
     WRONG_CLIENT_ADDRESS = (
         "wrong-client-address", NOTE, "membership", "a member advertises only a local address",

@@ -29,9 +29,19 @@ def alarm_text(alarm: etcdserverpb.AlarmMember) -> str:
 class MemberFacts:
     """The state of a member for /health, /readyz, /version and /debug/vars."""
 
-    def __init__(self, replica: Replica, state: ReplicatedState, is_refused: Callable[[], bool] = bool) -> None:
-        """`is_refused` returns whether the peers refuse this member's calls."""
+    def __init__(
+        self,
+        replica: Replica,
+        state: ReplicatedState,
+        is_refused: Callable[[], bool] = bool,
+        check_data: Callable[[], None] = lambda: None,
+    ) -> None:
+        """`is_refused` returns whether the peers refuse this member's calls.
+
+        `check_data` raises `RpcError` while the cluster waits for its data.
+        """
         self._is_refused = is_refused
+        self._check_data = check_data
         self._replica = replica
         self._state = state
 
@@ -71,6 +81,7 @@ class MemberFacts:
         if self._is_refused():
             raise RpcError(Code.UNAVAILABLE, "dualmode: TLS fails for this member's calls to its peers; see its log")
         await self._replica.pending.wait_until_readable()
+        self._check_data()
 
     async def serializable_read(self) -> None:
         """Read one row, which raises if the store is unreadable."""
