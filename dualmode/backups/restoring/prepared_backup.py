@@ -82,6 +82,12 @@ def prepare(
     return Prepared(name, revision, keys)
 
 
+def write_state(past: Past, state: PastState, revision: int, file: Path, reserve_bytes: int | None) -> KeyCounts:
+    """Write `state` at `revision` to `file`, and leave the reserve of `require_space` free. Raises StorageError."""
+    with _writing_to(file.parent):
+        return past.write(state, revision, file, partial(require_space, file.parent, reserve_bytes=reserve_bytes))
+
+
 def _try_upload(bucket: Location) -> None:
     """Upload one byte with the requests that a backup takes, since those need more permissions than a marker does."""
     name = SCRATCH_PREFIX + secrets.token_hex(4)
@@ -109,9 +115,7 @@ def _written(
             beside = stack.enter_context(scratch_in(directory))
         # If backups are encrypted, plaintext must never be written to their directory, even temporarily.
         plain = stack.enter_context(private_scratch()) if recipients else beside
-        check_space = partial(require_space, plain, reserve_bytes=reserve_bytes)
-        with _writing_to(plain):
-            keys = past.write(state, revision, file := plain / "snapshot", check_space)
+        keys = write_state(past, state, revision, file := plain / "snapshot", reserve_bytes)
         verify_snapshot(file, past.progress)
         lineage = read_lineage(file, (), past.progress)
         require_space(beside, file.stat().st_size if recipients else 0, reserve_bytes)

@@ -1,0 +1,152 @@
+"""The client's side of the steps of a restore, which `member/restore/` describes."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from functools import partial
+from typing import IO, Final
+
+from dualmode.api import dualmodepb
+from dualmode.client.core.cluster import Cluster
+from dualmode.client.status import CallError
+from dualmode.ctl.errors import CommandError
+from dualmode.ctl.invocation.session import BLOCKING_LINK, Session
+from dualmode.ctl.terminal.progress import ProgressPrinter, print_status
+from dualmode.errors import Code
+
+#: A member accepts a request of this size whatever its --max-request-bytes.
+_CHUNK_BYTES: Final = 500 * 1024
+_POLL_SECONDS: Final = 0.1
+_CALL_SECONDS: Final = 20.0
+_UNCHANGED: Final = "The cluster's data is unchanged"
+
+Request = dualmodepb.RestoreRequest
+Response = dualmodepb.RestoreResponse
+Completed = dualmodepb.CompletedRestore
+
+
+async def step(cluster: Cluster, request: Request) -> Response:
+    """Perform one step. Raises CallError, and CommandError if the endpoint has no such command."""
+    try:
+        response: Response = await cluster.call(
+            "/dualmodepb.Restore/Step", request, Response, repeatable=True, timeout=_CALL_SECONDS
+        )
+    except CallError as error:
+        if error.code != Code.UNIMPLEMENTED:
+            raise
+        raise CommandError(
+            f"the endpoint cannot restore ({error}). It must be a member, or a proxy without a namespace, of dualmode "
+            "0.13 or later. For etcd, write a file with `dualmode backup prepare LOCATION --output FILE`"
+        ) from None
+    return response
+
+
+def problems_in(response: Response) -> str:
+    """Return why members cannot take part, or "" if all can."""
+    return ". ".join(f"member {one.name} cannot take part: {one.error}" for one in response.members if one.error)
+
+
+class Transfer:
+    """The steps that change something. Each is repeated while a member is absent, for up to `wait_seconds`."""
+
+    def __init__(
+        self, session: Session, cluster: Cluster, file: IO[bytes], switch: Request, wait_seconds: float
+    ) -> None:
+        """`switch` is the request for the last step, except for its ID, and has the size and the hash of `file`."""
+        self._session = session
+        self._cluster = cluster
+        self._file = file
+        self._switch = switch
+        self._wait_seconds = wait_seconds
+        self._may_have_switched = False
+
+    async def run(self, report: Callable[[Completed], None]) -> None:
+        """Restore, and pass the result to `report`, even after an interruption. Raises CommandError otherwise."""
+        switch = self._switch
+        try:
+            begun = await self._patiently(Request(action=Request.BEGIN, size=switch.size, sha256=switch.sha256))
+            switch.id = begun.id
+            completed = await self._until_switched()
+        except (CallError, CommandError) as error:
+            if (settled := await self._settle()) is None:
+                raise CommandError(f"{error}. {self._describe_failure()}") from None
+            completed = settled
+        except (KeyboardInterrupt, SystemExit):
+            if settled := await self._settle():
+                report(settled)
+            else:
+                print_status(f"Interrupted. {self._describe_failure()}.")
+            raise
+        report(completed)
+
+    def _describe_failure(self) -> str:
+        if not self._may_have_switched:
+            return _UNCHANGED
+        return (
+            "The cluster may still complete the restore, and then has the backup's passwords. Run this command again, "
+            "which says so if it has"
+        )
+
+    async def _settle(self) -> Completed | None:
+        """Cancel the restore, and return its result if it has switched before that."""
+        if not self._switch.id:
+            return None
+        # The log orders this after any SWITCH that is still on its way, or makes that one void.
+        with suppress(CallError, CommandError):
+            response = await step(self._cluster, Request(action=Request.CANCEL, id=self._switch.id))
+            self._may_have_switched = bool(response.completed.id)
+            return response.completed if response.completed.id else None
+        request = Request(id=self._switch.id, sha256=self._switch.sha256)
+        for cluster in self._without_login() if self._may_have_switched else ():
+            with suppress(CallError):
+                outcome: Response = await cluster.call("/dualmodepb.Restore/Outcome", request, Response)
+                if outcome.completed.id:
+                    return outcome.completed
+        return None
+
+    def _without_login(self) -> Iterator[Cluster]:
+        session = Session(self._session.options.with_changes(user="", password="", auth_jwt_token=""))
+        return (session.cluster(BLOCKING_LINK, endpoint) for endpoint in session.endpoints)
+
+    async def _until_switched(self) -> Completed:
+        switch, progress = self._switch, ProgressPrinter()
+        # A message keeps every value that it was ever given, so each chunk needs a new one.
+        upload = partial(Request, action=Request.UPLOAD, id=switch.id, sha256=switch.sha256)
+        request = upload()
+        while not (response := await self._patiently(request)).completed.id:
+            # A member that has restarted or joined may have less than the others.
+            offset = self._file.seek(min(one.received_bytes for one in response.members))
+            data = self._file.read(min(_CHUNK_BYTES, switch.size - offset))
+            loaded_bytes = [one.loaded_bytes for one in response.members if not one.is_staged]
+            if data:
+                progress(f"bytes uploaded, of {switch.size}", offset)
+            elif loaded_bytes:
+                progress("bytes loaded by the slowest member", min(loaded_bytes))
+                await BLOCKING_LINK.pause(_POLL_SECONDS)
+            request = upload(offset=offset, data=data) if loaded_bytes else switch
+            self._may_have_switched |= request is switch
+        return response.completed
+
+    async def _patiently(self, request: Request) -> Response:
+        began, is_reported = time.monotonic(), False
+        while True:
+            try:
+                response = await step(self._cluster, request)
+                if not (problems := problems_in(response)):
+                    return response
+                if any(one.error and not one.is_transient for one in response.members):
+                    raise CommandError(problems)
+            except CallError as error:
+                if not error.is_outage:
+                    raise
+                problems = str(error)
+            waited_seconds = time.monotonic() - began
+            if waited_seconds >= self._wait_seconds:
+                raise CommandError(f"{problems}. Gave up after {waited_seconds:.0f} s; --wait sets that time")
+            if waited_seconds >= 1 and not is_reported:
+                print_status(f"waiting: {problems}")
+                is_reported = True
+            request.data = b""  # Only a call without data finds that the restore has ended.
+            await BLOCKING_LINK.pause(_POLL_SECONDS)

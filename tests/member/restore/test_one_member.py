@@ -1,0 +1,288 @@
+"""`dualmode restore` and its steps, against a single member."""
+
+import json
+import shutil
+import time
+
+import grpc
+import httpx
+import pytest
+
+import dualmode
+from dualmode.ctl.backup import restore_steps
+from tests.harness.grpc_client import Client, error_of
+from tests.harness.waiting import eventually
+from tests.member.restore.commands import (
+    STEP,
+    Request,
+    begin,
+    failing_switch,
+    keys_of,
+    replaced_revision,
+    restore_files,
+    run,
+    stage,
+    switch,
+    upload,
+)
+
+pytestmark = pytest.mark.slow
+GOOD, BAD = {"a": "good"}, {"a": "bad", "b": "bad"}
+
+
+class Site:
+    """A member, and a snapshot file of its state `GOOD`."""
+
+    def __init__(self, member, client, directory):
+        self.member, self.client, self.data_dir, self.file = member, client, directory / "data", directory / "good.db"
+
+    def run(self, *words, status=0):
+        return run(*words, "--endpoints", self.member.url, status=status)
+
+    def restore(self, *flags, status=0):
+        return self.run("restore", self.file, *flags, status=status)
+
+    def put(self, keys):
+        for key, value in keys.items():
+            self.client.Put(key=key.encode(), value=value.encode())
+
+    def restart(self):
+        self.member.kill()
+        self.member.start()
+        self.client.close()
+        self.client = Client(f"{self.member.host}:{self.member.port}")
+
+    def findings(self):
+        found = httpx.get(f"{self.member.url}/status/diagnosis", trust_env=False).json()["findings"]
+        return {one["problem"]: one for one in found}
+
+    def marker(self):
+        return json.loads((self.data_dir / "member" / "dualmode.json").read_text())["format"]
+
+
+@pytest.fixture
+def site(tmp_path, request):
+    with dualmode.Member(data_dir=tmp_path / "data", bcrypt_cost=4, **getattr(request, "param", {})) as member:
+        site = Site(member, Client(f"{member.host}:{member.port}"), tmp_path)
+        if not getattr(request, "param", {}).get("await_restore"):
+            site.put(GOOD)
+            site.run("snapshot", "save", site.file)
+            site.put(BAD)
+        yield site
+        site.client.close()
+
+
+@pytest.mark.parametrize(
+    "site", [{}, pytest.param({"storage_engine": "sqlite"}, marks=pytest.mark.full)], indirect=True
+)
+def test_a_restore_is_previewed_applied_and_undone(site, tmp_path):
+    preview = site.restore()
+    assert "has 1 key. It replaces the 2 keys" in preview
+    assert preview.endswith("run this again with: --apply\n")
+    assert (keys_of(site.client), restore_files(site.data_dir)) == (BAD, [])
+    term, watch = (
+        site.client.Status().raftTerm,
+        site.client.stream("etcdserverpb.Watch/Watch", {"create_request": {"key": b"a"}}),
+    )
+    assert next(watch).created
+    earliest = int((time.time() - 1_735_689_600) * 100_000)
+    assert replaced_revision(site.restore("--apply")) == 4
+    assert earliest <= next(watch).compact_revision == site.client.Range(key=b"a").header.revision < earliest + 10**8
+    assert (keys_of(site.client), site.client.Status().raftTerm) == (GOOD, term)
+    site.restart()
+    assert keys_of(site.client) == GOOD
+    assert "--replaced 4 " in site.findings()["replaced-state"]["remedy"]
+    site.run("ctl", "diagnose")
+    assert "ends at revision 4" in site.run("snapshot", "save", "--replaced=3", tmp_path / "bad.db", status=5)
+    site.run("snapshot", "save", "--replaced=4", tmp_path / "bad.db")
+    assert "also deletes the state" in site.run("restore", tmp_path / "bad.db", "--apply")
+    assert keys_of(site.client) == BAD
+    eventually(lambda: len(list(site.data_dir.glob("member/store*"))) == 2, "only the last replaced store is kept")
+    assert "has deleted" in site.run("restore", "--discard-replaced")
+    assert len(list(site.data_dir.glob("member/store*"))) == 1
+    assert "replaced-state" not in site.findings()
+    assert "keeps no" in site.run("restore", "--discard-replaced")
+
+
+def test_a_repeated_command_loses_nothing(site, tmp_path):
+    site.restore("--apply")
+    site.put({"later": "1"})
+    copy = shutil.copy(site.file, tmp_path / "copy.db")
+    assert "loses the 1 revision" in site.run("restore", copy, "--apply", status=1)
+    assert site.run("restore", copy).endswith("--again --apply\n")
+    site.run("snapshot", "save", site.file)  # The same arguments now select another state, as a relative time would.
+    site.put({"last": "1"})
+    assert "add --again" in site.restore("--apply", status=1)
+    assert site.restore().endswith("--again --apply\n")
+    assert keys_of(site.client).keys() == {"a", "later", "last"}
+    assert "--replaced 4 " in site.findings()["replaced-state"]["remedy"]
+    site.restore("--apply", "--again")
+    assert keys_of(site.client).keys() == {"a", "later"}
+
+
+def enable_authentication(client, password):
+    client.UserAdd(name="root", password=password)
+    client.UserGrantRole(user="root", role="root")
+    client.UserAdd(name="app", password="app")
+    client.AuthEnable()
+    client.log_in("root", password)
+
+
+def test_only_root_restores_and_no_token_or_permission_survives(site, tmp_path, monkeypatch):
+    enable_authentication(site.client, "old")
+    site.run("snapshot", "save", secured := tmp_path / "secured.db", "--user=root:old")
+    site.client.UserChangePassword(name="root", password="new")
+    site.client.log_in("root", "new")
+    for login in ((), ("--user=app:app",)):
+        site.run("restore", secured, "--apply", *login, status=1)
+        site.run("restore", "--discard-replaced", *login, status=1)
+    assert "--without-authentication" in site.restore("--apply", "--user=root:new", status=1)
+    real_step = restore_steps.step
+
+    async def losing_the_response(cluster, request):
+        if (await real_step(cluster, request)).completed.id and request.action == Request.SWITCH:
+            monkeypatch.undo()
+        return await real_step(cluster, request)
+
+    monkeypatch.setattr(restore_steps, "step", losing_the_response)
+    assert "Restored 2 keys" in site.run("restore", secured, "--apply", "--user=root:new")
+    assert error_of(site.client.Range, key=b"a")[0] is grpc.StatusCode.UNAUTHENTICATED
+    site.client.token = ""
+    assert not site.client("dualmodepb.Restore/Outcome", id=0).completed.id
+    site.restore("--apply", "--user=root:old", "--without-authentication")
+    assert keys_of(site.client) == GOOD
+
+
+def test_restored_leases_expire_and_others_are_gone(site):
+    site.client.Put(key=b"leased", lease=site.client.LeaseGrant(TTL=2, ID=7).ID)
+    site.run("snapshot", "save", site.file)
+    site.client.LeaseGrant(TTL=600, ID=8)
+    assert "lease revoke" in site.restore("--apply")
+    assert site.client.LeaseTimeToLive(ID=8).TTL == -1
+    eventually(lambda: keys_of(site.client) == BAD, "the restored lease expires")
+
+
+@pytest.mark.parametrize("site", [{"await_restore": True}], indirect=True)
+def test_an_empty_cluster_is_live_but_serves_nothing_until_it_is_restored(site):
+    def statuses():
+        paths = ("/livez", "/health?serializable=true", "/readyz", "/health")
+        return [httpx.get(site.member.url + path, trust_env=False).status_code for path in paths]
+
+    with dualmode.Member() as lost, lost.client() as etcd:
+        etcd.put("a", "good")
+        run("snapshot", "save", site.file, "--endpoints", lost.url)
+    assert statuses() == [200, 200, 503, 503]
+    assert list(site.findings()) == ["awaiting-restore"]
+    calls = [
+        lambda: site.client.Put(key=b"a"),
+        lambda: site.client.Range(key=b"a", serializable=True),
+        lambda: site.client.LeaseGrant(TTL=9),
+        lambda: next(site.client.stream("Snapshot", {}, keep_open=False)),
+    ]
+    assert all("waits for `dualmode restore" in error_of(call)[1] for call in calls)
+    printed = site.restore("--apply")
+    assert "fills the empty cluster" in printed
+    assert "undo" not in printed
+    assert (statuses(), keys_of(site.client)) == ([200] * 4, GOOD)
+    eventually(lambda: site.client.Range(key=b"a").header.raft_term > 10**12, "the term passes the lost cluster's")
+
+
+def test_a_file_that_cannot_be_staged_changes_nothing_and_is_deleted(site):
+    database = site.file.read_bytes()[:-32]
+    for announced, sent, reason in ((database, bytes(len(database)), "hash"), (b"x" * 9999, b"x" * 9999, "invalid")):
+        restore = begin(site.client, announced)
+        assert reason in upload(site.client, restore, sent)[0].error
+        assert not site.client(STEP, action=Request.SWITCH, **restore).completed.id
+        assert (keys_of(site.client), restore_files(site.data_dir)) == (BAD, [])
+    assert "--quota-backend-bytes" in site.client(STEP, record_bytes=10**12).members[0].error
+    assert "its disk can spare" in site.client(STEP, size=10**15).members[0].error
+    for fields in ({"action": Request.BEGIN, "size": 1}, {"action": Request.SWITCH}, {"action": 9, "id": 1}):
+        assert error_of(lambda fields=fields: site.client(STEP, **fields))[0] is grpc.StatusCode.INVALID_ARGUMENT
+
+
+def test_chunks_may_be_repeated_or_early_and_a_restart_begins_the_file_again(site):
+    database = site.file.read_bytes()[:-32]
+    restore = begin(site.client, database)
+
+    def send(offset, end):
+        response = site.client(STEP, action=Request.UPLOAD, offset=offset, data=database[offset:end], **restore)
+        return response.members[0].received_bytes
+
+    assert [send(0, 100), send(200, 300), send(0, 50), send(50, 150)] == [100, 100, 100, 150]
+    site.restart()
+    assert begin(site.client, database) == restore
+    assert send(150, 200) == 0
+    assert upload(site.client, restore, database + b"beyond its size")[0].is_staged
+    switch(site.client, restore)
+    assert keys_of(site.client) == GOOD
+
+
+def test_a_staged_store_outlasts_a_restart_and_bars_other_programs_until_it_is_cancelled(site):
+    usual = site.marker()
+    restore = stage(site.client, site.file)
+    site.member.stop()
+    assert site.marker() == 5
+    assert "during a restore" in run("back-to-etcd", "--data-dir", site.data_dir, status=1)
+    site.member.start()
+    site.restart()
+    assert site.client(STEP, action=Request.UPLOAD, **restore).members[0].is_staged
+    assert not site.client(STEP, action=Request.CANCEL, **restore).completed.id
+    assert error_of(lambda: site.client(STEP, action=Request.SWITCH, **restore))[0] is grpc.StatusCode.ABORTED
+    eventually(lambda: (site.marker(), restore_files(site.data_dir)) == (usual, []), "the clean-up")
+    assert keys_of(site.client) == BAD
+
+
+def test_an_interrupted_command_cancels_its_restore(site, monkeypatch):
+    real_step = restore_steps.step
+
+    async def interrupted(cluster, request):
+        if request.action == Request.SWITCH:
+            raise KeyboardInterrupt
+        return await real_step(cluster, request)
+
+    monkeypatch.setattr(restore_steps, "step", interrupted)
+    with pytest.raises(KeyboardInterrupt):
+        site.restore("--apply")
+    eventually(lambda: not restore_files(site.data_dir), "the clean-up")
+    assert keys_of(site.client) == BAD
+
+
+@pytest.mark.parametrize(
+    "way", ["start", *(pytest.param(one, marks=pytest.mark.full) for one in ("export", "copy", "force", "lost store"))]
+)
+def test_a_member_that_stopped_at_the_switch(site, tmp_path, way):
+    restore = stage(site.client, site.file)
+    with failing_switch(site.data_dir):
+        assert error_of(switch, client=site.client, restore=restore)
+        assert site.member.wait(30)
+    options = {"data_dir": site.data_dir, "force_new_cluster": way == "force"}
+    if way == "export":
+        run("snapshot", "export", site.data_dir, tmp_path / "exported.db")
+        run("snapshot", "restore", tmp_path / "exported.db", "--data-dir", tmp_path / "new")
+        options["data_dir"] = tmp_path / "new"
+    elif way == "copy":
+        run("backup", "copy", "--data-dir", site.data_dir, "--backup-dir", tmp_path / "new")
+        options["data_dir"] = tmp_path / "new"
+    elif way == "lost store":
+        shutil.rmtree(*site.data_dir.glob("member/store.staged-*"))
+        with pytest.raises(Exception, match="restores is missing"):
+            site.member.start()
+        return
+    with dualmode.Member(**options) as member, Client(f"{member.host}:{member.port}") as client:
+        assert keys_of(client) == GOOD
+        assert client.Put(key=b"x").header.revision > 10**12
+
+
+def test_the_backups_continue_in_the_same_location(site, tmp_path):
+    backups, seen = tmp_path / "backups", 4
+    site.run("backup", "take", backups)
+    for point, keys in ((2, GOOD), (4, BAD)):
+        assert site.run("restore", backups, "--to", point).endswith(
+            f".db@{point} --apply\n" if point == 2 else "--apply\n"
+        )
+        site.run("restore", backups, "--to", point, "--apply")
+        assert keys_of(site.client) == keys
+        assert seen < (seen := site.client.Range(key=b"a").header.revision)
+        site.run("backup", "take", backups)
+        run("backup", "check", backups)
+        assert f"Chose revision {seen}" in site.run("restore", backups)
