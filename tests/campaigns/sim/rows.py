@@ -42,6 +42,11 @@ _TABLE: Final = "000001.sst"
 _OTHER_VERSIONS: Final = (1,)
 
 
+def _now() -> float:
+    """Return trio's time, also in one of its worker threads."""
+    return trio.current_time() if trio.lowlevel.in_trio_run() else trio.from_thread.run_sync(trio.current_time)
+
+
 class _State(NamedTuple):
     """An immutable version of the rows, which gives readers a consistent view."""
 
@@ -136,8 +141,8 @@ class Database:
             raise Exception("IO error: the machine is off")
         if self._has_seen_full_disk:
             if self._files.is_full:
-                self._refuses_until = trio.current_time() + _RECOVERY_SECONDS
-            if trio.current_time() < self._refuses_until:
+                self._refuses_until = _now() + _RECOVERY_SECONDS
+            if _now() < self._refuses_until:
                 raise Exception(_NO_SPACE)
             self._has_seen_full_disk = False
 

@@ -348,7 +348,8 @@ def _by_descriptor(real: Callable[..., Any], simulated: Callable[..., Any]) -> C
 
 def _unnamed_file(real: Callable[..., Any]) -> Callable[..., Any]:
     """Create an anonymous temporary file. A real one will do, because it cannot outlive its process."""
-    return lambda **options: real(**{name: value for name, value in options.items() if name != "dir"})
+    directory = tempfile.gettempdir()
+    return lambda **options: real(**options | {"dir": directory})
 
 
 @contextmanager

@@ -23,6 +23,7 @@ from tests.campaigns.sim.files import Directory, File
 from tests.campaigns.sim.program.faults import Faults
 from tests.campaigns.sim.program.liveness import QUORUM_SECONDS, check_quorum_serves, keep_trying
 from tests.campaigns.sim.program.procedures import FORCE, Operator, log_end
+from tests.campaigns.sim.program.restores import Restores
 from tests.campaigns.sim.program.revisions import SeenRevisions, check_is_compacted
 from tests.campaigns.sim.program.system.disks import Volume
 from tests.campaigns.sim.program.system.kernel import KERNEL
@@ -450,7 +451,6 @@ class Incidents:
         if not world.plan.is_unattended:
             _destroy(self._members)
             await self._restore_all()
-            _start(self._members)
             await self._check_recovered(first, lost_revision)
 
     def _interrupt(self, machine: Machine, step: int, crash: Callable[[bool], None]) -> trio.Event:
@@ -511,12 +511,17 @@ class Incidents:
         return "backup", "restore", self._world.backups, *flags
 
     async def _restore_all(self) -> None:
-        """Restore each member of a manual cluster. The operator prepares the backup only when told to."""
+        """Start the empty members of a manual cluster, and restore the newest backup into it."""
+        self._world.on_founding()
         for machine in self._members:
-            arguments = self._restore_arguments(machine, self._world.members)
-            if await self._world.run_command(*arguments):
-                await self._command("backup", "prepare", self._world.backups)
-                await self._command(*arguments)
+            machine.flags.append("--await-restore")
+        _start(self._members)
+        await until(lambda: all(one.is_ready for one in self._members), QUORUM_SECONDS)
+        await self._command("restore", self._world.backups, "--apply", f"--endpoints={self._members[0].url}")
+
+    async def _restore_in_place(self) -> None:
+        """Return the running cluster to a snapshot again and again, each time with another mishap."""
+        await Restores(self._world, self._operator, self._faults).run()
 
     async def _check_recovered(self, machine: Machine, lost_revision: int) -> None:
         await self._write(machine, "new", times=3)
@@ -535,6 +540,7 @@ class Incidents:
         _destroy(self._members)
         self._operator.allow_new_ids(self._members)
         await self._restore_all()
+        _cut_power(self._members)
         _start(others if self._rng.random() < 0.7 else self._members)
         await self._write(others[0], "restored")
         _start([forced])

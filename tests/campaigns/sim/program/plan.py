@@ -46,7 +46,7 @@ _UNATTENDED_PROCEDURES: Final = (
 )
 MANUAL_INCIDENTS: Final = ("restore_with_leftover_flag", "force_in_running_cluster")
 #: These strike manual and unattended clusters alike.
-COMMON_INCIDENTS: Final = ("interrupt_forcing", "interrupt_restore")
+COMMON_INCIDENTS: Final = ("interrupt_forcing", "interrupt_restore", "restore_in_place")
 INCIDENTS: Final = (
     *("blackout", "drain_nodes", "fork_log", "restart_forced_survivor", "force_wrong_member"),
     *(
@@ -329,7 +329,7 @@ def _incident(plan: Plan, rng: random.Random) -> Plan:
     incident = rng.choice(INCIDENTS)
     is_unattended = rng.random() < 0.5 if incident in COMMON_INCIDENTS else incident not in MANUAL_INCIDENTS
     plan = _life_cycle(plan, rng, (), is_unattended=is_unattended)
-    if incident == "roll_back_under_faults":
+    if incident in ("roll_back_under_faults", "restore_in_place"):
         plan = replace(plan, faults=OUTAGES, seconds_between_faults=1.0, fault_durations_seconds=(1.0, 4.0, 10.0))
     return replace(plan, incident=incident, has_auth=False, fault_seconds=1.0, aimed_faults=0.0)
 

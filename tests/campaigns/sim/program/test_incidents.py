@@ -22,7 +22,11 @@ _IDLE = SHORT | {
     "latency_seconds": 0.001,
     "apply_budget_keys": 1024,
 }
-_NEEDS = {"restart_in_minority": {"size": 5}, "roll_back_under_faults": {"faults": OUTAGES}}
+_NEEDS = {
+    "restart_in_minority": {"size": 5},
+    "roll_back_under_faults": {"faults": OUTAGES},
+    "restore_in_place": {"faults": OUTAGES},
+}
 #: Two incidents of each kind: outages, forcing, old copies of a directory, and wrong options.
 _FIRST_TIER = (
     "blackout",

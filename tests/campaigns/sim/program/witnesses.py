@@ -47,6 +47,7 @@ class Witnesses:
         self._openings: dict[str, _Opening] = {}
         #: By cluster, epoch and term, the run of the member that has led it, or None if that committed nothing.
         self._leaders: dict[tuple[int, str, int], Peering | None] = {}
+        world.on_founding = self._leaders.clear
         #: The cluster ID and the term of every leader so far.
         self._elected: set[tuple[int, int]] = set()
         #: The latest run of each machine.

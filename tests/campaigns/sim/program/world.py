@@ -9,6 +9,7 @@ import math
 import os
 import re
 import signal
+import tempfile
 from collections.abc import Awaitable, Callable, Iterator, MutableMapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -196,11 +197,14 @@ class World:
         self.standard_error = io.StringIO()
         self.backups = Volume("storage").path + "/backups"
         self.scratch = Volume("scratch").path
+        tempfile.tempdir = Volume("temporary").path
         #: The number of members that the operator wants.
         self.size = plan.size
         self.all_members = [self.add_member(f"m{number + 1}") for number in range(MOST_MEMBERS)]
         #: The machines that are no witnesses, because of what the operator has done.
         self.excused: set[str] = set()
+        #: Called when every volume is gone, and a manual cluster is founded again, with its old ID and from term 1.
+        self.on_founding: Callable[[], None] = lambda: None
         self.proxy = Machine(self, "proxy", self._proxy_command) if plan.proxy_command else None
         #: The processes of the applications.
         self.applications: list[Process] = []
