@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from dualmode.api import dualmodepb
+from dualmode.api.key_range import prefix_end
+from dualmode.member.auth.call_access import Access
 from dualmode.member.quotas.guard import PrefixQuotas
 from dualmode.member.state.headers import ResponseHeaders
 from dualmode.rpc.calls import Kind, Method, UnaryCall
@@ -14,10 +16,11 @@ from dualmode.storage.mvcc.store import Store
 class LimitsService:
     """The `dualmodepb.Limits` service of one member. `quotas` is None if no prefix has a quota."""
 
-    def __init__(self, quotas: PrefixQuotas | None, store: Store, headers: ResponseHeaders) -> None:
+    def __init__(self, quotas: PrefixQuotas | None, store: Store, headers: ResponseHeaders, access: Access) -> None:
         self._quotas = quotas
         self._store = store
         self._headers = headers
+        self._access = access
 
     def methods(self) -> list[Method]:
         """Return the service's entry for the method table."""
@@ -25,6 +28,8 @@ class LimitsService:
         return [Method("dualmodepb.Limits", "PrefixUsage", Kind.UNARY, request, response, self.prefix_usage)]
 
     def prefix_usage(self, call: UnaryCall, message: bytes) -> None:
+        """Report the prefixes whose keys the caller may all read. Any other count would include hidden keys."""
+        user = self._access.name_of(call)
         usages = [] if self._quotas is None else self._quotas.usages
         response = dualmodepb.PrefixUsageResponse(
             prefixes=[
@@ -37,6 +42,7 @@ class LimitsService:
                     is_being_counted=usage.counted_to is not None,
                 )
                 for usage in usages
+                if self._access.may_read(user, usage.limit.prefix or b"\0", prefix_end(usage.limit.prefix))
             ]
         )
         call.reply(self._headers.field(self._store.revision) + response.SerializeToString())
