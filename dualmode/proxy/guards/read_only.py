@@ -22,12 +22,13 @@ from dualmode.proxy.forwarding.buffered_body import check_operations, most_opera
 from dualmode.rpc.gateway.json_decode import check_value_count, decode
 from dualmode.rpc.gateway.json_encode import encode
 from dualmode.rpc.gateway.json_paths import GATEWAY_PREFIXES, is_reading_post
-from dualmode.rpc.gateway.responses import refusal_of_size, refuse
+from dualmode.rpc.gateway.responses import error_body, refusal_of_size, refuse
 from dualmode.rpc.grpc.status import error_only
 from dualmode.rpc.method_table import RECEIVED_BYTES
 from dualmode.rpc.resolved_paths import resolved
 
 REFUSAL: Final = fixed_error(Code.PERMISSION_DENIED, "dualmode: this proxy is read-only")
+_HTTP_REFUSAL_HEAD: Final = Fields((b":status", b"501"), (b"content-type", b"application/json"))
 #: Logging in changes no data, and a client cannot read without it when authentication is enabled.
 _LOGIN: Final = b"/etcdserverpb.Auth/Authenticate"
 _JSON_LOGINS: Final = frozenset(prefix + b"auth/authenticate" for prefix in GATEWAY_PREFIXES)
@@ -102,7 +103,7 @@ class RefusingRoute(BodylessRoute):
         if self._is_grpc:
             link.respond(stream_id, error_only(REFUSAL()), b"")
         else:
-            link.respond(stream_id, Fields((b":status", b"501"), (b"content-length", b"0")), b"")
+            link.respond(stream_id, _HTTP_REFUSAL_HEAD, error_body(REFUSAL()))
         return None
 
 

@@ -265,6 +265,8 @@ def test_a_refusal_is_an_error_in_the_protocol_of_the_request() -> None:
     RefusingRoute(is_grpc=False).serve(link, 3, http("POST", "/v3/kv/put"), b"")
     assert link.response(1).grpc_status[0] == Code.PERMISSION_DENIED
     assert link.response(3).field(b":status") == b"501"
+    assert link.response(3).field(b"content-type") == b"application/json"
+    assert json.loads(link.response(3).body)["message"] == "dualmode: this proxy is read-only"
 
 
 def upgrade(path: str) -> RequestHead:
