@@ -80,7 +80,10 @@ def operator_mux(settings: ProxySettings, operator: OperatorSettings, parts: Par
 
     builder = MuxBuilder()
     for path, route in routes.items():
-        builder.path(path, route if parts.logins is None else LoggedInRoute(route, operator.user, parts.logins))
+        if parts.logins is None or path.endswith(b"/auth/authenticate"):
+            builder.path(path, route)
+        else:
+            builder.path(path, _OperatorLoginRoute(route, LoggedInRoute(route, operator.user, parts.logins)))
     builder.path(b"/proxy/endpoints", PageRoute(lambda: endpoints(parts.upstreams)))
     builder.path(b"/status/survey", _SurveyRoute(operator))
     builder.path(b"/", BrowserPageRoute("proxy", not settings.is_readonly, NOT_FOUND, operator.user))
@@ -88,6 +91,18 @@ def operator_mux(settings: ProxySettings, operator: OperatorSettings, parts: Par
     if settings.is_readonly:
         stages.append(ReadOnlyGuard(limit_bytes))
     return pipeline.build(builder, stages)
+
+
+class _OperatorLoginRoute(RouteAround):
+    """A route that makes a call as the operator, unless a user has signed in on the page."""
+
+    def __init__(self, route: Route, as_operator: Route) -> None:
+        super().__init__(route)
+        self._as_operator = as_operator
+
+    def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
+        route = self.inner if head.get(b"authorization") else self._as_operator
+        return route.serve(link, stream_id, head, body)
 
 
 class _SurveyRoute(BodylessRoute):
@@ -135,9 +150,9 @@ class _AdmittedRoute(RouteAround):
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
         fields = [pair for pair in head.fields if pair[0] in _KEPT_HEADERS]
-        # The page asks for a password if the operator's token has expired, or if there is no user.
-        token = head.get(b"authorization") or self._operator.token.encode()
-        if token and not self._operator.password:
+        # The page asks for a password if the operator's token or password is no longer valid, or if there is no user.
+        token = head.get(b"authorization") or (b"" if self._operator.password else self._operator.token.encode())
+        if token:
             fields.append((b"authorization", token))
         reduced = RequestHead(head.method, head.scheme, head.authority, head.path, tuple(fields), head.version)
         return self.inner.serve(link, stream_id, reduced, body)

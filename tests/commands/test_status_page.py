@@ -142,6 +142,14 @@ def test_a_token_may_come_from_the_page_or_from_the_flag(member):
         assert VALUE in page.post("/v3/kv/range", json=KEY).text
 
 
+def test_a_user_who_signs_in_on_the_page_replaces_the_operator(page, root):
+    root.users.add("nobody", "password")
+    token = page.post("/v3/auth/authenticate", json={"name": "nobody", "password": "password"}).json()["token"]
+    assert "permission denied" in page.post("/v3/kv/range", json=KEY, headers={"authorization": token}).text
+    assert page.post("/v3/kv/range", json=KEY, headers={"authorization": "invalid.1"}).status_code == 401
+    assert VALUE in page.post("/v3/kv/range", json=KEY).text
+
+
 @pytest.mark.full
 def test_it_leaves_no_file_and_does_not_outlive_its_terminal(member, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
