@@ -5,28 +5,34 @@
 const EVERY_MILLISECONDS = 800;
 
 const notify = text => { byId("notice").textContent = text; };
-addEventListener("unhandledrejection", event => notify(`${capital(event.reason.message)}.`)); // errors from button handlers
+addEventListener("unhandledrejection", ({ reason }) => { // errors from button handlers
+  if (!(reason instanceof AccessChanged)) notify(`${capital(reason.message)}.`);
+});
 
-// Sleeping loops are woken when the tab's visibility changes.
+// Sleeping loops are woken when the tab's visibility changes, and when a user signs in.
 const resting = new Set();
 const rest = () => new Promise(done => {
   const wake = () => { resting.delete(wake); done(); };
   resting.add(wake);
   setTimeout(wake, EVERY_MILLISECONDS);
 });
+function wakeLoops() { for (const wake of resting) wake(); }
 document.addEventListener("visibilitychange", () => {
-  if (document.hidden && byId("sign-in").hidden) showNothingChecked({ word: "not checked while this tab was hidden", isUnknown: true }, "paused: ");
-  for (const wake of resting) wake();
+  if (document.hidden && !isSignedOut()) showNothingChecked({ word: "not checked while this tab was hidden", isUnknown: true }, "paused: ");
+  wakeLoops();
 });
 
-const isPolling = () => !document.hidden && byId("sign-in").hidden;
+const isPolling = () => !document.hidden && !isSignedOut();
 
 // Run `round` repeatedly, never concurrently with itself.
 async function repeat(round, onError) {
   for (;;) {
     if (isPolling()) {
       const { token } = session;
-      await round().catch(error => { if (token === session.token) needsSignIn(error) ? showSignIn(error) : onError(error); });
+      await round().catch(error => {
+        if (error instanceof AccessChanged || token !== session.token || isSignedOut()) return;
+        if (needsSignIn(error)) showSignIn(describeRefusal(error)); else onError(error);
+      });
     }
     await rest();
   }
@@ -64,7 +70,11 @@ function onClusterError(error) {
 
 async function roundOfKeys() {
   const isAccessDue = performance.now() >= access.learnAgainAt && !session.isSerializable; // reading roles needs a quorum
-  if ((!tree.root || isAccessDue) && await learnAccess()) tree.root = null;
+  if (!tree.root || isAccessDue) {
+    const hasChanged = await learnAccess();
+    await resumeWork();
+    if (hasChanged) forgetFormerPermissions();
+  }
   if (!tree.root) {
     byId("empty").textContent = live.revision = "";
     await tree.begin();
@@ -77,7 +87,18 @@ async function roundOfKeys() {
   showUnread("");
 }
 
+// Unfinished work stays, unless it shows keys that the user may no longer read.
+function forgetFormerPermissions() {
+  const dialog = openDialog?.shows.some(([from, to]) => !mayReadAll(from, to)) ? openDialog : null;
+  forgetReads();
+  for (const key of editors.keys()) if (!mayRead(key)) editors.delete(key);
+  dialog?.close("your permissions have changed");
+  notify(`Your permissions have changed. ${dialog?.alert.textContent ?? ""}`);
+}
+
 function onKeysError(error) {
+  // A denial concerns some keys. Any other status 403 refuses the caller, as when `dualmode status-page` cannot log in.
+  if (error.status === 403 && !isDenied(error)) return showSignIn(describeRefusal(error));
   charts.latency.add(null);
   byId("empty").hidden = true;
   showUnread(`Cannot read the keys: ${error.message}.${tree.root ? " Those shown may be out of date." : ""}`);
@@ -89,48 +110,23 @@ function showUnread(text) {
 }
 
 function showEmptiness() {
-  const isEmpty = !tree.root.items.size, isDefault = secret || /^http:..(127.0.0.1|localhost):2379$/.test(location.origin);
+  const isEmpty = !tree.root.items.size && !tree.root.content.next;
   byId("empty").hidden = !isEmpty;
-  if (!isEmpty || byId("empty").textContent) return;
-  byId("empty").append(...(access.intervals.length ? ["There are no keys yet. Create one with: ", element("code", {}, `dualmode ctl ${isDefault ? "" : `--endpoints ${location.origin} `}put hello world`)] : ["Your roles do not grant access to any keys."]));
+  if (isEmpty && !byId("empty").textContent) byId("empty").append(...describeEmptiness());
 }
 
-// --- Signing in ---------------------------------------------------------------------------------------------------
-
-// Load the page afresh, so that the next user of the tab finds nothing that this one has read.
-function forgetEverything() {
-  editors.clear(); // or the browser would offer to stay
-  document.body.replaceChildren();
-  history.replaceState(null, "", location.pathname + location.search); // the fragment names a key
-  location.reload();
+function describeEmptiness() {
+  if (!access.intervals.length) return ["Your roles do not grant access to any keys."];
+  if (SERVER_URL !== location.origin) return ["There are no keys yet."]; // An endpoint of `ctl` cannot have a path.
+  const isDefault = secret || /^http:..(127.0.0.1|localhost):2379$/.test(location.origin);
+  return ["There are no keys yet. Create one with: ", element("code", {}, `dualmode ctl ${isDefault ? "" : `--endpoints ${location.origin} `}put hello world`)];
 }
 
-function showSignIn(error) {
-  // A denial ends no login, and would recur after the reload.
-  if (session.token || (session.hasReadKeys && !isDenied(error))) return forgetEverything();
-  byId("sign-in").querySelector("[role=alert]").textContent = isDenied(error) ? "Permission denied without a user and password." : "";
-  byId("sign-in").hidden = false;
-  byId("main").hidden = true;
-  showHealth({ word: "sign in to see the keys", isUnknown: true });
-  showUnchecked();
-}
-
-byId("sign-in").querySelector("form").onsubmit = async event => {
-  event.preventDefault();
-  const form = event.target, name = form.elements.user.value, alert = form.querySelector("[role=alert]");
-  try {
-    session.token = "";
-    const { token } = await call("auth/authenticate", { name, password: form.elements.password.value });
-    Object.assign(session, { token, user: name });
-    form.reset();
-    alert.textContent = "";
-    byId("sign-in").hidden = true;
-    byId("main").hidden = false;
-    byId("who").replaceChildren(name + " ", button("Sign out", forgetEverything, { className: "small" }));
-    tree.root = null;
-  } catch (error) { alert.textContent = capital(error.message); }
-};
-
+onForget(() => {
+  notify("");
+  showUnread("");
+  byId("empty").hidden = true;
+});
 byId("who").textContent = session.user;
 repeat(roundOfCluster, onClusterError);
 repeat(roundOfKeys, onKeysError);

@@ -1,12 +1,13 @@
 "use strict";
-// The selected key or folder. It is stored in the URL fragment, so that links and the browser's Back button work.
+// The selected key or folder. It is stored in the URL fragment, so that links and the browser's Back button work. A page
+// cannot delete the entries of the browser's history, so each records its user, and is emptied if another one visits it.
 
 const details = byId("value");
 let panel = null;
 
 async function choose(key, isFolder) {
   const hash = `#${isFolder ? "folder" : "key"}=${toAddress(key)}`;
-  if (location.hash !== hash) history.pushState(null, "", hash);
+  if (location.hash !== hash) history.pushState({ user: session.user }, "", hash);
   tree.choose(key, isFolder);
   notify("");
   await showPanel(key, isFolder);
@@ -24,13 +25,39 @@ async function showPanel(key, isFolder) {
   details.removeAttribute("aria-busy");
 }
 
+function setAddress(state, hash) { history.replaceState(state, "", location.origin + location.pathname + location.search + hash); }
+
+// Remove a fragment that a user has chosen, until that user is signed in. That of a link is for whichever user signs in.
+function hideAddress() {
+  const { state } = history, { hash } = location;
+  if (!state || !hash) return;
+  setAddress(null, "");
+  whenSignedIn(state.user).then(() => { if (!location.hash) setAddress(state, hash); });
+}
+
+// Return the {key, isFolder} in the fragment, and record the user. A fragment that was chosen by another user, or with
+// permissions that are lost, is removed.
+function claimAddress() {
+  const [, kind, name = ""] = /^#(key|folder)=(.*)$/s.exec(location.hash) ?? [];
+  const key = fromAddress(name), isFolder = kind !== "key", isReadable = isFolder ? readable(key, endOf(key)).length : mayRead(key);
+  const isKept = !history.state || (history.state.user === session.user && isReadable);
+  setAddress({ user: session.user }, isKept ? location.hash : "");
+  return isKept ? { key, isFolder } : { key: "", isFolder: true };
+}
+
 async function readAddress() {
-  const [, kind, name] = /^#(key|folder)=(.*)$/s.exec(location.hash) ?? [];
-  const key = fromAddress(name ?? ""), isFolder = kind !== "key";
-  if (kind) await tree.reveal(key, isFolder); else tree.choose(key, isFolder);
+  const { key, isFolder } = claimAddress(), { hash } = location;
+  await tree.reveal(key);
+  if (location.hash !== hash) return;
+  tree.choose(key, isFolder)?.scrollIntoView({ block: "nearest" });
   await showPanel(key, isFolder);
 }
 
 byId("all").onclick = () => choose("", true);
-addEventListener("popstate", readAddress);
+addEventListener("popstate", () => { if (tree.root) readAddress(); else if (isSignedOut()) hideAddress(); });
 follow(() => panel?.queries() ?? []);
+onForget(() => {
+  panel?.leave();
+  panel = null;
+  details.replaceChildren();
+});

@@ -8,7 +8,7 @@ import pytest
 
 import dualmode
 from dualmode import Client
-from tests.status.browser.screen import Screen, start_browser
+from tests.status.browser.screen import Screen, needs_browser, needs_firefox, start_browser, start_firefox
 
 
 @pytest.fixture(scope="package")
@@ -17,6 +17,22 @@ def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Screen]:
     driver = start_browser(downloads)
     yield Screen(driver, downloads)
     driver.quit()
+
+
+@pytest.fixture(scope="package")
+def firefox(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Screen]:
+    with start_firefox() as driver:
+        yield Screen(driver, tmp_path_factory.mktemp("downloads"))
+
+
+@pytest.fixture(
+    params=[pytest.param("browser", marks=needs_browser, id="chromium"), pytest.param("firefox", marks=needs_firefox)]
+)
+def each_browser(request: pytest.FixtureRequest) -> Iterator[Screen]:
+    """Yield Chromium and then Firefox, for behaviour that depends on the browser."""
+    screen = request.getfixturevalue(request.param)
+    yield screen
+    screen.open("about:blank")  # An idle browser must not keep polling.
 
 
 @pytest.fixture(scope="package")

@@ -13,6 +13,7 @@ import pytest
 from selenium import webdriver
 from selenium.common.exceptions import StaleElementReferenceException, TimeoutException
 from selenium.webdriver.common.by import By
+from selenium.webdriver.common.keys import Keys
 from selenium.webdriver.remote.webelement import WebElement
 from selenium.webdriver.support.select import Select
 from selenium.webdriver.support.wait import WebDriverWait
@@ -20,6 +21,10 @@ from selenium.webdriver.support.wait import WebDriverWait
 _BROWSER, _DRIVER = shutil.which("chromium"), shutil.which("chromedriver")
 needs_browser = pytest.mark.skipif(
     not (_BROWSER and _DRIVER), reason="Debian's packages chromium and chromium-driver are not installed"
+)
+_FIREFOX, _FIREFOX_DRIVER = shutil.which("firefox-esr"), shutil.which("geckodriver")
+needs_firefox = pytest.mark.skipif(
+    not (_FIREFOX and _FIREFOX_DRIVER), reason="Debian's firefox-esr and conda-forge's geckodriver are not installed"
 )
 _BROWSER_FLAGS = (
     "headless",
@@ -49,10 +54,29 @@ def start_browser(downloads: Path) -> webdriver.Chrome:
     return driver
 
 
+def start_firefox() -> webdriver.Firefox:
+    options = webdriver.FirefoxOptions()
+    options.binary_location = _FIREFOX or ""
+    options.add_argument("--headless")
+    options.set_preference("network.dns.localDomains", "news.test,m1.test")
+    options.set_preference("network.proxy.type", 0)
+    # Without this, the status page's `beforeunload` listeners keep it out of the back/forward cache.
+    options.set_preference("docshell.shistory.bfcache.ship_allow_beforeunload_listeners", True)
+    driver = webdriver.Firefox(options, webdriver.FirefoxService(executable_path=_FIREFOX_DRIVER))
+    driver.set_page_load_timeout(60)
+    return driver
+
+
 #: A script that returns the text of all visible elements that match a selector.
 _TEXT = """
     const seen = [...document.querySelectorAll(arguments[0])].filter(it => it.checkVisibility());
     return seen.map(it => it.innerText).join(" ");
+"""
+#: A script that returns the address, the document without its scripts, and the contents of its fields.
+_EVERYTHING = """
+    const fields = [...document.querySelectorAll("input, textarea")].map(it => it.value);
+    const parts = [...document.querySelectorAll("body > :not(script)")].map(it => it.outerHTML);
+    return [location.href, ...parts, ...fields].join();
 """
 #: A script that finds the first visible button with a text, within a selector, preferring an exact match.
 _BUTTON = """
@@ -85,7 +109,7 @@ def _shows(seen: str, text: str) -> bool:
 class Screen:
     """One browser window. Waits poll with a single script call each, which is much cheaper than Selenium's lookups."""
 
-    def __init__(self, driver: webdriver.Chrome, downloads: Path) -> None:
+    def __init__(self, driver: webdriver.Remote, downloads: Path) -> None:
         self.driver = driver
         self.downloads = downloads
 
@@ -114,6 +138,10 @@ class Screen:
         self._wait(is_shown, lambda: f"{selector} does not show {texts} without {without!r} but {seen!r}")
         return seen
 
+    def wait_until(self, script: str) -> None:
+        """Wait until a JavaScript function body returns a true value."""
+        self._wait(lambda _: self.run(script), lambda: f"never true: {script}")
+
     def find(self, text: str, within: str = "body") -> WebElement:
         """Wait for a button with `text` and return it."""
         found: WebElement = self._wait(
@@ -135,6 +163,23 @@ class Screen:
             return True
 
         WebDriverWait(self.driver, _TIMEOUT_SECONDS, 0.1, (StaleElementReferenceException,)).until(click)
+
+    def press_twice(self, text: str, within: str) -> None:
+        """Press a button again before the page has had any response, as an impatient user of a slow network does."""
+        self.run("arguments[0].click(); arguments[0].click()", self.find(text, within))
+
+    def sign_in(self, name: str, password: str = "p") -> None:
+        """Wait for the sign-in form and submit it."""
+        self.wait_for_text("#sign-in", "Password")
+        self.fill("[name=user]", name)
+        # Firefox's driver would leave an `unload` listener after a click, which disables the back/forward cache.
+        self.fill("[name=password]", password + Keys.ENTER)
+        self.wait_for_text("#who", name)
+
+    def remains(self, *words: str) -> list[str]:
+        """Return those of `words` that are in the address or anywhere in the page, visible or not."""
+        found = self.run(_EVERYTHING)
+        return [word for word in words if word in found]
 
     def element(self, selector: str) -> WebElement:
         """Wait for the first element that matches `selector` and return it."""

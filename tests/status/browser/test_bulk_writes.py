@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -10,16 +11,17 @@ import pytest
 import dualmode
 from dualmode import Client, Put
 from tests.ctl.keyspace.exports import INCOMPLETE_OUTPUTS
+from tests.harness.servers import ETCDCTL
 from tests.status.browser.folders import contents, import_file, wait_for_download
 from tests.status.browser.screen import Screen, needs_browser
 
 pytestmark = needs_browser
 
 
-def fill(client: Client, count: int) -> None:
+def fill(client: Client, count: int, folder: str = "old/") -> None:
     """Write the keys old/0000, old/0001 and so on."""
     for start in range(0, count, 100):
-        client.transact(then=[Put(f"old/{number:04}", "v") for number in range(start, min(count, start + 100))])
+        client.transact(then=[Put(f"{folder}{number:04}", "v") for number in range(start, min(count, start + 100))])
 
 
 def count_of(client: Client, prefix: str) -> int:
@@ -155,9 +157,6 @@ def test_keys_may_take_the_names_of_other_renamed_keys(screen: Screen, member: d
 
 def test_a_repeated_export_saves_each_key_once(screen: Screen, member: dualmode.Member, client: Client) -> None:
     fill(client, 100)
-    lease = client.lease(600)
-    lease.grant()
-    client.put("old/0000", "v", lease=lease)
     open_dialog(screen, member, "Export")
     screen.intercept('"limit":40', 1)  # the second page
     screen.press("Export", "dialog")
@@ -166,7 +165,7 @@ def test_a_repeated_export_saves_each_key_once(screen: Screen, member: dualmode.
     screen.release()
     screen.wait_for_text("dialog [role=alert]", "Not exported", "compacted")
     screen.press("Export", "dialog")
-    screen.wait_for_text("#notice", "100 keys exported. 1 key had a lease")
+    screen.wait_for_text("#notice", "100 keys exported.")
     file = wait_for_download(screen)
     assert [entry["key"] for entry in json.loads(file.read_text())["keys"]] == [f"old/{n:04}" for n in range(100)]
     file.unlink()
@@ -231,3 +230,92 @@ def test_a_write_whose_response_exceeds_the_range_limit_is_not_reported_as_refus
         import_file(screen, member, tmp_path / "keys.json", content)
         screen.wait_for_text("dialog [role=alert], #notice", "may still have been written")
         assert client.get("c").text == "new"
+
+
+@pytest.mark.parametrize(("folder", "new_name", "taken"), [("old/", "new/", "new/1100"), ("p/b/", "p/", "p/1100")])
+def test_a_rename_to_a_taken_name_is_refused_before_any_write(
+    screen: Screen, member: dualmode.Member, client: Client, folder: str, new_name: str, taken: str
+) -> None:
+    fill(client, 1200, folder)
+    client.put(f"{new_name}0500-not-in-the-way", "v")
+    revision = client.put(taken, "theirs").revision
+    open_dialog(screen, member, "Rename", folder)
+    submit(screen, "Rename", new_name)
+    message = screen.wait_for_text("dialog [role=alert]", "exists")
+    assert (message, client.status().revision) == (f"Not renamed: the key {taken} already exists.", revision)
+    client.delete(taken)
+    screen.press("Rename", "dialog")
+    screen.wait_for_text("#notice", "1,200 keys renamed.")
+
+
+def test_the_retry_of_an_upward_rename_does_not_count_its_own_keys(
+    screen: Screen, member: dualmode.Member, client: Client
+) -> None:
+    fill(client, 100, "p/b/b/")
+    open_dialog(screen, member, "Rename", "p/b/")
+    client.put("p/b/unseen", "v")
+    screen.intercept("request_put", 2)
+    submit(screen, "Rename", "p/")
+    screen.release("response lost")
+    screen.wait_for_text("dialog [role=alert]", "40 keys renamed, then stopped")
+    screen.press("Rename", "dialog")
+    screen.wait_for_text("#notice", "20 keys renamed, 1 skipped (created meanwhile")
+    assert (count_of(client, "p/b/0"), count_of(client, "p/b/b/")) == (100, 0)
+
+
+@pytest.mark.parametrize("address", ["folder=old/", "key=old/0000"])
+def test_keys_that_keep_changing_can_be_deleted(
+    screen: Screen, member: dualmode.Member, client: Client, address: str
+) -> None:
+    fill(client, 1)
+    screen.open(f"{member.url}/#{address}")
+    screen.press("Delete", "#value")
+    screen.element("dialog")
+    client.put("old/0000", "changed")
+    screen.press("Delete", "dialog")
+    screen.wait_for_text("dialog [role=alert]", "Not deleted")
+    assert count_of(client, "old/") == 1
+    client.put("old/0000", "changed again")
+    screen.press("Delete anyway", "dialog")
+    screen.wait_for_text("body", without="Cancel")
+    assert contents(client) == {}
+
+
+def test_a_folders_delete_opens_one_dialog(screen: Screen, member: dualmode.Member, client: Client) -> None:
+    fill(client, 3)
+    screen.open(f"{member.url}/#folder=old/")
+    screen.press_twice("Delete", "#value")
+    screen.press("Delete 3 keys", "dialog")
+    screen.wait_for_text("#notice", "3 keys deleted.")
+    assert not screen.text("dialog")
+
+
+@pytest.mark.parametrize("is_included", [False, True], ids=["by default", "included"])
+@pytest.mark.parametrize("action", ["Export", "Import", "Copy"])
+def test_a_key_with_a_lease_becomes_permanent_only_on_request(
+    screen: Screen, member: dualmode.Member, client: Client, tmp_path: Path, action: str, is_included: bool
+) -> None:
+    with client.lease(600) as lease:
+        client.put("old/lock", "v", lease=lease)
+        client.put("old/plain", "v")
+        open_dialog(screen, member, action)
+        if is_included:
+            screen.choose("dialog [name=leased]", "include without the lease, so that they never expire")
+        if action == "Import":
+            file = tmp_path / "keys.json"
+            command = [ETCDCTL, f"--endpoints={member.url}", "get", "old/", "--prefix", "-w", "json"]
+            file.write_bytes(subprocess.check_output(command))
+            client.delete_prefix("old/")
+            screen.element("dialog input[type=file]").send_keys(str(file))
+        elif action == "Copy":
+            screen.fill("dialog input", "new/")
+        screen.press(action, "dialog")
+        notice = screen.wait_for_text("#notice", "key")
+        if action == "Export":
+            file = wait_for_download(screen)
+            names = [entry["key"] for entry in json.loads(file.read_text())["keys"]]
+            file.unlink()
+        else:
+            names = [kv.name for kv in client.get_prefix("new/" if action == "Copy" else "old/")]
+    assert [name[4:] for name in names] == (["lock", "plain"] if is_included else ["plain"])
+    assert ("1 skipped (attached to a lease)" in notice) != is_included

@@ -13,12 +13,12 @@ pytestmark = [needs_browser, pytest.mark.slow, pytest.mark.full]
 
 #: Makes the page receive what etcd 3.5.30 sends to a user without the root role.
 REFUSE_STATUS = """const call = fetch;
-window.fetch = async (path, options) => path !== "/v3/maintenance/status" ? call(path, options)
+window.fetch = async (path, options) => !path.endsWith("/v3/maintenance/status") ? call(path, options)
     : new Response('{"message": "etcdserver: permission denied"}', { status: 403 });"""
 
 #: Adds an alarm as etcd 3.7 writes it, with two spaces.
 ADD_ALARM = """const call = fetch;
-window.fetch = async (path, options) => path !== "/v3/maintenance/status" ? call(path, options)
+window.fetch = async (path, options) => !path.endsWith("/v3/maintenance/status") ? call(path, options)
     : Response.json({ ...await (await call(path, options)).json(), errors: ["memberID:1  alarm:NOSPACE"] });"""
 
 

@@ -11,11 +11,11 @@ from tests.status.browser.screen import needs_browser
 pytestmark = [needs_browser, pytest.mark.slow, pytest.mark.full]
 
 NAMES = ("m1", "m2", "m3")
-#: Makes the calls whose path ends with the first argument fail with the second, until `window.refusal` is cleared.
-REFUSE = """const call = fetch, [ending, message] = arguments;
+#: Makes the calls with an ending of their path fail with a message and a status, until `window.refusal` is cleared.
+REFUSE = """const call = fetch, [ending, message, status] = arguments;
 window.refusal = message;
 window.fetch = async (path, options) => !window.refusal || !new RegExp(`${ending}$`).test(path) ? call(path, options)
-    : Response.json({ message }, { status: 403 });"""
+    : Response.json({ message }, { status });"""
 
 
 @pytest.mark.parametrize("program", ["dualmode", "etcd"])
@@ -82,12 +82,12 @@ def test_a_hidden_tab_claims_no_health(screen, member):
 def test_a_refused_read_shows_its_reason_or_the_form(screen, member, client):
     screen.open(member.url)
     screen.wait_for_text("#empty", "There are no keys yet")
-    screen.run(REFUSE, "kv/(range|txn)", "too many requests")
+    screen.run(REFUSE, "kv/(range|txn)", "too many requests", 429)
     client.put("key", "value")
     screen.wait_for_text("#keys", "Cannot read the keys: too many requests", without="no keys yet")
     screen.run("window.refusal = ''")
     screen.wait_for_text("#keys", "key", without="Cannot read")
-    screen.run(REFUSE, "kv/(range|txn)", "etcdserver: permission denied")  # as for a certificate without a name
+    screen.run(REFUSE, "kv/(range|txn)", "etcdserver: permission denied", 403)  # as for a certificate without a name
     client.put("other", "value")
     screen.wait_for_text("#sign-in", "Password", "Permission denied")
 

@@ -36,7 +36,7 @@ def test_text_is_found_in_names_and_values(screen: Screen, member: dualmode.Memb
 
 
 def test_a_folder_is_copied_renamed_and_deleted(screen: Screen, member: dualmode.Member, client: Client) -> None:
-    """Copying skips a key that exists, renaming stops at one, and deleting stops if a key changed after the preview."""
+    """Copying skips a key that exists, renaming refuses it, and deleting stops if a key changed after the preview."""
     pairs = {b"a/%03d" % number: b"%d" % number for number in range(130)}
     for start in range(0, 130, 100):
         client.transact(then=[Put(key, value) for key, value in list(pairs.items())[start : start + 100]])
@@ -53,7 +53,7 @@ def test_a_folder_is_copied_renamed_and_deleted(screen: Screen, member: dualmode
     screen.press("Rename", "#value")
     screen.fill("dialog input", "a/")
     screen.press("Rename", "dialog")
-    screen.wait_for_text("dialog", "its new name already exists")
+    screen.wait_for_text("dialog", "the key a/000 already exists")
     screen.fill("dialog input", "c/")
     screen.press("Rename", "dialog")
     screen.wait_for_text("#value", "c/", "130 keys")
@@ -167,3 +167,19 @@ def test_a_byte_order_mark_selects_the_encoding(
         import_file(screen, member, tmp_path / "keys.json", text.encode(encoding))
         screen.wait_for_text("body", "1 key written")
         assert contents(client)[encoding.encode()] == "Zürich 😀".encode()
+
+
+def test_a_slow_search_adds_nothing_to_the_next(screen: Screen, member: dualmode.Member, client: Client) -> None:
+    client.put("apple", "v")
+    client.put("pear", "v")
+    screen.open(member.url)
+    screen.wait_for_text("#tree", "pear")
+    screen.intercept('"limit":50', 1)
+    for text in ("apple", "pear"):
+        screen.fill("#find input", text)
+        screen.press("Find")
+    screen.wait_for_text("#found", "1 key found.")
+    before = screen.requests("/kv/range")
+    screen.release()
+    screen.wait_until(f"return performance.getEntriesByName('{member.url}/v3/kv/range').length >= {before + 2}")
+    assert screen.text("#found .rows") == "pear"

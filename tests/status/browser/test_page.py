@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Iterator
+from functools import partial
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 from threading import Thread
 
 import pytest
@@ -13,13 +16,14 @@ from selenium.webdriver.support.wait import WebDriverWait
 import dualmode
 from dualmode import Client
 from dualmode.status.browser_page import browser_page
-from tests.harness.processes import free_port
+from tests.harness.processes import ServerProcess, free_port, is_listening
+from tests.harness.servers import make_certificates
 from tests.status.browser.screen import Screen, needs_browser
 
 
 def test_the_page_is_small_and_loads_no_external_resources() -> None:
     page = browser_page("member", may_write=False)
-    assert len(page.body) < 150_000
+    assert len(page.body) < 175_000
     assert b"connect-src 'self'" in dict(page.extra_headers)[b"content-security-policy"]
     addresses = page.body.replace(b"http://www.w3.org/2000/svg", b"").split(b"//")
     assert not [one for one in addresses if one.endswith((b"http:", b"https:", b'"', b"'"))]
@@ -102,40 +106,37 @@ def other_port() -> Iterator[int]:
         site.shutdown()
 
 
-@needs_browser
 @pytest.mark.parametrize(
     ("page_host", "member_host"),
     [("localhost", "127.0.0.1"), ("127.0.0.1", "127.0.0.1"), ("news.test", "127.0.0.1"), ("news.test", "news.test")],
 )
 def test_a_page_of_another_origin_gets_nothing(
-    screen: Screen, member: dualmode.Member, client: Client, other_port: int, page_host: str, member_host: str
+    each_browser: Screen, member: dualmode.Member, client: Client, other_port: int, page_host: str, member_host: str
 ) -> None:
-    screen.open(f"http://{page_host}:{other_port}/")
-    assert screen.driver.execute_async_script(_USE_MEMBER, member.url.replace("127.0.0.1", member_host)) == []
+    each_browser.open(f"http://{page_host}:{other_port}/")
+    assert each_browser.driver.execute_async_script(_USE_MEMBER, member.url.replace("127.0.0.1", member_host)) == []
     assert client.get(b"evil") is None
 
 
-@needs_browser
-def test_a_page_at_a_rebound_name_gets_nothing(screen: Screen, member: dualmode.Member, client: Client) -> None:
+def test_a_page_at_a_rebound_name_gets_nothing(each_browser: Screen, member: dualmode.Member, client: Client) -> None:
     """The script runs in the member's refusal, which has the origin that a page has after its name was rebound."""
     url = member.url.replace("127.0.0.1", "news.test")
-    screen.open(url)
-    screen.wait_for_text("body", "--host-whitelist")
-    assert screen.driver.execute_async_script(_USE_MEMBER, url) == []
+    each_browser.open(url)
+    each_browser.wait_for_text("body", "--host-whitelist")
+    assert each_browser.driver.execute_async_script(_USE_MEMBER, url) == []
     assert client.get(b"evil") is None
 
 
-@needs_browser
-def test_a_listed_origin_and_an_advertised_name_have_access(browser: Screen, other_port: int) -> None:
+def test_a_listed_origin_and_an_advertised_name_have_access(each_browser: Screen, other_port: int) -> None:
     page, port = f"http://127.0.0.1:{other_port}", free_port()
     urls = {"listen_client_urls": f"http://127.0.0.1:{port}", "advertise_client_urls": f"http://m1.test:{port}"}
     with dualmode.Member(cors=page, **urls):  # type: ignore[arg-type]
-        browser.open(page)
-        results = browser.driver.execute_async_script(_USE_MEMBER, urls["listen_client_urls"])
+        each_browser.open(page)
+        results = each_browser.driver.execute_async_script(_USE_MEMBER, urls["listen_client_urls"])
         assert results == ["read", "snapshot", "watches", "metrics", "watch"]
-        browser.open(urls["advertise_client_urls"])
-        browser.wait_for_text("#tree", "evil")
-        browser.wait_for_text("#health", "healthy")
+        each_browser.open(urls["advertise_client_urls"])
+        each_browser.wait_for_text("#tree", "evil")
+        each_browser.wait_for_text("#health", "healthy")
 
 
 @needs_browser
@@ -149,3 +150,50 @@ def test_the_page_is_read_only_unless_writing_is_allowed(browser: Screen) -> Non
         assert not {"Edit", "Rename", "Delete"} & set(buttons.split())
         browser.press("All keys")
         assert "New key" not in browser.wait_for_text("#value", "1 key")
+
+
+_NGINX = """
+daemon off; master_process off; pid {directory}/pid; events {{}}
+http {{
+    access_log off; {temporary_paths}
+    server {{
+        listen 127.0.0.1:{port} ssl;
+        ssl_certificate {tls.server_certificate};
+        ssl_certificate_key {tls.server_key};
+        proxy_http_version 1.1;
+        proxy_buffering off;
+        proxy_set_header Host $http_host;
+        proxy_set_header X-Forwarded-Proto https;
+        location /etcd/ {{ proxy_pass {url}/; }}
+        location = /etcd {{ proxy_pass {url}/; }}
+        location / {{ return 404; }}
+    }}
+}}
+"""
+
+
+@needs_browser
+@pytest.mark.skipif(not shutil.which("nginx"), reason="needs Debian's nginx")
+def test_the_page_works_under_a_path_of_a_reverse_proxy_with_tls(
+    screen: Screen, member: dualmode.Member, client: Client, tmp_path: Path
+) -> None:
+    port, file, tls = free_port(), tmp_path / "nginx.conf", make_certificates(tmp_path / "certificates")
+    paths = "".join(f"{use}_temp_path {tmp_path};" for use in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
+    file.write_text(_NGINX.format(directory=tmp_path, temporary_paths=paths, port=port, tls=tls, url=member.url))
+    nginx = ServerProcess("nginx", ["nginx", "-e", "stderr", "-c", str(file)], tmp_path, partial(is_listening, port))
+    nginx.start()
+    try:
+        for path in ("/etcd/", "/etcd"):
+            client.put("colour", "red")
+            screen.open(f"https://front.test:{port}{path}")
+            screen.wait_for_text("#health", "healthy")
+            screen.press("colour", "#tree")
+            screen.press("Edit")
+            screen.fill("textarea", "blue")
+            screen.press("Save")
+            screen.wait_for_text("#value pre", "blue")
+            screen.element("#space summary").click()
+            screen.wait_for_text("#space", "A compaction frees the history")
+            assert screen.driver.current_url.endswith(f"{path}#key=colour")
+    finally:
+        nginx.stop()

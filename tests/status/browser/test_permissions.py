@@ -19,9 +19,7 @@ def sign_in(screen: Screen, url: str, name: str) -> None:
     screen.driver.get(url)
     screen.wait_for_text("#health", "sign in")
     assert not screen.text("main")
-    screen.fill("[name=user]", name)
-    screen.fill("[name=password]", "p")
-    screen.press("Sign in")
+    screen.sign_in(name)
 
 
 @pytest.fixture
@@ -101,7 +99,7 @@ def test_the_tree_follows_a_change_of_permissions(screen: Screen, member: dualmo
         root.users.revoke_permission("readers", "solo")
         root.users.grant_permission("readers", "secret/", access="read", prefix=True)
     screen.wait_for_text("#tree", "secret/", without="solo")
-    screen.wait_for_text("#value", "Permission denied")
+    screen.wait_for_text("#value", "All keys", without="solo")
 
 
 @pytest.mark.usefixtures("with_users")

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import pytest
 from selenium.webdriver.common.keys import Keys
 
 import dualmode
-from dualmode import Client, Put
+from dualmode import Client, Delete, Put
 from tests.status.browser.screen import Screen, needs_browser
 
 pytestmark = needs_browser
@@ -135,3 +136,30 @@ def test_a_slow_response_does_not_replace_a_newer_selection(
     screen.run("releaseResponse()")
     screen.run("return new Promise(done => setTimeout(done, 100))")
     assert "the second choice" in screen.text("#value pre")
+
+
+@pytest.mark.parametrize("folder", ["", "f/"])
+def test_the_next_keys_replace_a_deleted_page(
+    screen: Screen, member: dualmode.Member, client: Client, folder: str
+) -> None:
+    put_many(client, *(f"{folder}k{number:03}" for number in range(150)))
+    screen.open(f"{member.url}/#key={folder}k149")
+    screen.wait_for_text("#tree", "k099")
+    client.delete_prefix(f"{folder}k0")
+    screen.wait_for_text("#list", "k100", "k149", without="no keys yet")
+
+
+@pytest.mark.parametrize("limit", [{"max_range_keys": 50}, {"max_range_keys": 1}, {"max_range_bytes": 1000}], ids=str)
+def test_the_tree_and_the_search_work_under_a_range_limit(browser: Screen, limit: dict[str, int]) -> None:
+    with dualmode.Member(**limit) as member, member.client() as client:
+        put_many(client, *(f"k{number:03}" for number in range(120)))
+        browser.open(member.url)
+        browser.press("More keys")
+        browser.wait_for_text("#tree", "k000", "k119")
+        client.transact(then=[Delete("k110"), Put("k110b", "v")])
+        browser.wait_for_text("#tree", "k110b")
+        assert browser.text("#tree").split() == [f"k{number:03}" + "b" * (number == 110) for number in range(120)]
+        browser.fill("#find input", "k0")
+        browser.press("Find")
+        browser.wait_for_text("#found", "k049", "found")
+        assert not browser.text("#unread")

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from urllib.parse import quote
+
 import pytest
 import yaml
 from selenium.webdriver.common.by import By
@@ -402,3 +404,46 @@ def test_keys_are_created_copied_renamed_and_deleted(screen: Screen, member: dua
     screen.press("Delete", "dialog")
     screen.wait_for_text("#value", "This key has been deleted")
     assert client.get("b/moved") is None
+
+
+@pytest.mark.parametrize("is_slow", [True, False], ids=["before the response", "after it"])
+def test_a_double_click_restores_once(screen: Screen, member: dualmode.Member, client: Client, is_slow: bool) -> None:
+    for value in ("first", "second"):
+        client.put("k", value)
+    screen.open(f"{member.url}/#key=k")
+    screen.press("version 1", "#value ol")
+    if is_slow:
+        screen.press_twice("Restore", "#value")
+    else:
+        screen.press("Restore")
+        screen.run(
+            "arguments[0].dispatchEvent(new MouseEvent('click', { detail: 2 }))", screen.find("Delete", "#value")
+        )
+    screen.wait_for_text("#value ol", "version 3")
+    screen.run("return followNow()")
+    assert not screen.text("#value [role=alert], dialog")
+
+
+@pytest.mark.parametrize("key", [b"a\nb\r", "\u00e4\n\\x41".encode(), b"\xff\\x41", b"plain\\x41"])
+def test_a_copy_keeps_every_byte_of_the_name(
+    screen: Screen, member: dualmode.Member, client: Client, key: bytes
+) -> None:
+    client.put(key, "v")
+    screen.open(f"{member.url}/#key={quote(key)}")
+    screen.press("Copy to", "#value")
+    screen.element("dialog input").send_keys(Keys.END, "2", Keys.ENTER)
+    screen.wait_for_text("body", without="New name")
+    assert [kv.key for kv in client.get_prefix("")] == [key, key + b"2"]
+
+
+def test_a_key_that_has_changed_since_its_dialog_opened_is_renamed_with_its_current_value(
+    screen: Screen, member: dualmode.Member, client: Client
+) -> None:
+    client.put("k", "seen")
+    screen.open(f"{member.url}/#key=k")
+    screen.press("Rename", "#value")
+    screen.fill("dialog input", "moved")
+    client.put("k", "current")
+    screen.type(Keys.ENTER)
+    screen.wait_for_text("#value h3", "moved")
+    assert {kv.name: kv.text for kv in client.get_prefix("")} == {"moved": "current"}

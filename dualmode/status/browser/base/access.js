@@ -1,7 +1,8 @@
 "use strict";
-// The key ranges that the signed-in user may read.
+// The key ranges that the signed-in user may read, and the removal of whatever was read with other permissions.
 
-const access = { intervals: [["", ENDLESS]], learnAgainAt: 0 };
+// `user` is the one whose permissions were read last.
+const access = { user: null, isRoot: true, intervals: [["", ENDLESS]], learnAgainAt: 0 };
 
 // A change of permissions does not raise the revision, so they are read again at this interval.
 const ACCESS_MILLISECONDS = 10_000;
@@ -9,6 +10,30 @@ const ACCESS_MILLISECONDS = 10_000;
 // Return the readable parts of a range, in order.
 const readable = (from, to) => access.intervals
   .map(([low, high]) => [low < from ? from : low, high > to ? to : high]).filter(([low, high]) => low < high);
+
+const mayReadAll = (from, to) => access.intervals.some(([low, high]) => low <= from && to <= high);
+const mayRead = key => mayReadAll(key, key + "\0");
+
+// Yield the readable keys of a range, in pages or one by one.
+async function* pagesIn(from, to, options) { for (const [low, high] of readable(from, to)) yield* pages(low, high, options); }
+async function* keysIn(from, to, options) { for await (const { kvs } of pagesIn(from, to, options)) yield* kvs; }
+
+const keysOf = (prefix, options) => keysIn(prefix, endOf(prefix), options);
+
+// Each part of the page that holds data registers a function that removes it.
+const forgetters = [];
+const onForget = forget => forgetters.push(forget);
+
+function forgetReads() {
+  session.generation += 1;
+  for (const forget of forgetters) forget();
+}
+
+// Close and empty one of the sections below the keys.
+function emptySection(section) {
+  section.open = false;
+  for (const part of section.querySelectorAll(":scope > :not(summary)")) part.replaceChildren();
+}
 
 function merged(intervals) {
   const joined = [];
@@ -29,17 +54,16 @@ const ownRoles = () => call("auth/user/get", { name: session.user }).then(user =
   return [];
 });
 
-// Read the user's permissions, and return whether they have changed.
+// Read the user's permissions, and return whether they differ from those that the same user had before.
 async function learnAccess() {
-  const before = JSON.stringify(access.intervals);
-  access.intervals = await readableIntervals();
-  access.learnAgainAt = performance.now() + ACCESS_MILLISECONDS;
-  return JSON.stringify(access.intervals) !== before;
+  const roles = await isLimitedByRoles() ? await ownRoles() : ["root"], isRoot = roles.includes("root");
+  const intervals = isRoot ? [["", ENDLESS]] : await readableIntervals(roles);
+  const hasChanged = access.user === session.user && (isRoot !== access.isRoot || JSON.stringify(intervals) !== JSON.stringify(access.intervals));
+  Object.assign(access, { user: session.user, isRoot, intervals, learnAgainAt: performance.now() + ACCESS_MILLISECONDS });
+  return hasChanged;
 }
 
-async function readableIntervals() {
-  const roles = await isLimitedByRoles() ? await ownRoles() : ["root"];
-  if (roles.includes("root")) return [["", ENDLESS]];
+async function readableIntervals(roles) {
   const permissions = (await Promise.all(roles.map(role => call("auth/role/get", { role })))).flatMap(role => role.perm || []);
   return merged(permissions.filter(it => it.permType !== "WRITE").map(permissionInterval));
 }

@@ -33,6 +33,14 @@ function sizeAndChecksum(bytes) {
 // Format a key for display, escaping bytes as \x00 if it is not text.
 const keyText = key => asText(key) ?? key.replace(/[^ -~]/g, it => "\\x" + hexOf(it));
 
+// A text field can hold neither binary data nor line breaks, so a key with either is edited with \x00 escapes.
+const needsEscapes = key => asText(key) === null || /[\r\n]/.test(key);
+const keyToType = key => keyText(needsEscapes(key) ? key.replace(/[\r\n]|\\(?=x[0-9a-f]{2})/g, it => "\\x" + hexOf(it)) : key);
+
+// Convert the text of a field that began as `keyToType(original)` to a key.
+const typedKey = (typed, original) => needsEscapes(original)
+  ? fromText(typed).replace(/\\x([0-9a-f]{2})/g, (_, hex) => String.fromCharCode(parseInt(hex, 16))) : fromText(typed);
+
 // Return the first key after all keys with this prefix.
 function endOf(prefix) {
   const stripped = prefix.replace(/\xff+$/, "");

@@ -14,7 +14,24 @@ function element(name, properties = {}, ...children) {
   return made;
 }
 
-const button = (text, onclick, properties = {}) => element("button", { type: "button", onclick, ...properties }, text);
+// Create a button that ignores clicks until `act` has finished.
+function button(text, act, properties = {}) {
+  let isBusy = false;
+  const onclick = async () => {
+    if (isBusy) return;
+    isBusy = true;
+    try { await act(); } finally { isBusy = false; }
+  };
+  return element("button", { type: "button", onclick, ...properties }, text);
+}
+
+// The second click of a double click would press whichever button the first has put under the pointer.
+addEventListener("click", event => {
+  if (event.detail < 2 || !event.target.closest("button")) return;
+  event.preventDefault();
+  event.stopPropagation();
+}, { capture: true });
+
 const quiet = (...children) => element("p", { className: "quiet" }, ...children);
 const counted = (count, one, many = one + "s") => `${count.toLocaleString("en")} ${count === 1 ? one : many}`;
 const timeNow = () => new Date().toLocaleTimeString("en-GB");

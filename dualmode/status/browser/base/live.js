@@ -36,6 +36,8 @@ function repeatQueriesAt(time) { live.repeatAt = Math.min(live.repeatAt, time); 
 
 function invalidate() { live.generation += 1; live.revision = ""; }
 
+onForget(invalidate);
+
 // Refreshes run one at a time, so a caller that has just written waits for the next one.
 let followed = Promise.resolve();
 const followNow = () => followed = followed.catch(() => {}).then(followStore);
@@ -50,7 +52,7 @@ async function runQueries(queries) {
   }
 }
 
-// Run the queries in one transaction, or one by one on a learner or a read-only proxy that serves only ranges.
+// Run the queries in one transaction, or else one by one: on a learner, for example, or if one of them is refused.
 async function runBatch(queries) {
   if (live.areTransactionsServed) {
     try {
@@ -60,13 +62,13 @@ async function runBatch(queries) {
       if (!(error instanceof ServerError) || needsSignIn(error)) throw error;
       if (/too many operations/.test(error.message) && live.most > 1) { live.most = Math.ceil(live.most / 2); return null; }
       if (isDenied(error) && queries.length === 1 && queries[0].onDenied) return [null];
-      if (isDenied(error) && queries.length > 1) live.nextAt = performance.now() + REST_MILLISECONDS;
+      if ((isDenied(error) && queries.length > 1) || exceedsRangeLimit(error)) live.nextAt = performance.now() + REST_MILLISECONDS;
       else if (error.status === 501 || /not supported for learner/.test(error.message)) live.areTransactionsServed = false;
       else throw error;
     }
   }
   const results = [];
-  for (const { range } of queries) results.push(await call("kv/range", range).then(rangeResult, unlessDenied));
+  for (const { range } of queries) results.push(await readRange(range).catch(unlessDenied));
   return results;
 }
 

@@ -30,4 +30,5 @@ function permissionText({ permType = "READ", key, range_end: end }) {
   return `${verb} ${intervalText(decoded(key), decoded(end))}`;
 }
 
+onForget(() => emptySection(byId("accounts")));
 byId("accounts").ontoggle = () => { if (byId("accounts").open) showAccounts(); };

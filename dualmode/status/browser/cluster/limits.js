@@ -9,7 +9,7 @@ async function showLimits() {
     const { prefixes = [] } = await call("limits/prefixes");
     const rows = prefixes.map(usageRow);
     place.replaceChildren(rows.length ? element("table", {}, head("Prefix", "Keys", "Bytes", ""), element("tbody", {}, ...rows))
-      : quiet("No prefix has a limit (--max-prefix-keys, --max-prefix-bytes)."));
+      : quiet(`No prefix${access.isRoot ? "" : " that you may read"} has a limit (--max-prefix-keys, --max-prefix-bytes).`));
   } catch (error) {
     place.replaceChildren(quiet(error.status === 404 || error.status === 501 ? "This server does not support prefix quotas." : capital(error.message) + "."));
   }
@@ -24,6 +24,7 @@ function usageRow({ prefix, keys, max_keys: maxKeys, bytes, max_bytes: maxBytes,
 
 const usedText = (used = 0, most) => Number(used).toLocaleString("en") + (most ? ` of ${Number(most).toLocaleString("en")}` : "");
 
+onForget(() => emptySection(limitsPlace));
 limitsPlace.ontoggle = async () => {
   while (limitsPlace.open) {
     await showLimits();

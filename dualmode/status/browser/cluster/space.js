@@ -50,22 +50,6 @@ function drawSpace(space, hasHistory) {
   spacePlace.querySelector("div").replaceChildren(element("table", {}, element("thead", {}, headings), element("tbody", {}, ...rows)));
 }
 
-// The API does not report the oldest revision that can be read, so this is a binary search.
-async function oldestRevision(key, newest) {
-  let low = 1n, high = newest;
-  while (low < high) {
-    const middle = (low + high) / 2n;
-    try {
-      await range(key || "\0", "", { count_only: true, revision: String(middle) });
-      high = middle;
-    } catch (error) {
-      if (!/compacted/.test(error.message)) throw error;
-      low = middle + 1n;
-    }
-  }
-  return low;
-}
-
 // Yield the versions that were written to a range after one revision, up to another, a response at a time.
 async function* versionsBetween(from, to, after, until) {
   const { key, range_end } = rangeOf(from, to), controller = new AbortController();
@@ -79,7 +63,7 @@ async function* versionsBetween(from, to, after, until) {
   };
   try {
     const body = requests.map(request => JSON.stringify(request)).join("\n");
-    const response = await wait(fetch("/v3/watch", { method: "POST", body, headers: requestHeaders(), signal: controller.signal }));
+    const response = await wait(fetch(SERVER_URL + "/v3/watch", { method: "POST", body, headers: requestHeaders(), signal: controller.signal }));
     if (!response.ok) read({ status: response.status, text: await response.text() });
     const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
     for (let chunk; !(chunk = await wait(reader.read())).done;) {
@@ -129,7 +113,7 @@ async function measureSpace(signal) {
     step = "history";
     const version = isProxy && (await memberStatus())?.version;
     if (OLD_ETCD.test(version)) throw new Error(`etcd ${version} does not mark its end`);
-    const oldest = await oldestRevision(first, newest);
+    const oldest = await oldestRevision(first, 1n, newest);
     if (oldest > 1n) await countKeysAt(oldest, "storedBytes");
     if (oldest < newest) for (const [from, to] of intervals) for await (const kvs of versionsBetween(from, to, oldest, newest)) count(kvs, "storedBytes");
     signal.throwIfAborted();
@@ -142,6 +126,10 @@ async function measureSpace(signal) {
   }
 }
 
+onForget(() => {
+  measuring.abort();
+  emptySection(spacePlace);
+});
 spacePlace.ontoggle = () => {
   measuring.abort();
   if (spacePlace.open) measureSpace((measuring = new AbortController()).signal);

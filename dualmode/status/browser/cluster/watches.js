@@ -19,6 +19,7 @@ const watches = {
     scope.replaceChildren(...(key === null ? [] : [`Watches that cover ${keyText(key)}. `, button("Show all", () => this.show(null), { className: "small" })]));
     try {
       const { members } = await statusPage("/status/watches");
+      if (key !== this.key) return;
       const rows = members.flatMap(member => (member.watches ?? []).filter(it => key === null || covers(it, key)).map(it => watchRow(member, it)));
       const silent = members.filter(member => !member.watches).map(member => member.name || member.id);
       place.replaceChildren(rows.length ? element("table", {}, head("Keys", "Client", "User", "Member", ""), element("tbody", {}, ...rows)) : quiet("No watches."),
@@ -49,4 +50,8 @@ function intervalText(key, end) {
   return endOf(low) === end ? `${keyText(low)}*` : `${keyText(low)} to ${keyText(end)}`;
 }
 
+onForget(() => {
+  watches.key = null;
+  emptySection(watches.place);
+});
 watches.place.ontoggle = () => { if (watches.place.open) watches.show(); };

@@ -8,21 +8,19 @@ const field = (name, bytes) => asText(bytes) === null ? { [name + "_base64"]: en
 async function exportFolder(prefix) {
   showDialog({
     title: `Export ${keyText(prefix) || "all keys"}`, action: "Export", describeError: error => `Not exported: ${error.message}.`,
-    text: `Keys and values are saved to one JSON file. Leases are not exported.${unreadableNote(prefix)}`,
-    async act(_, report) {
+    text: `Keys and values are saved to one JSON file.${unreadableNote(prefix)}`, fields: [LEASED_KEYS_FIELD], shows: readable(prefix, endOf(prefix)),
+    async act({ leased }, dialog) {
       const revision = await revisionNow(), parts = [];
-      let leased = 0;
-      for await (const kv of keysOf(prefix, { revision })) {
-        parts.push(JSON.stringify({ ...field("key", kv.key), ...field("value", kv.value) }));
-        if (kv.lease) leased += 1;
-        if (parts.length % STEP_KEYS === 0) report(counted(parts.length, "key"));
+      let leftOut = 0;
+      for await (const { kvs } of pagesIn(prefix, endOf(prefix), { revision })) {
+        for (const kv of kvs) if (isLeftOut(kv, leased)) leftOut += 1; else parts.push(JSON.stringify({ ...field("key", kv.key), ...field("value", kv.value) }));
+        dialog.report(counted(parts.length, "key"));
       }
-      report(counted(parts.length, "key"));
       const text = `{"revision": "${revision}", "keys": [\n${parts.join(",\n")}\n]}\n`;
       const address = URL.createObjectURL(new Blob([text], { type: "application/json" }));
       element("a", { href: address, download: `${keyText(prefix).replace(/[^\w.-]+/g, "-").replace(/^-|-$/g, "") || "keys"}.json` }).click();
       setTimeout(() => URL.revokeObjectURL(address), 60_000);
-      return `${counted(parts.length, "key")} exported.${leased ? ` ${counted(leased, "key")} had a lease, which is not exported.` : ""}`;
+      return `${counted(parts.length, "key")} exported${leftOut ? `, ${leftOut.toLocaleString("en")} skipped (${LEASED})` : ""}.`;
     },
   });
 }
@@ -74,7 +72,7 @@ function pairsOf(text) {
     if (!key) throw refusedImport(`the key of ${place} is empty`);
     if (seen.has(key)) throw refusedImport(`${place} repeats the key ${keyText(key)}`);
     seen.add(key);
-    return { key, value };
+    return { key, value, lease: Number(entry.lease ?? 0) !== 0 };
   });
 }
 
@@ -83,15 +81,17 @@ function askToImport(prefix) {
   showDialog({
     title: `Import into ${keyText(prefix) || "all keys"}`, action: "Import",
     text: "Choose a file exported from this page or by dualmode ctl export, or the output of etcdctl get --prefix -w json. Only keys in this folder are imported.",
-    fields: [{ name: "file", label: "File", type: "file" }, { name: "existing", label: "Existing keys", choices: [KEEP, WRITE] }],
-    async act({ file, existing }, report) {
+    fields: [{ name: "file", label: "File", type: "file" }, { name: "existing", label: "Existing keys", choices: [KEEP, WRITE] }, LEASED_KEYS_FIELD],
+    async act({ file, existing, leased }, dialog) {
       const pairs = pairsOf(await readImport(file));
       if (!pairs.length) throw refusedImport("the file has no keys");
       const within = pairs.filter(({ key }) => key.startsWith(prefix));
       if (!within.length) throw refusedImport(`no key in the file begins with ${keyText(prefix)}`);
-      const summary = await new BulkWrite("written", report).run(async bulk => {
+      const summary = await new BulkWrite("written", dialog).run(async bulk => {
         bulk.skip("outside this folder", pairs.length - within.length);
-        await putAll(bulk, within, existing === WRITE && await revisionNow());
+        const wanted = within.filter(kv => !isLeftOut(kv, leased));
+        bulk.skip(LEASED, within.length - wanted.length);
+        await putAll(bulk, wanted, existing === WRITE && await revisionNow());
       });
       await showWritten();
       return summary;

@@ -12,7 +12,7 @@ class FolderPanel {
     const changes = [button("New key …", () => askForKey(prefix)), button("Import …", () => askToImport(prefix))];
     const moves = [button("Copy to …", () => askToMove(prefix, false)), button("Rename …", () => askToMove(prefix, true)), button("Delete …", () => askToDeleteFolder(prefix))];
     this.place = element("article", {}, element("h3", { className: "key" }, keyText(prefix) || "All keys"), this.facts,
-      element("div", { className: "row" }, button("Search this folder", () => search.within(prefix)), button("Export …", () => exportFolder(prefix)),
+      element("div", { className: "row" }, button("Search this folder", () => search.focusOn(prefix)), button("Export …", () => exportFolder(prefix)),
         ...(mayWrite ? [...changes, ...(prefix ? moves : [])] : [])));
   }
 
@@ -27,14 +27,14 @@ class FolderPanel {
     this.countAgainAt = performance.now() + COUNT_REST_MILLISECONDS;
     const intervals = readable(this.key, endOf(this.key));
     let sum = 0;
-    if (!intervals.length) this.facts.textContent = "Your roles do not grant access to these keys.";
+    if (!intervals.length) this.place.replaceChildren(quiet("Your roles do not grant access to these keys."));
     return intervals.map(([low, high]) => ({
       range: rangeOf(low, high, { count_only: true }),
       onResult: ({ count }) => {
         Object.assign(this, { count: sum += count, countedAt: timeNow() });
         this.facts.textContent = counted(this.count, "key");
       },
-      onDenied: () => { this.facts.textContent = "Permission denied."; },
+      onDenied: () => { this.facts.textContent = "Permission denied."; access.learnAgainAt = 0; },
     }));
   }
 }
@@ -51,10 +51,7 @@ async function countKeys(prefix) {
 }
 
 // Return a sentence for a dialog if the user's roles hide a part of the folder.
-function unreadableNote(prefix) {
-  const [low, high] = readable(prefix, endOf(prefix))[0] ?? [];
-  return low === prefix && high === endOf(prefix) ? "" : " Keys that your roles do not let you read are left out.";
-}
+const unreadableNote = prefix => mayReadAll(prefix, endOf(prefix)) ? "" : " Keys that your roles do not let you read are left out.";
 
 const stepsNote = (count, stepKeys) => count > stepKeys
   ? ` Keys are processed ${stepKeys.toLocaleString("en")} at a time, so other clients may see a partial result.` : "";
@@ -63,33 +60,49 @@ const stepsNote = (count, stepKeys) => count > stepKeys
 const typedFolder = (typed, like) => typedKey(typed.endsWith("/") ? typed : typed + "/", like);
 
 async function askToMove(prefix, isMove) {
-  const { count, revision } = await countKeys(prefix);
+  const { count, revision } = await countKeys(prefix), rename = new FolderRename(prefix, revision);
   showDialog({
-    title: `${isMove ? "Rename" : "Copy"} ${keyText(prefix)}`, action: isMove ? "Rename" : "Copy",
+    title: `${isMove ? "Rename" : "Copy"} ${keyText(prefix)}`, action: isMove ? "Rename" : "Copy", shows: readable(prefix, endOf(prefix)),
     text: `${counted(count, "key")}.${stepsNote(count, STEP_KEYS)} Existing keys are not overwritten.${unreadableNote(prefix)}`,
-    fields: [{ name: "folder", label: "New name of the folder", value: keyText(prefix) }],
-    async act({ folder }, report) {
+    fields: [{ name: "folder", label: "New name of the folder", value: keyToType(prefix) }, ...(isMove ? [] : [LEASED_KEYS_FIELD])],
+    async act({ folder, leased }, dialog) {
       if (!folder.trim()) throw new Conflict("The new name is empty. Nothing was written.");
       const to = typedFolder(folder, prefix);
       if (to.startsWith(prefix)) throw new Conflict("The destination is inside the source folder. Nothing was written.");
       const summary = isMove
-        ? await new BulkWrite("renamed", report, ` The other keys are still in ${keyText(prefix)}.`).run(bulk => renameAll(bulk, prefix, to, revision))
-        : await new BulkWrite("copied", report).run(bulk => copyAll(bulk, prefix, to, revision));
+        ? await new BulkWrite("renamed", dialog, ` The other keys are still in ${keyText(prefix)}.`).run(bulk => rename.attempt(bulk, to))
+        : await new BulkWrite("copied", dialog).run(bulk => copyAll(bulk, prefix, to, revision, leased));
       await arrive(to, true);
       return summary + unreadableNote(prefix);
     },
   });
 }
 
-async function askToDeleteFolder(prefix) {
+// Return the question of the dialog that deletes a folder, and the revision that it describes.
+async function previewDeletion(prefix) {
   const { count, kvs, revision } = await range(prefix, endOf(prefix), { limit: SAMPLE, keys_only: true });
   const names = kvs.map(kv => element("li", { className: "key" }, keyText(kv.key)));
-  const more = count > SAMPLE ? [element("li", { className: "quiet" }, `and ${counted(count - SAMPLE, "more", "more")}`)] : [];
+  const more = count > kvs.length ? [element("li", { className: "quiet" }, `and ${counted(count - kvs.length, "more", "more")}`)] : [];
+  const text = [element("ul", {}, ...names, ...more), stepsNote(count, Math.min(PAGE_KEYS, session.mostKeys))];
+  return { title: `Delete ${counted(count, "key")} in ${keyText(prefix)}?`, text, action: `Delete ${counted(count, "key")}`, revision };
+}
+
+// After a conflict, the user may delete the folder whatever it holds, because its keys may never stop changing.
+async function askToDeleteFolder(prefix) {
+  const preview = await previewDeletion(prefix);
+  let confirmed = preview.revision;
+  async function offerToForce(dialog) {
+    const { title, text } = await previewDeletion(prefix);
+    dialog.ask({ title, text: [...text, "This will also delete keys that other clients write meanwhile."], action: "Delete anyway" });
+    confirmed = null;
+  }
   showDialog({
-    title: `Delete ${counted(count, "key")} in ${keyText(prefix)}?`, text: [element("ul", {}, ...names, ...more), stepsNote(count, PAGE_KEYS)],
-    action: `Delete ${counted(count, "key")}`, isDangerous: true,
-    async act(_, report) {
-      const summary = await new BulkWrite("deleted", report).run(bulk => deleteAll(bulk, prefix, revision));
+    ...preview, isDangerous: true, shows: [[prefix, endOf(prefix)]],
+    async act(_, dialog) {
+      const summary = await new BulkWrite("deleted", dialog).run(bulk => deleteAll(bulk, prefix, confirmed)).catch(async error => {
+        if (error.cause instanceof Conflict) await offerToForce(dialog).catch(() => {}); // The conflict matters more.
+        throw error;
+      });
       await showWritten();
       return summary;
     },

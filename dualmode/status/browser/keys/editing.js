@@ -36,7 +36,7 @@ class Editor {
       this.end();
     } catch (error) {
       this.alert.replaceChildren(element("p", { className: "bad" }, describeWriteError(error)));
-      if (error instanceof Conflict) this.alert.append(...await offerToOverwrite(this.kv.key, value, theirs => this.save(theirs)));
+      if (error instanceof Conflict) this.alert.append(...await offerToOverwrite({ ...this.kv, value }, theirs => this.save(theirs)));
     } finally { this.saveButton.disabled = this.field.readOnly = false; }
   }
 

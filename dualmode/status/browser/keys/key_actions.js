@@ -3,12 +3,8 @@
 
 const taken = name => `The key ${name} already exists, or the source key has changed. Nothing was written.`;
 
-// Convert a typed name to a key. If the original key is binary, \x00 escapes are decoded.
-const typedKey = (typed, like = "") => asText(like) === null
-  ? fromText(typed).replace(/\\x([0-9a-f]{2})/g, (_, hex) => String.fromCharCode(parseInt(hex, 16))) : fromText(typed);
-
 function askForKey(folder) {
-  const fields = [{ name: "key", label: "Name", value: keyText(folder) }, { name: "value", label: "Value", isLong: true }];
+  const fields = [{ name: "key", label: "Name", value: keyToType(folder) }, { name: "value", label: "Value", isLong: true }];
   showDialog({
     title: "New key", fields, action: "Create",
     async act({ key, value }) {
@@ -19,24 +15,38 @@ function askForKey(folder) {
   });
 }
 
-function askForName(kv, isMove) {
-  const fields = [{ name: "key", label: "New name", value: keyText(kv.key) }];
+// The key is read again for each attempt, so that its current value and lease are copied or moved.
+function askForName({ key, lease }, isMove) {
+  const fields = [{ name: "typed", label: "New name", value: keyToType(key) }];
   showDialog({
-    title: `${isMove ? "Rename" : "Copy"} ${keyText(kv.key)}`, fields, action: isMove ? "Rename" : "Copy",
-    text: kv.lease ? (isMove ? "The key stays attached to its lease." : "The copy will not be attached to a lease.") : "",
-    async act({ key }) {
-      const name = typedKey(key, kv.key), more = isMove && kv.lease ? { lease: kv.lease } : {};
-      await commit([...asSeen(kv.key, kv), unchanged(name)], [putting(name, kv.value, more), ...(isMove ? [deleting(kv.key)] : [])], taken(key));
+    title: `${isMove ? "Rename" : "Copy"} ${keyText(key)}`, fields, action: isMove ? "Rename" : "Copy", shows: [[key, key + "\0"]],
+    text: lease ? (isMove ? "The key stays attached to its lease." : "The copy will not be attached to a lease.") : "",
+    async act({ typed }) {
+      const name = typedKey(typed, key), kv = await getKey(key).catch(error => { throw new Conflict(`Not written: ${error.message}.`); });
+      if (!kv) throw new Conflict("Another client has deleted this key. Nothing was written.");
+      const more = isMove && kv.lease ? { lease: kv.lease } : {};
+      await commit([...asSeen(key, kv), unchanged(name)], [putting(name, kv.value, more), ...(isMove ? [deleting(key)] : [])], taken(typed));
       arrive(name, false);
     },
   });
 }
 
+// After a conflict, the user may delete the key whatever its value, because it may never stop changing.
 function askToDelete(kv) {
+  const title = `Delete ${keyText(kv.key)}?`;
+  let compare = asSeen(kv.key, kv);
   showDialog({
-    title: `Delete ${keyText(kv.key)}?`, action: "Delete", isDangerous: true,
-    async act() {
-      await commit(asSeen(kv.key, kv), [deleting(kv.key)], "Not deleted: another client has changed this key.");
+    title, action: "Delete", isDangerous: true, shows: [[kv.key, kv.key + "\0"]],
+    async act(_, dialog) {
+      try {
+        await commit(compare, [deleting(kv.key)], "Not deleted: another client has changed this key.");
+      } catch (error) {
+        if (error instanceof Conflict) {
+          compare = [];
+          dialog.ask({ title, action: "Delete anyway" });
+        }
+        throw error;
+      }
       showWritten();
     },
   });
@@ -44,6 +54,7 @@ function askToDelete(kv) {
 
 // Select a key or folder that has just been written.
 async function arrive(key, isFolder) {
+  const { generation } = session;
   await showWritten();
-  choose(key, isFolder);
+  if (generation === session.generation) choose(key, isFolder);
 }

@@ -7,11 +7,10 @@ const isSame = (kv, other) => Boolean(kv && other) && ["mod_revision", "create_r
 
 class KeyPanel {
   constructor(key) {
-    // `kv` is the current KeyValue, or null if the key is deleted, in which case `last` is its final version. `old` is
+    // `kv` is the current KeyValue, or null if the key is deleted, in which case `last` finds its final version. `old` is
     // the historical version being viewed. `seen` is what `kv` was when the panel last displayed the key's current state.
-    Object.assign(this, { key, kv: undefined, last: null, old: null, seen: null, lease: null, isOver: false });
+    Object.assign(this, { key, kv: undefined, old: null, seen: null, lease: null, isOver: false });
     this.facts = element("p", { className: "quiet" });
-    this.refusal = element("p", { className: "bad" });
     this.leasePlace = element("div");
     this.note = element("div", { role: "status" });
     this.alert = element("div", { role: "alert" });
@@ -19,17 +18,20 @@ class KeyPanel {
     this.text = element("pre", { tabIndex: 0 });
     this.value = element("div", {}, this.bar, this.text);
     this.versions = new Versions(kv => this.showOld(kv));
+    this.last = new LastVersion(key, () => this.showLast());
     const name = copyButton("Copy name", () => keyText(key)), link = copyButton("Copy link", () => location.href);
-    const value = copyButton("Copy value", () => asText(this.shown.value) ?? this.text.textContent);
+    this.copyValue = copyButton("Copy value", () => asText(this.shown.value) ?? this.text.textContent);
     const watchers = button("Watchers", () => watches.open(key));
-    this.place = element("article", {}, element("h3", { className: "key" }, keyText(key)), this.facts, this.refusal, this.leasePlace,
-      element("div", { className: "row small" }, name, value, link, watchers), this.note, this.alert, this.value, this.versions.place);
+    this.parts = [element("h3", { className: "key" }, keyText(key)), this.facts, this.leasePlace,
+      element("div", { className: "row small" }, name, this.copyValue, link, watchers), this.note, this.alert, this.value, this.versions.place];
+    this.copyValue.hidden = true;
+    this.place = element("article", {}, ...this.parts);
   }
 
   // Called when another panel replaces this one.
   leave() { this.isOver = this.versions.isOver = true; }
 
-  get shown() { return this.old ?? this.kv ?? this.last; }
+  get shown() { return this.old ?? this.kv ?? this.last.kv; }
 
   // The value is transferred only if it has changed; the count shows whether the key still exists.
   queries() {
@@ -37,19 +39,32 @@ class KeyPanel {
     const range = rangeOf(this.key, "", isKnown ? { min_mod_revision: String(BigInt(this.kv.mod_revision) + 1n) } : {});
     const onResult = ({ kvs, count, revision }) => {
       this.generation = generation;
-      this.refusal.textContent = "";
-      if ((kvs.length || !count) && !isSame(kvs[0], this.kv)) this.update(kvs[0] ?? null, revision);
+      arrange(this.place, this.parts);
+      if ((kvs.length || !count) && !isSame(kvs[0], this.kv)) this.update(kvs[0] ?? null);
+      if (this.kv) this.last.saw(this.kv, revision); else this.last.missedAt(revision);
     };
-    const onDenied = () => { this.refusal.textContent = `Permission denied.${this.shown ? " The value shown may be out of date." : ""}`; };
+    const onDenied = () => {
+      if (mayRead(this.key)) access.learnAgainAt = 0;
+      this.place.replaceChildren(element("p", { className: "bad" }, "Permission denied."));
+    };
     return [{ range, onResult, onDenied }];
   }
 
-  update(kv, revision) {
+  update(kv) {
     if (this.isOver || (kv === null && this.kv === null)) return;
-    this.last = this.kv || this.last;
     this.kv = kv;
-    if (kv) this.versions.begin(kv); else if (!this.last) this.lookBack(revision);
+    if (kv) this.versions.begin(kv);
     this.showLease();
+    this.showValue();
+  }
+
+  showLast() {
+    if (this.isOver) return;
+    if (this.last.kv) this.versions.begin(this.last.kv);
+    this.showValue();
+  }
+
+  showValue() {
     const editor = editors.get(this.key);
     if (!editor) { if (!this.old) this.show(this.shown); } else if (!this.value.contains(editor.place)) this.edit(editor);
     this.showDetails();
@@ -57,19 +72,24 @@ class KeyPanel {
 
   showDetails() {
     const { shown } = this;
-    if (!shown) { this.facts.textContent = "There is no such key."; return; }
-    this.facts.textContent = `Revision ${shown.mod_revision}, version ${shown.version}, ${size(shown.value.length)}, created at revision ${shown.create_revision}`;
+    this.copyValue.hidden = !shown;
+    this.facts.textContent = !shown ? "There is no such key."
+      : `Revision ${shown.mod_revision}, version ${shown.version}, ${size(shown.value.length)}, created at revision ${shown.create_revision}`;
     this.note.replaceChildren(...this.notes());
   }
 
   notes() {
-    if (!this.kv) {
-      const which = this.old ? `This is an old version, from revision ${this.old.mod_revision}.` : "This was its last value.";
-      return [element("p", { className: "warning" }, `This key has been deleted. ${which}`), ...this.restoreButton(this.shown)];
+    const warning = text => element("p", { className: "warning" }, text), { old } = this, { kv, doubt, isKnown } = this.last;
+    if (old) {
+      const which = `This is an old version, from revision ${old.mod_revision}.`;
+      return this.kv ? [warning(`${which} The key has changed since.`), ...this.offerToRestore(old, button("Show current value", () => this.showOld(null)))]
+        : [warning(`This key has been deleted. ${which}`), ...this.offerToRestore(old)];
     }
-    if (!this.old) return [];
-    return [element("p", { className: "warning" }, `This is an old version, from revision ${this.old.mod_revision}. The key has changed since.`),
-      element("div", { className: "row" }, ...this.restoreButton(this.old), button("Show current value", () => this.showOld(null)))];
+    if (this.kv) return [];
+    if (!isKnown) return [quiet("Searching its history ...")];
+    if (!kv) return doubt ? [quiet(`Whether it once existed is unknown, because ${doubt}.`)] : [];
+    const which = doubt ? `It had this value at revision ${kv.mod_revision}. Whether it had a later one is unknown, because ${doubt}.` : "This was its last value.";
+    return [warning(`This key has been deleted. ${which}`), ...this.offerToRestore(kv)];
   }
 
   showLease() {
@@ -78,20 +98,10 @@ class KeyPanel {
     this.leasePlace.replaceChildren(...(this.lease ? [this.lease.place] : []));
   }
 
-  // Show the last value of a key that was already deleted when the panel opened.
-  async lookBack(revision) {
-    const life = await lastVersion(this.key, revision).catch(() => null);
-    if (this.isOver || this.kv || !life) return;
-    this.last = life;
-    this.show(life);
-    this.showDetails();
-    this.versions.begin(life);
-  }
-
   // --- The value -------------------------------------------------------------------------------------------
 
   showOld(kv) {
-    this.old = kv && kv.mod_revision !== (this.kv ?? this.last)?.mod_revision ? kv : null;
+    this.old = kv && kv.mod_revision !== (this.kv ?? this.last.kv)?.mod_revision ? kv : null;
     this.alert.replaceChildren();
     this.show(this.shown);
     this.showDetails();
@@ -115,10 +125,9 @@ class KeyPanel {
   }
 
   async showChanges(kv, press) {
-    try {
-      const before = await this.versions.previous(kv);
-      press("Changes", ...changedLines(before.value, kv.value));
-    } catch (error) { press("Changes", /compacted/.test(error.message) ? "Earlier versions have been compacted." : capital(error.message)); }
+    const shown = this.text.firstChild;
+    const changes = await this.versions.previous(kv).then(before => changedLines(before.value, kv.value), error => [describeHistoryError(error)]);
+    if (this.text.firstChild === shown) press("Changes", ...changes); // Otherwise the user has chosen something else meanwhile.
   }
 
   // --- Actions ---------------------------------------------------------------------------------------------
@@ -142,8 +151,9 @@ class KeyPanel {
     followNow();
   }
 
-  restoreButton(kv) {
-    return mayWrite && kv ? [button("Restore", () => this.restore(kv, this.seen), { className: "main" })] : [];
+  offerToRestore(kv, ...otherButtons) {
+    const restore = button("Restore", () => this.restore(kv, this.seen), { className: "main" });
+    return mayWrite ? [...leaseWarning(kv, this.kv), element("div", { className: "row" }, restore, ...otherButtons)] : otherButtons;
   }
 
   // Write the value of `kv`, provided that the key is still as in `seen`.
@@ -152,11 +162,11 @@ class KeyPanel {
     try {
       await commit(asSeen(this.key, seen), [putting(this.key, kv.value, seen && { ignore_lease: true })],
         "Not restored: another client has changed or deleted this key.");
+      await showWritten();
       this.showOld(null);
-      showWritten();
     } catch (error) {
       this.alert.replaceChildren(element("p", { className: "bad" }, describeWriteError(error)));
-      if (error instanceof Conflict) this.alert.append(...await offerToOverwrite(this.key, kv.value, theirs => this.restore(kv, theirs)));
+      if (error instanceof Conflict) this.alert.append(...await offerToOverwrite(kv, theirs => this.restore(kv, theirs)));
     }
   }
 }

@@ -3,6 +3,8 @@
 
 const VERSIONS = 10;
 
+const describeHistoryError = error => isCompacted(error) ? "Earlier versions have been compacted." : capital(error.message);
+
 class Versions {
   // `onChoose` is called with the version that the user selects.
   constructor(onChoose) {
@@ -15,7 +17,7 @@ class Versions {
   // Show the history up to `kv`. If it directly follows the previous newest version, no request is needed.
   async begin(kv) {
     const last = this.newest, isNext = last && BigInt(kv.version) === BigInt(last.version) + 1n && kv.create_revision === last.create_revision;
-    if (isNext || (last && kv.version === "1" && kv !== last)) this.before.set(kv.mod_revision, last);
+    if (isNext || (last && kv.version === "1" && !isSame(kv, last))) this.before.set(kv.mod_revision, last);
     this.newest = kv;
     const shown = [kv];
     try {
@@ -25,7 +27,10 @@ class Versions {
         if (this.isOver || this.newest !== shown[0]) return;
       }
       this.rest.replaceChildren(...(this.hasBefore(kv) ? [button("Older versions", () => this.more())] : []));
-    } catch (error) { this.rest.textContent = /compacted/.test(error.message) ? "Earlier versions have been compacted." : capital(error.message); }
+    } catch (error) {
+      if (this.newest !== shown[0]) return;
+      this.rest.textContent = describeHistoryError(error);
+    }
     arrange(this.list, shown.map(it => this.item(it)));
   }
 
@@ -55,28 +60,4 @@ class Versions {
   mark(kv) {
     for (const [revision, item] of this.items) item.firstChild.setAttribute("aria-pressed", String(revision === kv?.mod_revision));
   }
-}
-
-// Find the last version of a key that does not exist at `revision`. Search backwards in doubling steps until the key
-// exists or the history is compacted, then bisect. A key that existed for less than one step may be missed.
-async function lastVersion(key, revision) {
-  const at = async it => it > 0n ? getKey(key, { revision: String(it) }) : Promise.reject(new ServerError(400, "compacted"));
-  let gone = BigInt(revision), step = 1n, isGrowing = true, there, kv;
-  while (!kv) {
-    if (!step) return null;
-    try {
-      there = gone - step;
-      kv = await at(there);
-      if (!kv) { gone = there; if (isGrowing) step *= 2n; }
-    } catch (error) {
-      if (!/compacted/.test(error.message)) throw error;
-      isGrowing = false;
-      step /= 2n;
-    }
-  }
-  while (gone - there > 1n) {
-    const middle = (gone + there) / 2n, between = await at(middle);
-    if (between) { kv = between; there = middle; } else gone = middle;
-  }
-  return kv;
 }

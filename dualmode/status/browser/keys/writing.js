@@ -18,9 +18,9 @@ const deleting = key => ({ request_delete_range: { key: encoded(key) } });
 
 class Conflict extends Error {}
 
-// Run a transaction. Throw Conflict with the message `conflict` if a comparison fails.
+// Run a transaction. Throw Conflict with the message `conflict` if a comparison fails. Only its user learns the outcome.
 async function commit(compare, success, conflict) {
-  const result = await call("kv/txn", { compare, success });
+  const { user } = session, result = await post("kv/txn", { compare, success }).finally(() => whenSignedIn(user));
   if (!result.succeeded) throw new Conflict(conflict);
   return result;
 }
@@ -36,13 +36,16 @@ function describeWriteError(error) {
   return `Not written: ${error.message}.`;
 }
 
-// Return the elements that show how `value` differs from the key's current value, and offer to write it nevertheless.
-// `write` is called with the current KeyValue, which the user has then seen.
-async function offerToOverwrite(key, value, write) {
-  const theirs = await getKey(key);
-  if (!theirs) return [button("Create it again", () => write(theirs))];
-  return [quiet("Changes from the current value to yours:"), element("pre", { tabIndex: 0 }, ...changedLines(theirs.value, value)),
-    button("Overwrite", () => write(theirs))];
+// Return a warning if the value of `kv`, which had a lease, is to be written to a key without one. `now` is that key.
+const leaseWarning = (kv, now) => kv.lease && !now?.lease
+  ? [element("p", { className: "warning" }, "This version was attached to a lease. If you write it again, the key will have no lease and will not expire.")] : [];
+
+// Return the elements that show how the value of `kv` differs from the key's current value, and offer to write it
+// nevertheless. `write` is called with the current KeyValue, which the user has then seen.
+async function offerToOverwrite(kv, write) {
+  const theirs = await getKey(kv.key);
+  const changes = theirs ? [quiet("Changes from the current value to yours:"), element("pre", { tabIndex: 0 }, ...changedLines(theirs.value, kv.value))] : [];
+  return [...changes, ...leaseWarning(kv, theirs), button(theirs ? "Overwrite" : "Create it again", () => write(theirs))];
 }
 
 // Refresh the page after a write. A failure must not look like that of the write, and polling reports it anyway.

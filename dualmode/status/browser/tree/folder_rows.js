@@ -64,11 +64,13 @@ class FolderRows {
   }
 
   queryBetween(queries, from, to, rows, onChange) {
-    this.queryRange(queries, from, to, rows.length + 1, ({ kvs }, low, high) => {
-      const expected = rows.filter(row => row.key >= low && row.key < high);
-      const isSame = kvs.length === expected.length && kvs.every((kv, index) => kv.key === expected[index].key);
+    const some = rows.slice(0, session.mostKeys), others = rows.slice(some.length), end = others[0]?.key ?? to;
+    this.queryRange(queries, from, end, some.length || 1, ({ kvs, more }, low, high) => {
+      const expected = some.filter(row => row.key >= low && row.key < high);
+      const isSame = !more && kvs.length === expected.length && kvs.every((kv, index) => kv.key === expected[index].key);
       return isSame || this.replace(low, high, onChange);
     });
+    if (others.length) this.queryBetween(queries, end, to, others, onChange);
   }
 
   queryRange(queries, from, to, limit, onResult) {
@@ -79,10 +81,12 @@ class FolderRows {
 
   // Reload the rows of a range in which keys were created or deleted.
   async replace(from, to, onChange) {
+    if (this.next && from >= this.next) return; // An earlier range has filled the list.
     const { rows, next } = await listRows(this.prefix, from, to, ROWS);
     const before = this.rows.filter(row => row.key < from), behind = this.rows.filter(row => row.key >= to);
     this.rows = [...before, ...rows, ...(next ? [] : behind)];
     if (next) this.next = next;
+    if (!this.rows.length && this.next) await this.more();
     onChange();
   }
 }

@@ -5,69 +5,76 @@
 const FOUND = 50, READ_BYTES = 30_000_000, EXCERPT = 30;
 
 const search = {
-  form: byId("find"), place: byId("found"), folder: "", run: 0,
+  form: byId("find"), place: byId("found"), folder: "",
 
   within(prefix) {
     this.folder = prefix;
-    byId("scope").replaceChildren(...(prefix ? [`in ${keyText(prefix)} `, button("everywhere", () => this.within(""), { className: "small" })] : []));
+    byId("scope").replaceChildren(...(prefix ? [`in ${keyText(prefix)} `, button("everywhere", () => this.focusOn(""), { className: "small" })] : []));
+  },
+
+  focusOn(prefix) {
+    this.within(prefix);
     this.form.elements.text.focus();
   },
 
-  end() {
-    this.run += 1;
-    this.place.hidden = true;
-    byId("tree").hidden = false;
+  begin(text) {
+    const results = new SearchResults(text, this.folder, this.form.elements.where.value === "names");
+    this.show(element("div", { className: "row" }, results.state, button("Back to the tree", () => this.end(), { className: "small" })), results.list, readNow(() => this.begin(text)));
+    results.resume();
   },
 
-  async begin(text) {
-    this.run += 1;
+  end() { this.show(); },
+
+  show(...parts) {
+    this.place.replaceChildren(...parts);
+    this.place.hidden = !parts.length;
+    byId("tree").hidden = !this.place.hidden;
+  },
+};
+
+// One search, which has its own elements and stops when they leave the page.
+class SearchResults {
+  constructor(text, folder, isByName) {
+    Object.assign(this, { text, folder, isByName, seen: new Set() });
     this.list = element("div", { className: "rows" });
     this.state = element("p", { role: "status", className: "quiet" });
-    this.seen = new Set();
-    this.place.replaceChildren(element("div", { className: "row" }, this.state, button("Back to the tree", () => this.end(), { className: "small" })), this.list, readNow(() => this.begin(text)));
-    this.place.hidden = false;
-    byId("tree").hidden = true;
-    const typed = fromText(text), beginning = typed.startsWith(this.folder) ? typed : this.folder + typed;
-    const source = this.keys(this.folder, endOf(this.folder));
-    try {
-      for (const [low, high] of readable(beginning, endOf(beginning))) {
-        for (const kv of (await range(low, high, { limit: FOUND, keys_only: true })).kvs) this.add(kv, "");
-      }
-      await this.resume(source, text.toLowerCase(), this.run);
-    } catch (error) { this.state.textContent = capital(error.message); }
-  },
+    this.steps = this.search();
+  }
 
-  async* keys(from, to) {
-    for (const [low, high] of readable(from, to)) yield* pages(low, high, this.form.elements.where.value === "names" ? { keys_only: true } : {});
-  },
-
-  async resume(source, text, run) {
-    let bytes = 0, found = 0, keys = 0;
-    while (found < FOUND && bytes < READ_BYTES) {
-      const { value: page, done } = await source.next();
-      if (run !== this.run) return;
-      if (done) {
-        this.state.textContent = `${counted(this.seen.size, "key")} found.`;
-        return;
-      }
-      for (const kv of page.kvs) {
-        bytes += kv.value.length + kv.key.length;
-        const excerpt = excerptOf(kv, text);
-        if (excerpt !== null) { found += 1; this.add(kv, excerpt); }
-      }
-      keys += page.kvs.length;
-      this.state.textContent = `Searching: ${counted(this.seen.size, "key")} found ...`;
+  // Add the matches page by page, and yield the number of matches and of bytes in each page.
+  async* search() {
+    const typed = fromText(this.text), beginning = typed.startsWith(this.folder) ? typed : this.folder + typed, text = this.text.toLowerCase();
+    for (const [low, high] of readable(beginning, endOf(beginning))) {
+      for (const kv of (await range(low, high, { limit: FOUND, keys_only: true })).kvs) this.add(kv, "");
     }
-    this.state.replaceChildren(`${counted(this.seen.size, "key")} found so far. `, button("Continue", () => this.resume(source, text, run), { className: "small" }));
-  },
+    for await (const { kvs } of pagesIn(this.folder, endOf(this.folder), this.isByName ? { keys_only: true } : {})) {
+      const matches = kvs.map(kv => [kv, excerptOf(kv, text)]).filter(([, excerpt]) => excerpt !== null);
+      for (const [kv, excerpt] of matches) this.add(kv, excerpt);
+      yield { found: matches.length, bytes: kvs.reduce((sum, kv) => sum + kv.key.length + kv.value.length, 0) };
+    }
+  }
+
+  async resume() {
+    const total = () => `${counted(this.seen.size, "key")} found`;
+    try {
+      for (let found = 0, bytes = 0; found < FOUND && bytes < READ_BYTES && this.list.isConnected;) {
+        this.state.textContent = `Searching: ${total()} ...`;
+        const { value: step, done } = await this.steps.next();
+        if (done) { this.state.textContent = `${total()}.`; return; }
+        found += step.found;
+        bytes += step.bytes;
+      }
+      this.state.replaceChildren(`${total()} so far. `, button("Continue", () => this.resume(), { className: "small" }));
+    } catch (error) { this.state.textContent = capital(error.message); }
+  }
 
   add(kv, excerpt) {
     if (this.seen.has(kv.key)) return;
     this.seen.add(kv.key);
     this.list.append(button("", () => choose(kv.key, false), { className: "key" }));
     this.list.lastChild.append(keyText(kv.key), ...(excerpt ? [element("small", { className: "quiet" }, excerpt)] : []));
-  },
-};
+  }
+}
 
 // Return "" if the key's name matches, an excerpt if its value matches, or else null.
 function excerptOf(kv, text) {
@@ -78,6 +85,11 @@ function excerptOf(kv, text) {
   return (at > EXCERPT ? "…" : "") + snippet;
 }
 
+onForget(() => {
+  search.end();
+  search.within("");
+  search.form.reset();
+});
 search.form.onsubmit = event => {
   event.preventDefault();
   const text = search.form.elements.text.value;

@@ -82,12 +82,11 @@ const tree = {
   },
 
   // Expand the folders that lead to a key, as far as their rows are loaded.
-  async reveal(key, isFolder) {
+  async reveal(key) {
     for (let folder = this.root, item; folder; folder = item?.open) {
       item = [...folder.items.values()].find(({ row }) => row.isFolder && key.startsWith(row.key) && row.key !== key);
       if (item && !item.open) await folder.setExpanded(item, true);
     }
-    this.choose(key, isFolder)?.scrollIntoView({ block: "nearest" });
   },
 
   mark(button) {
@@ -130,4 +129,8 @@ tree.place.addEventListener("keydown", event => {
   event.preventDefault();
 });
 
+onForget(() => {
+  tree.root = tree.chosen = null;
+  tree.place.replaceChildren();
+});
 follow(() => tree.root?.queries() ?? []);
