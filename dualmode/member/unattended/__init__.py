@@ -33,5 +33,5 @@ Read the modules in this order:
     surveyor, hosts, progress_record    where the evidence comes from
     supervisor, upkeep                  the running member, and the leader's changes to the member list
     repairs, restoring                  moving data aside, and founding a cluster from a backup
-    waiting, overrides                  what the operator sees, and can do
+    waiting                             what the operator sees
 """

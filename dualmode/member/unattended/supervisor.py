@@ -20,6 +20,7 @@ from dualmode.member.directory.vote_floor import is_election, unused_term
 from dualmode.member.peering import Peering
 from dualmode.member.server import MemberServer
 from dualmode.member.startup.opening import Opened
+from dualmode.member.startup.overrides import Override
 from dualmode.member.startup.reporter import running_report
 from dualmode.member.startup.reports import Report, State
 from dualmode.member.startup.survey import Survey
@@ -35,7 +36,6 @@ from dualmode.member.unattended.decision import (
     is_outvoted,
     is_waived,
 )
-from dualmode.member.unattended.overrides import Override
 from dualmode.member.unattended.process_state import ProcessState
 from dualmode.member.unattended.progress_record import ProgressRecord
 from dualmode.member.unattended.surveyor import Surveyor

@@ -158,8 +158,8 @@ BUGS: Final = (
     Bug(
         "restart-always-waits-for-the-witness-timeout",
         "member/unattended/decision.py",
-        "missing = _missing_witnesses(own, newest, survey, witnesses)",
-        "missing = _missing_witnesses(own, newest, survey, witnesses) or [one.name for one in peers if one.has_leader]",
+        "missing = missing_witnesses(own, newest, survey, witnesses)",
+        "missing = missing_witnesses(own, newest, survey, witnesses) or [one.name for one in peers if one.has_leader]",
         (
             2,
             SHORT
