@@ -6,38 +6,74 @@ that joins receives the store.
 
 The file `member/revision-due` precedes the forcing, and is deleted once the raised store is durable. Whichever start
 finds it completes the step, with or without --force-new-cluster. Repeating the step only raises the revision further.
+So the step must not lack disk space: the store is flushed before the forcing, and the file reserves space for the rest.
 """
 
 from __future__ import annotations
 
+import os
 import time
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Final
 
 from dualmode.config.settings import MemberSettings
+from dualmode.errors import NoSpaceError
 from dualmode.member.directory.log_snapshot import LogSnapshot
-from dualmode.member.directory.open_member import OpenMember
+from dualmode.member.directory.open_member import Bootstrap, OpenMember, open_member
 from dualmode.member.directory.vote_floor import unused_term
 from dualmode.member.log_replay import apply_log
+from dualmode.member.replica.free_space import segment_bytes
 from dualmode.member.startup.replay_preview import preview_replay
 from dualmode.peer.codec import encode_conf_state
 from dualmode.raft import HardState
 from dualmode.runtime import log, systemd
-from dualmode.runtime.directories import sync_directory, write_durably
+from dualmode.runtime.directories import sync_directory, unfinished_path, write_durably
+from dualmode.storage.directory_lock import DirectoryLock
 from dualmode.storage.failures import classify
 from dualmode.storage.mvcc.skipping import skip_to
 
 NAME: Final = "revision-due"
+#: What the flush of a few rows needs. RocksDB asks for about 4 MB.
+_SPARE_BYTES: Final = 5 * 1024 * 1024
 
 _log = log.get("member")
 
 
-def require(member_dir: Path) -> None:
-    """Record that the forcing which follows may lose writes. Raises `StorageError`."""
+def require(settings: MemberSettings, has_complete_log: bool) -> None:
+    """Record that the forcing which follows may lose writes. The caller holds the lock on the member's directory.
+
+    Raises `StorageError`, after which the member can start as before.
+    """
+    path = settings.member_dir / NAME
+    with _advising("cannot force a new cluster, so nothing has changed"):
+        remaining_bytes = _flush_committed(settings) if has_complete_log else 0
+        try:
+            write_durably(path, os.urandom(_SPARE_BYTES + 2 * remaining_bytes))  # Zeros may take no space.
+        except OSError as error:
+            unfinished_path(path).unlink(missing_ok=True)
+            raise classify("write", path, error) from error
+
+
+def _flush_committed(settings: MemberSettings) -> int:
+    """Make the store durable up to the commit index, as a start would, and return the size of the later entries."""
+    lock, size = DirectoryLock(settings.wal_dir), segment_bytes(settings.wal_dir)  # Closing releases the given lock.
+    opened = open_member(settings.member_dir, settings.wal_dir, Bootstrap("", {}, ""), None, size, lock)
+    with closing(opened), systemd.long_work():
+        apply_log(opened, settings.core, lambda index: None, opened.raft_storage.initial_state()[0].commit)
+        opened.backend.flush()
+        return sum(len(entry.data) for entry in opened.unapplied_entries())
+
+
+@contextmanager
+def _advising(what: str) -> Iterator[None]:
     try:
-        write_durably(member_dir / NAME, "")
-    except OSError as error:
-        raise classify("write", member_dir / NAME, error) from error
+        yield
+    except NoSpaceError as error:
+        raise NoSpaceError(
+            f"{what}: {error}. Free or add disk space, or copy the data directory to a larger disk, and start again"
+        ) from error
 
 
 def is_due(member_dir: Path) -> bool:
@@ -50,7 +86,8 @@ def complete(settings: MemberSettings, opened: OpenMember) -> None:
     path, replayed = settings.member_dir / NAME, preview_replay(opened, settings.core.max_learners)
     # Otherwise the forcing was interrupted and then withdrawn, so the store must stay equal to those of the others.
     if [member.id for member in replayed.membership.members()] == [opened.member_id] and not replayed.uncommitted:
-        with systemd.long_work():
+        with systemd.long_work(), _advising("cannot finish forcing a new cluster"):
+            path.write_bytes(b"")
             _raise_revision(settings, opened)
     try:
         path.unlink()

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+import os
 import shutil
 from collections.abc import Sequence
 from contextlib import closing
@@ -13,6 +15,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.api import mvccpb
 from dualmode.config.load import load
 from dualmode.config.option import Mode
+from dualmode.errors import NoSpaceError
 from dualmode.member.directory import origin_record
 from dualmode.member.directory.open_member import Bootstrap, OpenMember, open_member
 from dualmode.member.startup import revision_raising
@@ -23,6 +26,8 @@ from dualmode.peer.client import PeerClient
 from dualmode.peer.member import Member
 from dualmode.raft import Entry, HardState
 from dualmode.raft.log_end import LogEnd
+from dualmode.runtime.directories import unfinished_path
+from dualmode.storage.backend import Backend
 from tests.member.directory.creation_times import needs_creation_times, wait_for_later_creation_times
 from tests.member.startup.reports import empty_report
 
@@ -42,9 +47,9 @@ def open_directly(data_dir: Path, size: int = 0, **options) -> OpenMember:
     return open_member(member_dir, member_dir / "wal", Bootstrap("m0", members, ""), segment_bytes=0, **options)
 
 
-def crash_with(data_dir: Path, size: int, requests: Sequence = PUTS, adds_voter: bool = False) -> None:
+def crash_with(data_dir: Path, size: int, requests: Sequence = PUTS, adds_voter: bool = False, engine="auto") -> None:
     """Leave a member whose store is empty, and whose log has committed all `requests` but the last."""
-    with closing(open_directly(data_dir, size)) as opened:
+    with closing(open_directly(data_dir, size, new_engine=engine)) as opened:
         data = [b"", *(request.SerializeToString() for request in requests)]
         entries = [Entry(term=2, index=index, data=one) for index, one in enumerate(data, size + 1)]
         if adds_voter:
@@ -127,6 +132,42 @@ async def test_a_start_without_the_flag_completes_an_interrupted_forcing_only_if
     with await start(tmp_path) as opened:
         assert (opened.store.revision > RAISED) is has_removed_others
     assert not revision_raising.is_due(tmp_path / "member")
+
+
+@pytest.mark.parametrize("engine", ["auto", "sqlite"])
+@pytest.mark.parametrize("failing", ["the flush", "the reservation"])
+async def test_forcing_without_disk_space_changes_nothing_and_succeeds_once_there_is_some(
+    tmp_path, monkeypatch, engine, failing
+):
+    crash_with(tmp_path, 3, engine=engine)
+
+    def fail_to_flush(*_):
+        raise NoSpaceError("cannot flush the store")
+
+    def fill_disk(path, content):
+        unfinished_path(path).write_bytes(content[:10])
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    with monkeypatch.context() as patched:
+        if failing == "the flush":
+            patched.setattr(Backend, "flush", fail_to_flush)
+        else:
+            patched.setattr(revision_raising, "write_durably", fill_disk)
+        with pytest.raises(NoSpaceError, match=r"nothing has changed.*Free or add disk space"):
+            await start(tmp_path, FORCE)
+    assert not list((tmp_path / "member").glob("revision-due*"))
+    with await start(tmp_path) as unforced:
+        assert len(unforced.conf_state.voters) == 3
+        assert unforced.store.revision == 2, "the uncommitted write is not applied"
+    with await start(tmp_path, FORCE) as forced:
+        assert forced.store.revision > RAISED
+        assert forced.store.get(b"b")
+
+
+def test_the_space_for_raising_the_revision_is_reserved_before_the_forcing(tmp_path):
+    crash_with(tmp_path, 3, [pb.InternalRaftRequest(put={"key": b"uncommitted", "value": bytes(2**20)})])
+    begin_epoch(settings_of(tmp_path, FORCE), empty_report(0), LogEnd())
+    assert (tmp_path / "member" / revision_raising.NAME).stat().st_size > 7 * 2**20
 
 
 def test_the_members_to_ask_include_those_that_only_the_log_lists(tmp_path):

@@ -178,7 +178,7 @@ BUGS: Final = (
     Bug(
         "forcing-keeps-the-revision",
         "member/startup/forcing.py",
-        "revision_raising.require(settings.member_dir)",
+        "revision_raising.require(settings, own.has_usable_data)",
         "pass",
         (8, _CALM | {"size": 3, "applications": (), "calm_seconds": 0.0, "incident": "interrupt_forcing"}),
     ),
