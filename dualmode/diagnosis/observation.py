@@ -55,7 +55,7 @@ class ObservedCertificate:
 
 @frozen
 class Explanation:
-    """What an unattended member has concluded from its peers' reports, which include their log positions."""
+    """What an unattended or a waiting member has concluded from its peers' reports, which include log positions."""
 
     #: Why it waits or has no leader, with the least destructive way out.
     advice: str = ""

@@ -7,6 +7,7 @@ of a block device or of a file system keeps the time, and some network file syst
 
 from __future__ import annotations
 
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -25,6 +26,17 @@ def is_copy(member_dir: Path) -> bool:
     with record_files.ignored_if_unreadable(path), path.open("rb") as file:
         recorded, actual = record_files.read(path)["createdAt"], platform.creation_time_ns(file.fileno())
     return bool(recorded and actual and recorded != actual)
+
+
+def is_confirmed(member_dir: Path) -> bool:
+    """Return whether the member has confirmed these very files."""
+    return (member_dir / NAME).exists() and not is_copy(member_dir)
+
+
+def withdraw(member_dir: Path) -> None:
+    """Take the confirmation back, if the disk allows that."""
+    with suppress(OSError):
+        (member_dir / NAME).unlink()
 
 
 def confirm(member_dir: Path) -> None:

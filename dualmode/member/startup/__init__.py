@@ -21,8 +21,8 @@ For example, m1 of a manual cluster is started with --force-new-cluster, and its
 1. `forcing.inspect_data` describes the data without opening it for writing, and `live_peers` finds no quorum.
 2. `forcing.begin_epoch` records an epoch with the fork 40. That comes first, so that no crash can leave a forced
    cluster without its epoch.
-3. `opening.open_data` removes the other members, and records that the flag has been used. m2 and m3 were a quorum and
-   may have committed more, so `revision_raising` first skips the revisions that they may have used.
+3. `opening.open_data` removes the other members, and records that the flag has been used. m2 and m3 may have
+   committed more, so `revision_raising` first skips the revisions that they may have used.
 4. m2 returns with its old data, is refused, and fetches m1's report. `relations.relation` finds m1 in a later epoch,
    so m2 exits and says how to rejoin.
 5. The operator adds m2 again, and starts it empty. `joining.join` gets its new ID from m1's member list.

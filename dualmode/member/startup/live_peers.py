@@ -31,7 +31,7 @@ async def survey_members(own: Report, client: PeerClient, election_seconds: floa
     deadline = trio.current_time() + _STALE_LEADER_ELECTIONS * election_seconds
     while True:
         is_certain = trio.current_time() >= deadline
-        survey = await _survey(own, client)
+        survey = await survey_once(own, client)
         if is_certain or _has_running_quorum(survey) or not has_quorum(survey):
             return survey
         await trio.sleep(_POLL_SECONDS)
@@ -47,7 +47,7 @@ def _has_running_quorum(survey: Survey) -> bool:
     return any(len(running.keys() & one.voter_ids) >= quorum_of(len(one.voter_ids)) for one in running.values())
 
 
-async def _survey(own: Report, client: PeerClient) -> Survey:
+async def survey_once(own: Report, client: PeerClient) -> Survey:
     """Query the members that this one lists, and those that they list, because its own list may be outdated."""
     reports: list[Report] = []
     queried = set(own.peer_urls)

@@ -58,7 +58,7 @@ class Starter(Protocol):
     def addresses(self) -> Addresses: ...
 
     def explanation(self) -> Explanation | None:
-        """Return an unattended member's part of the diagnosis, or None for a manual member."""
+        """Return the starter's part of the diagnosis. A manual member has one only while it waits for witnesses."""
 
     async def run_process(self, run_once: Callable[[], Awaitable[None]]) -> None:
         """Lock the data directory and call `run_once`, repeatedly if the member replaces unusable data."""

@@ -68,7 +68,8 @@ def _missing_among(members: Sequence[Member], own: Report, survey: Survey, witne
         silent = [
             member
             for member in group
-            if not any(report.is_from(member) for report in survey.reports) and rank_of(member.name, names) < own.size
+            if not any(report.is_from(member) for report in survey.reports)
+            and (not own.size or rank_of(member.name, names) < own.size)
         ]
         quorum = quorum_of(len(group) + 1)
         if silent and sum(member.id not in witness_ids for member in group) >= quorum - 1:

@@ -3,44 +3,20 @@
 from __future__ import annotations
 
 import shutil
+from contextlib import nullcontext
 
 import pytest
 import trio
 
 from dualmode.config.load import load
 from dualmode.config.option import Mode
-from dualmode.errors import PeerError, StartError
+from dualmode.errors import StartError
 from dualmode.member.directory import origin_record
 from dualmode.member.startup.forcing import is_flag_pending, refuse_if_clone, refuse_if_harmful, set_flag_used
-from dualmode.member.startup.reports import REPORT_PATH, Report, State
 from dualmode.raft.log_end import LogEnd
 from tests.member.directory.creation_times import needs_creation_times, wait_for_later_creation_times
+from tests.member.startup.fake_peers import Peers, etcd
 from tests.member.startup.reports import members, restarting_report, running_report
-
-
-class Peers:
-    """A peer client that reaches the members with these reports. Those in the state UNKNOWN respond as etcd does."""
-
-    def __init__(self, reports: list[Report], leads_seconds: float = 60) -> None:
-        self._reports = {report.peer_urls[0]: report for report in reports}
-        self._leads_until = trio.current_time() + leads_seconds
-
-    async def get_optional(self, url: str, path: str, *_: object):
-        report = self._reports.get(url)
-        has_leader = report is not None and report.has_leader and trio.current_time() < self._leads_until
-        if report is not None and path == REPORT_PATH:
-            return None if report.state is State.UNKNOWN else report.to_json() | {"hasLeader": has_leader}
-        if has_leader:
-            return False
-        await trio.sleep(5)
-        raise PeerError(f"{url}: no response")
-
-    async def members(self, url: str):
-        return self._reports[url].cluster_id, list(self._reports[url].members)
-
-
-def etcd(number: int, **fields) -> Report:
-    return running_report(number, state=State.UNKNOWN, **fields)
 
 
 async def is_refused(data_dir, peers: Peers, voters: int = 3, **own_fields) -> bool:
@@ -106,13 +82,26 @@ async def test_a_member_that_responds_at_its_registered_url_has_not_moved(tmp_pa
     assert await is_refused(tmp_path, Peers([restarting_report(0), *others]), peer_urls=default)
 
 
-async def test_a_used_flag_stops_only_a_clone_and_only_beside_a_quorum(tmp_path, autojump_clock):
-    (tmp_path / "member").mkdir()
+@pytest.mark.parametrize(
+    ("voters", "peer_url", "is_copy", "is_clone"),
+    [
+        pytest.param(3, "http://m0:2380", False, False, id="the original"),
+        pytest.param(3, "http://clone:2380", False, True, id="another address"),
+        pytest.param(1, "http://moved:2380", False, False, id="a sole member with a new address"),
+        pytest.param(3, "http://m0:2380", True, True, id="a copy", marks=needs_creation_times),
+        pytest.param(1, "http://m0:2380", True, True, id="a copy of a sole member", marks=needs_creation_times),
+    ],
+)
+async def test_a_used_flag_stops_a_clone_although_no_peer_responds(
+    tmp_path, autojump_clock, voters, peer_url, is_copy, is_clone
+):
+    (original := tmp_path / "original").mkdir()
+    origin_record.confirm(original)
+    if is_copy:
+        wait_for_later_creation_times()
+    (shutil.copytree if is_copy else shutil.move)(original, tmp_path / "member")
     settings = load("member", [f"--data-dir={tmp_path}", "--force-new-cluster"], {}).settings(Mode.MEMBER)
     set_flag_used(settings, True)
-    clone, quorum = restarting_report(0, peer_urls=("http://clone:2380",)), Peers([etcd(1), etcd(2)])
-    with pytest.raises(StartError, match="snapshot export"):
-        await refuse_if_clone(settings, clone, quorum)
-    await refuse_if_clone(settings, restarting_report(0), quorum)
-    await refuse_if_clone(settings, clone, Peers([running_report(1, log_end=LogEnd(2, 51))]))
+    with pytest.raises(StartError, match="snapshot export") if is_clone else nullcontext():
+        await refuse_if_clone(settings, restarting_report(0, voters, peer_urls=(peer_url,)), Peers([]))
     assert not is_flag_pending(settings)

@@ -1,0 +1,91 @@
+"""What a manual member asks other members before it starts on data that may not be its cluster's current data."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from typing import Final
+
+import trio
+
+from dualmode.config.settings import MemberSettings
+from dualmode.diagnosis.findings import RemedyKind
+from dualmode.diagnosis.observation import Explanation
+from dualmode.diagnosis.waits import WaitKind
+from dualmode.errors import PeerError, StartError
+from dualmode.member.directory.vote_floor import VoteFloor
+from dualmode.member.startup import live_peers
+from dualmode.member.startup.overrides import Override
+from dualmode.member.startup.relations import is_outcast, share_cluster
+from dualmode.member.startup.reporter import fetch_report
+from dualmode.member.startup.reports import Report
+from dualmode.member.startup.witnesses import missing_witnesses, vote_floor, witnesses_among
+from dualmode.peer.client import PeerClient
+from dualmode.runtime import log
+from dualmode.runtime.log_limiter import LogLimiter
+
+_SURVEY_SECONDS: Final = 0.5
+_LOG_INTERVAL_SECONDS: Final = 60.0
+
+_log = log.get("member")
+
+
+async def await_witnesses(
+    settings: MemberSettings, own: Report, client: PeerClient, explain: Callable[[Explanation], None]
+) -> VoteFloor:
+    """Wait until the members that may have what a copy has forgotten respond, or the operator ends the wait.
+
+    Raises `StartError` if they have formed another cluster.
+    """
+    Override.START.discard(settings.data_dir, "it was created before this wait")
+    warnings = LogLimiter(1, _LOG_INTERVAL_SECONDS)
+    while True:
+        survey = await live_peers.survey_once(own, client)
+        peers = survey.peers_of(own)
+        if not any(report.has_leader for report in peers):
+            _refuse_if_rival(own, survey.reports)
+        witnesses, newest = witnesses_among(peers, own), max((own, *peers), key=lambda report: report.applied_index)
+        missing, is_waived = missing_witnesses(own, newest, survey, witnesses), Override.START.take(settings.data_dir)
+        if is_waived or not missing:
+            return vote_floor(own, witnesses, set(newest.voter_ids), is_waived)
+        advice = (
+            f"this member's files have been copied or restored, and there is no response from {', '.join(missing)}, "
+            "which may have writes that the copy lacks. Start them, or repair the network. If the files were only "
+            "moved after this member last ran, or to continue without such writes, run "
+            f"`touch {shlex.quote(str(settings.data_dir.absolute() / Override.START))}`"
+        )
+        explain(Explanation(advice, remedy_kind=RemedyKind.START_MEMBERS, wait_kind=WaitKind.WITNESSES))
+        if warnings.take(trio.current_time()) is not None:
+            _log.warning("waiting to start", reason=advice)
+        await trio.sleep(_SURVEY_SECONDS)
+
+
+async def refuse_beside_second_cluster(settings: MemberSettings, own: Report, client: PeerClient) -> None:
+    """Raise `StartError` if a host of --initial-cluster runs another cluster with the same ID.
+
+    After forcing, neither cluster may list the other's members, so they would never meet.
+    """
+    listed = {*own.peer_urls, *(url for member in own.members for url in member.peer_urls)}
+    reports: list[Report] = []
+
+    async def query(url: str) -> None:
+        with suppress(PeerError):
+            reports.extend(filter(None, [await fetch_report(client, url)]))
+
+    async with trio.open_nursery() as nursery:
+        for url in {str(url) for urls in settings.cluster.initial_cluster.values() for url in urls} - listed:
+            nursery.start_soon(query, url)
+    _refuse_if_rival(own, reports)
+
+
+def _refuse_if_rival(own: Report, reports: Iterable[Report]) -> None:
+    # A member without a leader or an epoch may merely have lost its own data.
+    for report in (one for one in reports if one.cluster_id == own.cluster_id and (one.has_leader or one.epoch)):
+        if report.has_usable_data and not share_cluster(report, own) and not is_outcast(report, own):
+            raise StartError(
+                f"{report.name} at {','.join(report.peer_urls)} runs a second cluster with the same ID, because one "
+                "of the two was forced, restored or emptied. To keep this member's cluster, stop that one first. "
+                "Otherwise save this data with `dualmode snapshot export DATA-DIR FILE`, move the data directory "
+                "aside, run `dualmode ctl member add` there, and start with the printed options"
+            )
