@@ -17,6 +17,7 @@ jobs:
       matrix:
         command:
           - make sim SEEDS=1000 FIRST="$((GITHUB_RUN_NUMBER * 1000))"
+          - make recoveries ARGS="--first $((GITHUB_RUN_NUMBER * 200))"
           - make fuzz
           - make test ARGS=--hypothesis-profile=search
     steps:

@@ -1,5 +1,5 @@
 # Long, seeded runs. docs/internals/testing.md describes them.
-.PHONY: sim sim-planted comparison-programs compare histories judge fuzz mutation
+.PHONY: sim sim-planted comparison-programs compare histories recoveries judge fuzz mutation
 
 SEEDS ?= 100
 FIRST ?= 0
@@ -18,6 +18,9 @@ compare: comparison-programs ## compare seeded days with etcd and the last relea
 
 histories: comparison-programs ## migrate etcd clusters that have a seeded history (ARGS="--seeds 300")
 	$(BIN)/python -m tests.campaigns.histories $(ARGS)
+
+recoveries: $(READY_DEV) ## stop, wipe, copy, force, back up and restore members in seeded orders (ARGS="--seeds 200")
+	$(BIN)/python -m tests.campaigns.recoveries $(ARGS)
 
 judge: $(READY_DEV) ## check linearizability for an hour while members fail (ARGS="--members 1 --seconds 600")
 	$(BIN)/python -m tests.campaigns.linearizability $(ARGS)

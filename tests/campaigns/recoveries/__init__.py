@@ -1,0 +1,1 @@
+"""Sequences of an operator's right and mistaken recoveries, on real processes."""
