@@ -5,12 +5,22 @@ from __future__ import annotations
 from typing import Final
 
 from tests.campaigns.sim.planted.planting import Bug
+from tests.campaigns.sim.program.plan import OUTAGES
 from tests.campaigns.sim.program.short_plan import SHORT
 
 #: This many consecutive seeds are expected to find each of `BUGS`.
 SEEDS: Final = 30
 #: A single member of the whole program, whose applications begin when nothing can excuse a failure any more.
 _CALM: Final = SHORT | {"size": 1, "is_unattended": False, "proxy_command": (), "calm_seconds": 20.0}
+#: Three members that restore a snapshot under each kind of mishap.
+_RESTORING: Final = _CALM | {
+    "size": 3,
+    "applications": (),
+    "calm_seconds": 0.0,
+    "fault_seconds": 0.0,
+    "faults": OUTAGES,
+    "incident": "restore_in_place",
+}
 
 #: One bug for each invariant.
 BUGS: Final = (
@@ -181,6 +191,43 @@ BUGS: Final = (
         "revision_raising.require(settings, own.has_usable_data)",
         "pass",
         (8, _CALM | {"size": 3, "applications": (), "calm_seconds": 0.0, "incident": "interrupt_forcing"}),
+    ),
+    # All members switch to a restored state, or none does.
+    Bug(
+        "restore-switches-before-all-have-staged",
+        "member/restore/service.py",
+        " and all(one.is_staged for one in members)",
+        "",
+        (0, _RESTORING),
+    ),
+    Bug(
+        "restart-deletes-the-staged-store",
+        "member/directory/store_directories.py",
+        "    for path in others:",
+        "    for path in others + _named(member_dir, _STAGED):",
+        (0, _RESTORING),
+    ),
+    Bug(
+        "switch-follows-a-cancellation",
+        "member/state/restores.py",
+        "if not request.id or request.id != begun(rows).id:",
+        "if not request.id:",
+        (0, _RESTORING),
+    ),
+    # A watch that has seen the replaced state fails.
+    Bug(
+        "restore-does-not-compact",
+        "member/directory/store_switch.py",
+        "if store.compacted < store.revision:",
+        "if False:",
+        (0, _RESTORING),
+    ),
+    Bug(
+        "replaced-store-is-not-flushed",
+        "member/directory/store_switch.py",
+        "self._old.flush()",
+        "pass",
+        (0, _RESTORING),
     ),
     # In a healthy cluster, a call that the proxy filters must succeed like any other.
     Bug(
