@@ -330,7 +330,7 @@ async def test_unknown_fields_never_reach_the_log(root: Client) -> None:
 
 # --- Every method ------------------------------------------------------------------------------------------------
 
-PUBLIC_METHODS = {"Auth.Authenticate", "Auth.AuthStatus"}
+PUBLIC_METHODS = {"Auth.Authenticate", "Auth.AuthStatus", "Restore.Outcome"}
 
 
 async def check_protected_methods(client: Client, check: Callable[[Method], Awaitable[None]]) -> None:
