@@ -102,7 +102,7 @@ class ServerOptions:
     accept_pause_seconds: float = limits.ACCEPT_PAUSE_SECONDS
     #: Reading from a peer pauses while it has left more than this unread.
     unsent_bytes: int = limits.CONNECTION_UNSENT_BYTES
-    #: Whether open connections are closed when their client certificate expires. A revocation always closes them.
+    #: Whether open connections are closed when their client certificate expires. A loss of trust always closes them.
     closes_expired_connections: bool = False
     #: The age at which a connection is closed gracefully, give or take 10%. 0 means no limit.
     max_age_seconds: float = 0.0

@@ -20,7 +20,7 @@ from dualmode.edge.tls import ClientTls
 from dualmode.edge.tls.client_handshake import client_handshake
 from dualmode.errors import PeerError, reason_of
 from dualmode.peer import renewal_batches
-from dualmode.peer.dial import Dialer, host_header
+from dualmode.peer.dial import Dialer, host_header, shut_if_distrusted
 from dualmode.peer.renewal_lane import RenewalLane
 from dualmode.runtime.waking import WakeUp
 from dualmode.urls import Url, parse_url
@@ -80,6 +80,7 @@ class PeerConnection:
 
     def send(self, method: bytes, path: bytes, body: bytes) -> None:
         """Send as much of a request as the socket takes."""
+        shut_if_distrusted(self.stream)
         head = b"%b %b HTTP/1.1\r\nHost: %b\r\nContent-Type: application/protobuf\r\n" % (method, path, self._host)
         self.stream.send(b"%bContent-Length: %d\r\n\r\n%b" % (head, len(body), body))
         self._parser = self._read_response()

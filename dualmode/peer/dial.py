@@ -10,7 +10,7 @@ import datetime
 import ipaddress
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -28,12 +28,16 @@ from dualmode.peer.inbound_stream import BodyDecoder
 from dualmode.peer.interface import PEER_BODY_BYTES
 from dualmode.runtime.frozen import frozen
 from dualmode.runtime.lazy_imports import lazily
+from dualmode.runtime.waking import next_multiple
 from dualmode.urls import Url
 
 if TYPE_CHECKING:
     import h11
 else:
     h11 = lazily("h11")
+
+#: How often an open stream's server is checked against the TLS files.
+_TRUST_CHECK_SECONDS: Final = 2.0
 
 
 class RefusedConnectionError(UnreachableError):
@@ -171,9 +175,24 @@ async def opened_stream(
                 f"{target.address} accepted the connection but did not respond within {read_seconds:g} s: the member "
                 "is hung or waiting for its disk, or another program listens on that port"
             ) from None
+        if target.is_tls:
+            start_task(_shut_when_distrusted, socket_stream)
         yield OpenedStream(socket_stream, connection, response)
     finally:
         socket_stream.abort()
+
+
+def shut_if_distrusted(socket_stream: SocketStream) -> None:
+    """End a connection to a peer that the TLS files no longer trust. The next handshake reports the reason."""
+    if socket_stream.tls is not None and socket_stream.tls.distrust():
+        with suppress(OSError):  # Unlike closing the socket, this wakes its reader.
+            socket_stream.sock.shutdown(socket.SHUT_RDWR)
+
+
+async def _shut_when_distrusted(socket_stream: SocketStream) -> None:
+    while not socket_stream.is_closed:
+        shut_if_distrusted(socket_stream)
+        await trio.sleep_until(next_multiple(_TRUST_CHECK_SECONDS))
 
 
 def _is_refused(error: BaseException) -> bool:
@@ -249,6 +268,7 @@ def peer_client_tls(
         trusted_ca_file=group.trusted_ca_file,
         cert_file=cert_file,
         key_file=key_file,
+        crl_file=group.crl_file,
         server_name=server_name,
         insecure_skip_verify=automatic,
         min_version=group.min_version or "TLS1.2",

@@ -86,7 +86,7 @@ async def test_an_exception_in_a_certificate_check_closes_only_that_connection(c
     class Undecodable(ServerTls):
         is_broken = False
 
-        def check_validity(self, *args: Any) -> None:
+        def check_open_session(self, *args: Any, **options: Any) -> None:
             if self.is_broken:
                 raise ValueError("a certificate that cannot be decoded")
 

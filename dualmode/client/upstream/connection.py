@@ -488,6 +488,9 @@ class UpstreamConnection(FlusherMember):
             if now >= self._abort_at:
                 self.abort()
                 continue
+            if (tls := self._socket_stream.tls) is not None and (reason := tls.distrust()):
+                self.abort(reason)
+                continue
             with self._flusher:
                 try:
                     self._widen_if_calm()

@@ -9,14 +9,20 @@ from __future__ import annotations
 import ipaddress
 import re
 import ssl
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, cast
+
+from dualmode.edge.tls.peer_chain import PeerChain
+from dualmode.edge.tls.trust import Trust
+from dualmode.errors import PeerError
 
 _LABEL: Final = r"[a-z0-9_][a-z0-9_-]*"
 _HOST_NAME: Final = re.compile(rf"{_LABEL}(\.{_LABEL})*", re.ASCII | re.IGNORECASE)
 #: OpenSSL's X509_V_ERR_HOSTNAME_MISMATCH and X509_V_ERR_IP_ADDRESS_MISMATCH.
 _HOSTNAME_MISMATCH: Final = 62
 _ADDRESS_MISMATCH: Final = 64
+#: X509_V_ERR_CERT_UNTRUSTED.
+_UNTRUSTED: Final = 27
 #: A fatal bad_certificate alert in a plaintext record (RFC 8446 section 6).
 _BAD_CERTIFICATE_ALERT: Final = b"\x15\x03\x03\x00\x02\x02\x2a"
 #: The number of a certificate's names that an error lists.
@@ -78,13 +84,16 @@ def check_host(certificate: Mapping[str, Any], host: str) -> None:
     names, addresses = _hosts_of(certificate)
     kind, code = ("IP address", _ADDRESS_MISMATCH) if normalized_address(host) else ("Hostname", _HOSTNAME_MISMATCH)
     listed = ", ".join([*names, *addresses][:_LISTED_NAMES]) or "no host"
-    message = f"{kind} mismatch, certificate is not valid for {host!r} but for {listed}"
+    raise _verification_error(code, f"{kind} mismatch, certificate is not valid for {host!r} but for {listed}")
+
+
+def _verification_error(code: int, message: str) -> ssl.SSLCertVerificationError:
     error = ssl.SSLCertVerificationError(
         ssl.SSL_ERROR_SSL, f"[SSL: CERTIFICATE_VERIFY_FAILED] certificate verify failed: {message}"
     )
     error.library, error.reason = "SSL", "CERTIFICATE_VERIFY_FAILED"
     error.verify_code, error.verify_message = code, message
-    raise error
+    return error
 
 
 class _CheckedObject(ssl.SSLObject):
@@ -92,6 +101,34 @@ class _CheckedObject(ssl.SSLObject):
     suffix = ""
     outgoing: ssl.MemoryBIO
     _sslobj: Any
+    #: What the server's chain has last been checked against.
+    trust = Trust()
+    _is_verified = False
+
+    def check_trust(self) -> None:
+        """Raise `ssl.SSLCertVerificationError` if the files no longer trust the server that was verified."""
+        current_trust = cast(ClientContext, self.context).current_trust
+        if self._is_verified and current_trust is not None and (trust := current_trust()) != self.trust:
+            try:
+                trust.check(self.trust, self._chain, "server")
+            except PeerError as error:
+                raise _verification_error(_UNTRUSTED, str(error).removeprefix("TLS: ")) from None
+            self.trust = trust
+
+    def _chain(self) -> PeerChain:
+        from dualmode.edge.tls.revocation import read_chain  # slow to import
+
+        return read_chain(self._sslobj.get_verified_chain(), self._sslobj.get_unverified_chain())
+
+    # httpx reads and writes through these two. `TlsSession` bypasses them, so its owner checks periodically.
+
+    def read(self, len: int = 1024, buffer: Any = None) -> bytes:  # noqa: A002
+        self.check_trust()
+        return super().read(len, buffer)
+
+    def write(self, data: Any) -> int:
+        self.check_trust()
+        return super().write(data)
 
     def do_handshake(self) -> None:
         if self.context.verify_mode == ssl.CERT_NONE:
@@ -107,9 +144,11 @@ class _CheckedObject(ssl.SSLObject):
         self._check_server(self.getpeercert() or {})
 
     def _check_server(self, certificate: Mapping[str, Any]) -> None:
-        """Check the name. On a mismatch, replace the unsent messages with an alert, so that the server can log it."""
+        """Check the name and the revocation list. A failure replaces the unsent messages with an alert."""
+        self._is_verified = True
         try:
             check_host(certificate, (self.server_hostname or "") + self.suffix)
+            self.check_trust()
         except ssl.SSLCertVerificationError:
             self.outgoing.read()
             self.outgoing.write(_BAD_CERTIFICATE_ALERT)
@@ -128,6 +167,9 @@ class ClientContext(ssl.SSLContext):
 
     sslobject_class = _CheckedObject
     sslsocket_class = _CheckedSocket
+    #: The CA bundle that this context has loaded, and a function that returns what the files trust by now.
+    bundle = b""
+    current_trust: Callable[[], Trust] | None = None
 
     def __init__(self, protocol: int) -> None:
         self.check_hostname = False
@@ -147,4 +189,5 @@ class ClientContext(ssl.SSLContext):
         connection = super().wrap_bio(incoming, outgoing, server_side, name and name.removesuffix("."), session)
         checked = cast(_CheckedObject, connection)
         checked.outgoing, checked.suffix = outgoing, "." if name and name.endswith(".") else ""
+        checked.trust = Trust(self.bundle)
         return connection

@@ -1,4 +1,4 @@
-"""What a connection keeps of its peer's certificates, to check them for expiry and revocation."""
+"""What a connection keeps of its peer's certificates, to check later whether they are still trusted."""
 
 from __future__ import annotations
 
@@ -22,6 +22,8 @@ class PeerChain:
     certificates: tuple[CertificateId, ...]
     #: The earliest expiry time in the chain, in Unix seconds.
     expires_at: float
+    #: The `ca_identity` of each verified certificate. Any of them may be the one in the CA file.
+    signers: frozenset[bytes] = frozenset()
 
 
 class VerifiedChains:

@@ -8,6 +8,7 @@ because they are half written, the old value stays in use and the error is repor
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final, Generic, TypeVar
@@ -38,6 +39,7 @@ class ReloadedFiles(Generic[Value]):
         self._contents = self._read()
         self._value: Value | None = load() if can_fail else None
         self._checked_at = float("-inf")
+        self._polled_at = time.monotonic()
         self._error = ""
         reloading.register(self)
 
@@ -52,6 +54,17 @@ class ReloadedFiles(Generic[Value]):
         """Return the contents that the value for use at `now` was built from, by file name."""
         self._check_if_due(now)
         return dict(zip(self._files, self._contents, strict=True))
+
+    def contents_of(self, file: str) -> bytes:
+        """Return the contents of one file that the value was last built from, or b"" if it is not among them."""
+        return self._contents[self._files.index(file)] if file in self._files else b""
+
+    def recent(self) -> Value:
+        """Return the value like `current`, for a caller that a library invokes without the event loop's time."""
+        if time.monotonic() - self._polled_at >= TLS_RELOAD_SECONDS:
+            self._polled_at = time.monotonic()
+            self._check()
+        return self.current(self._checked_at)
 
     def reload(self) -> None:
         """Check the files immediately, and report an error even if it was reported before."""

@@ -1,4 +1,4 @@
-"""Revocation lists, and the parts of a client's certificates that they refer to.
+"""Revocation lists, and the parts of a peer's certificates that they refer to.
 
 A serial number is unique only for one issuer (RFC 5280 section 4.1.2.2), so both identify a certificate. Import this
 module only when it is needed, because `cryptography` is slow to import.
@@ -15,11 +15,14 @@ import ssl
 import warnings
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from functools import lru_cache
+from hashlib import sha256
 from typing import Any, Final
 
 from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from dualmode.edge.tls.certificates import PARSE_ERRORS
+from dualmode.edge.tls.certificates import PARSE_ERRORS, read_certificates
 from dualmode.edge.tls.peer_chain import CertificateId, PeerChain
 from dualmode.errors import PeerError
 
@@ -80,7 +83,7 @@ def normalized_name(name: x509.Name) -> str:
 
 
 def read_chain(verified: Sequence[Any], sent: Sequence[Any]) -> PeerChain:
-    """Describe a client's chain, given the certificates that were verified and all that it sent.
+    """Describe a peer's chain, given the certificates that were verified and all that it sent.
 
     Each is an `_ssl.Certificate`, or the DER bytes that `ssl`'s public methods return.
     Raises PeerError if a verified certificate cannot be read. The others prove nothing, so unreadable ones are skipped.
@@ -94,7 +97,25 @@ def read_chain(verified: Sequence[Any], sent: Sequence[Any]) -> PeerChain:
         if certificate not in verified:
             with suppress(ssl.SSLError, *PARSE_ERRORS):
                 chain.setdefault(*_read(certificate))
-    return PeerChain(tuple(chain), expires_at)
+    signers = [one if isinstance(one, bytes) else ssl.PEM_cert_to_DER_cert(one.public_bytes()) for one in verified]
+    return PeerChain(tuple(chain), expires_at, frozenset(map(ca_identity, signers)))
+
+
+@lru_cache(maxsize=64)
+def ca_identity(der: bytes) -> bytes:
+    """Return a digest of a CA certificate's subject and key, which stay the same when it is renewed."""
+    try:
+        ca = x509.load_der_x509_certificate(der)
+        key = ca.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
+        return sha256(normalized_name(ca.subject).encode(errors="replace") + key).digest()
+    except PARSE_ERRORS:
+        return sha256(der).digest()
+
+
+@lru_cache(maxsize=8)
+def ca_identities(bundle: bytes) -> frozenset[bytes]:
+    """Return the `ca_identity` of each certificate in a PEM file."""
+    return frozenset(ca_identity(one.public_bytes(Encoding.DER)) for one in read_certificates(bundle))
 
 
 def _read(certificate: Any) -> tuple[CertificateId, float]:

@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from dualmode.edge.tls.errors import as_peer_error, is_hang_up
 from dualmode.edge.tls.peer_chain import PeerChain, VerifiedChains
+from dualmode.edge.tls.trust import Trust
 from dualmode.errors import PeerError, TlsError
 
 #: The maximum plaintext in one TLS record (RFC 8446 section 5.1), which is all that one read can return.
@@ -33,6 +34,7 @@ class TlsSession:
         "_verified",
         "is_closed_by_peer",
         "is_established",
+        "trust",
     )
 
     def __init__(
@@ -54,6 +56,8 @@ class TlsSession:
         self._pending: list[bytes] = []
         self._peer_chain: PeerChain | None = None
         self.is_established = False
+        #: On a server: what the client's chain has last been checked against.
+        self.trust = Trust()
         #: Whether the peer has sent close_notify or closed its half of the connection.
         self.is_closed_by_peer = False
 
@@ -152,6 +156,15 @@ class TlsSession:
             sent = self._records.get_unverified_chain() or []
             self._peer_chain = read_chain(self._records.get_verified_chain() or sent, sent)
         return self._peer_chain
+
+    def distrust(self) -> str:
+        """On a client, return why the TLS files no longer trust the server, or "" if they do."""
+        checked: Any = self._tls  # The contexts of `ClientTls` create objects with this method.
+        try:
+            checked.check_trust()
+        except ssl.SSLCertVerificationError as error:
+            return str(error.verify_message)
+        return ""
 
     def _handshake(self) -> bool:
         try:

@@ -62,7 +62,7 @@ class TlsServerFiles:
         """Connect with a certificate chain, and return why the server refuses it, or "" if it does not."""
         try:
             server = self.accept(*chain, now=now)
-            self.tls.check_validity(server.peer_chain(), now)
+            self.tls.check_open_session(server, now, checks_expiry=True)
             assert server.common_name
         except PeerError as error:
             return str(error)

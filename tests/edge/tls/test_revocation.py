@@ -167,4 +167,4 @@ def test_resumed_sessions_end_with_a_ca_that_the_client_never_sent(
     with pytest.raises(PeerError, match=r"CA certificate .* is revoked"):
         resume(5.0)
     with pytest.raises(PeerError, match=r"CA certificate .* is revoked"):
-        server_files.tls.check_validity(still_open.peer_chain(), 5.0)
+        server_files.tls.check_open_session(still_open, 5.0, checks_expiry=False)
