@@ -23,7 +23,7 @@ class FakeStream:
     """A ServerStream that records what is sent. While it is stalled, that counts as unsent."""
 
     def __init__(self) -> None:
-        self.metadata: Any = SimpleNamespace(has_leader=False, is_gateway=False)
+        self.metadata: Any = SimpleNamespace(has_leader=False, is_gateway=False, token=None)
         self.peer: Any = LOCAL
         self.sent: list[bytes] = []
         self.unsent_bytes = 0

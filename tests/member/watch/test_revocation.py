@@ -10,7 +10,7 @@ import trio
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import Code
-from dualmode.member.watch.revocation import WatchRevoker
+from dualmode.member.watch.revocation import REGRANT_SECONDS, WatchRevoker
 from tests.harness.waiting import until
 from tests.member.auth.client import FAST_BCRYPT, Client, set_up_users
 from tests.member.auth.harness import READ, permission
@@ -40,7 +40,6 @@ async def test_a_change_of_one_role_cancels_only_the_watches_that_have_lost_thei
         root = await set_up_users(Client(member))
         alice, keys = await root.log_in("alice", "wonder"), [b"r", b"b"] * 50
         of_root, of_alice = ([watch(user, *keys) for _ in range(50)] for user in (root, alice))
-        await root("Auth.UserChangePassword", name="alice", password="which ends her token")
         await root("Auth.RoleGrantPermission", name="reader", perm=permission(READ, b"more"))
         await root("Auth.RoleRevokePermission", role="reader", key=b"r", range_end=b"s")
         # A check that began before the revocation cancels only the later watches, and the next check the others.
@@ -57,7 +56,10 @@ async def test_a_change_of_one_role_cancels_only_the_watches_that_have_lost_thei
 async def test_enabling_authentication_makes_a_client_reconnect_unless_its_certificate_suffices(certified, is_ended):
     """A client with a password has no token until then. It resumes after UNAVAILABLE, but not after a cancellation."""
     permissions: Any = SimpleNamespace(
-        enabled_revision=0, name_of=lambda call: "", may_read=lambda user, key, end: user == "alice"
+        enabled_revision=0,
+        name_of=lambda call: "",
+        password_of=lambda user: b"",
+        may_read=lambda user, key, end: user == "alice",
     )
     watches = WatchHarness()
     revoker = WatchRevoker(watches.hub, permissions)
@@ -77,6 +79,7 @@ async def test_a_watch_is_checked_once_per_change_even_if_it_began_after_that():
     permissions: Any = SimpleNamespace(
         enabled_revision=5,
         name_of=lambda call: "alice",
+        password_of=lambda user: None,
         may_read=lambda user, key, end: checked.append(key) or key == b"kept",
     )
     watches = WatchHarness()
@@ -88,3 +91,52 @@ async def test_a_watch_is_checked_once_per_change_even_if_it_began_after_that():
     watches.hub.open_streams()[0].auth_revision = 0  # A visit would now check it again.
     await revoker.check()
     assert len(checked) == 2
+
+
+async def test_a_new_password_ends_only_the_streams_of_earlier_logins(tmp_path):
+    async with running_member(tmp_path, auth=FAST_BCRYPT) as member:
+        root = await set_up_users(Client(member))
+        of_root, earlier = watch(root, b"r"), watch(await root.log_in("alice", "wonder"), b"r")
+        await root("Auth.UserChangePassword", name="alice", password="new")
+        later = watch(await root.log_in("alice", "new"), b"r")
+        await until(lambda: earlier.error)
+        assert (earlier.error.code, later.error, of_root.error) == (Code.UNAVAILABLE, None, None)
+        assert member.watch_hub.watchers == 2
+
+
+async def test_a_new_password_does_not_concern_a_client_with_a_certificate():
+    permissions: Any = SimpleNamespace(
+        enabled_revision=5, name_of=lambda call: "alice", password_of=lambda user: b"old", may_read=lambda *_: True
+    )
+    watches = WatchHarness()
+    revoker = WatchRevoker(watches.hub, permissions)
+    watches.create(watches.open()[1], key=b"a")
+    permissions.enabled_revision, permissions.password_of = 6, lambda user: b"new"
+    await revoker.check()
+    assert watches.hub.watchers == 1
+
+
+@pytest.mark.parametrize(
+    ("allowed_at", "is_cancelled"),
+    [
+        pytest.param({0: False}, True, id="revoked"),
+        pytest.param({0: False, 2: False}, True, id="another change does not prolong it"),
+        pytest.param({0: False, 3.5: True}, False, id="granted again"),
+        pytest.param({0: False, 1: True, 2: False}, False, id="revoked again later"),
+    ],
+)
+async def test_a_watch_outlasts_its_permission_for_as_long_as_granting_it_again_takes(
+    autojump_clock, allowed_at, is_cancelled
+):
+    permissions: Any = SimpleNamespace(enabled_revision=5, name_of=lambda call: "alice", password_of=lambda user: b"")
+    watches = WatchHarness()
+    revoker = WatchRevoker(watches.hub, permissions)
+    watches.create(watches.open()[1], key=b"a")
+    for tick in range(9):  # The first one may come half a second after the change.
+        if (is_allowed := allowed_at.get(tick / 2)) is not None:
+            permissions.enabled_revision += 1
+            permissions.may_read = lambda *_, is_allowed=is_allowed: is_allowed
+        await revoker.check()
+        assert watches.hub.watchers == (0 if is_cancelled and tick / 2 > REGRANT_SECONDS else 1)
+        await trio.sleep(0.5)
+    assert watches.hub.watchers == (not is_cancelled)

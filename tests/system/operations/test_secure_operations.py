@@ -61,8 +61,6 @@ def test_a_revoked_permission_cancels_only_its_watch(cluster: Cluster, node: Ser
     kept, lost = f"{name}/a".encode(), f"{name}/b".encode()
     cluster.add_user(name, kept, lost)
     streams = [watch(logged_in(cluster, node, name), kept, lost) for _ in range(2)]
-    # A new password invalidates the tokens, but the user keeps its permissions and so its watches.
-    cluster.root.UserChangePassword(name=name, password="new")
     cluster.root.RoleRevokePermission(role=name, key=lost, range_end=lost + b"\xff")
     for responses in streams:
         canceled = next(responses)
