@@ -77,7 +77,8 @@ def test_an_environment_file_from_a_python_template_is_accepted() -> None:
             "ETCD_PEER_CLIENT_CERT_AUTH": "False",
             "ETCD_CERT_FILE": "/c",
             "ETCD_KEY_FILE": "/k",
-            "ETCD_TRUSTED_CA_FILE": "",
+            "ETCD_TRUSTED_CA_FILE": "/ca",
+            "ETCD_PEER_TRUSTED_CA_FILE": "",
             "ETCDCTL_API": "3",
         }
     )
@@ -101,7 +102,7 @@ def test_mapping_syntax_in_a_docker_compose_environment_list_produces_a_notice()
 
 def test_a_stray_backslash_in_a_systemd_unit_is_diagnosed() -> None:
     """The backslash joins the next line of the unit to the command."""
-    (error,) = start_errors("--client-cert-auth Restart=on-failure")
+    (error,) = start_errors("--enable-grpc-gateway Restart=on-failure")
     assert "it looks like a systemd setting; check for a stray backslash before it" in error
 
 
@@ -136,19 +137,23 @@ def test_advertising_a_wildcard_address_produces_a_notice() -> None:
     ]
 
 
-_CERTIFICATES = "--cert-file=c --key-file=k --client-cert-auth"
+_CERTIFICATES = "--cert-file=c --key-file=k --client-cert-auth --trusted-ca-file=a"
 
 
 @pytest.mark.parametrize(
     ("line", "notice"),
     [
-        (_CERTIFICATES, "--cert-file, --key-file, --client-cert-auth: no effect on http://localhost:2379"),
+        ("--cert-file=c --key-file=k", "--cert-file, --key-file: no effect on http://localhost:2379"),
         ("--peer-auto-tls", "--peer-auto-tls: no effect on http://localhost:2380"),
         ("--client-cert-auth=false", None),
+        (
+            f"{_CERTIFICATES} --listen-metrics-urls=https://[::1]:1",
+            "--cert-file, --key-file, --client-cert-auth, --trusted-ca-file: no effect on http://localhost:2379",
+        ),
         (f"{_CERTIFICATES} --listen-client-urls=https://[::1]:1 --advertise-client-urls=https://[::1]:1", None),
         (
             f"{_CERTIFICATES} --listen-client-urls=https://[::1]:1,unix:///s --advertise-client-urls=https://[::1]:1",
-            "--cert-file, --key-file, --client-cert-auth: no effect on unix:///s",
+            "--cert-file, --key-file, --client-cert-auth, --trusted-ca-file: no effect on unix:///s",
         ),
     ],
 )

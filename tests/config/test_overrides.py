@@ -79,7 +79,6 @@ def test_an_etcd_variable_may_not_replace_a_used_data_dir_with_an_empty_one(
 @pytest.mark.parametrize(
     ("variable", "value"),
     [
-        ("ETCD_LISTEN_CLIENT_URLS", "http://127.0.0.1:2379"),
         ("ETCD_LISTEN_CLIENT_URLS", "https://127.0.0.1:2379,http://127.0.0.1:4001"),
         ("ETCD_LISTEN_PEER_URLS", "http://127.0.0.1:2380"),
         ("ETCD_CLIENT_CERT_AUTH", "false"),
@@ -90,6 +89,12 @@ def test_only_a_dualmode_variable_may_turn_off_the_tls_of_the_file(variable: str
     with pytest.raises(ConfigError, match=f"{variable} turns off the TLS setting of member.yml"):
         choose_with_file(TLS, **{variable: value})
     choose_with_file(TLS, **{variable.replace("ETCD", "DUALMODE"): value})
+
+
+@pytest.mark.parametrize("prefix", ["ETCD", "DUALMODE"])
+def test_no_variable_may_leave_the_files_client_certificates_without_tls(prefix: str) -> None:
+    with pytest.raises(ConfigError, match=f"{prefix}_LISTEN_CLIENT_URLS"):
+        choose_with_file(TLS, **{f"{prefix}_LISTEN_CLIENT_URLS": "http://127.0.0.1:2379"})
 
 
 def test_turning_off_a_proxys_upstream_tls_is_refused() -> None:

@@ -16,9 +16,9 @@ SHARED = ("serving.py", "start.py", "lifecycle.py", "datadir.py", "log.py", "thr
 #: Options that are handled before the settings are built.
 READ_BEFORE = {"config-file", "help", "version", "proxy"}
 
-#: (class, field) of the shared settings that a proxy does not use. The same holds for `client_cert_file`, but the
-#: scan finds it in `serving.py`, which reads it for a member's peer port.
+#: (class, field) of the shared settings that a proxy does not use.
 UNREAD_BY_PROXIES = {
+    ("TlsSettings", "client_cert_file"): "calls to members use --cert",
     ("TlsSettings", "client_key_file"): "calls to members use --key",
 }
 

@@ -29,6 +29,8 @@ async def add_user(
         password = prompt_new_password(name) if interactive else read_password()
     elif not name:
         raise bad_arguments("empty user name is not allowed")
+    elif not password:
+        raise bad_arguments("empty password; --no-password creates a user that logs in only by certificate")
     options = authpb.UserAddOptions(no_password=no_password)
     async with session.client() as etcd:
         response = await call(

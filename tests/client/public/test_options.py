@@ -18,6 +18,7 @@ import dualmode
 from dualmode import Delete, Get, Key, Put, Txn
 from dualmode.client.core.endpoints import servers_of, synchronized
 from dualmode.embed.member import wait_until
+from dualmode.main import main
 from tests.client.authentication import enable_authentication
 from tests.client.programs import OpenClient, on_every_driver
 from tests.harness.servers import Server
@@ -114,6 +115,19 @@ def test_permissions_and_roles_can_be_revoked(client: dualmode.Client) -> None:
         users.grant_permission("r", "k", access="all")
     users.remove("u")
     users.remove_role("r")
+
+
+@pytest.mark.slow
+def test_no_user_gets_an_empty_password() -> None:
+    with dualmode.Member(bcrypt_cost=4) as member, member.client() as client:
+        client.users.add("anna", None)
+        for change in (client.users.add, client.users.change_password):
+            with pytest.raises(ValueError, match="the password is empty"):
+                change("ben", "")
+        assert main(["ctl", f"--endpoints={member.url}", "user", "add", "ben:"], {}) == 128
+        assert client.users.names() == ["anna"]
+        with pytest.raises(dualmode.EtcdError, match="password"):
+            client.users.change_password("anna", "She was created without one.")
 
 
 @pytest.mark.slow
