@@ -24,7 +24,7 @@ from dualmode.backups.format.lineage import read_lineage
 from dualmode.backups.format.names import Coverage, Marker, Record, SourceHealth, backup_name
 from dualmode.backups.format.verification import verify_snapshot
 from dualmode.backups.locations.interface import Location, Progress, no_progress
-from dualmode.backups.locations.scratch import scratch_in
+from dualmode.backups.locations.scratch import private_file, scratch_in
 from dualmode.backups.locations.space import require_space
 from dualmode.backups.planning.deletions import Deletions, deletions, is_replaced
 from dualmode.backups.planning.expiry import coverages
@@ -130,7 +130,10 @@ def _store(
         taken_at = histories.timestamp(time.time())  # The listing may have hung while the cluster was restored.
     with ExitStack() as scratches:
         # If backups are encrypted, plaintext must never be written to their directory, even temporarily.
-        snapshot = scratches.enter_context(scratch_in(None if plan.recipients else directory)) / "snapshot"
+        if plan.recipients:
+            snapshot = scratches.enter_context(private_file())
+        else:
+            snapshot = scratches.enter_context(scratch_in(directory)) / "snapshot"
         origin = save(snapshot)
         revision = verify_snapshot(snapshot, progress)
         if location is not None and origin.health is SourceHealth.CORRUPT:
@@ -145,7 +148,7 @@ def _store(
         if plan.recipients:
             encrypted = scratches.enter_context(scratch_in(directory)) / "encrypted"
             encrypt(snapshot, encrypted, plan.recipients)
-            snapshot.unlink()
+            os.truncate(snapshot, 0)
             snapshot = encrypted
         size_bytes = snapshot.stat().st_size
         if plan.command:

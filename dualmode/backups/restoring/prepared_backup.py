@@ -25,7 +25,7 @@ from dualmode.backups.format.names import backup_name
 from dualmode.backups.format.verification import verify_snapshot
 from dualmode.backups.locations.directory import Directory
 from dualmode.backups.locations.interface import Location, no_progress
-from dualmode.backups.locations.scratch import SCRATCH_PREFIX, private_scratch, scratch_in
+from dualmode.backups.locations.scratch import SCRATCH_PREFIX, private_file, private_scratch, scratch_in
 from dualmode.backups.locations.space import describe_full, require_space
 from dualmode.backups.planning.histories import Histories
 from dualmode.backups.planning.placement import place_above_all
@@ -114,8 +114,8 @@ def _written(
         with _writing_to(directory or Path(tempfile.gettempdir())):
             beside = stack.enter_context(scratch_in(directory))
         # If backups are encrypted, plaintext must never be written to their directory, even temporarily.
-        plain = stack.enter_context(private_scratch()) if recipients else beside
-        keys = write_state(past, state, revision, file := plain / "snapshot", reserve_bytes)
+        file = stack.enter_context(private_file()) if recipients else beside / "snapshot"
+        keys = write_state(past, state, revision, file, reserve_bytes)
         verify_snapshot(file, past.progress)
         lineage = read_lineage(file, (), past.progress)
         require_space(beside, file.stat().st_size if recipients else 0, reserve_bytes)

@@ -29,7 +29,7 @@ from dualmode.backups.format.verification import (
     verify_backup,
 )
 from dualmode.backups.locations.interface import Location, Progress
-from dualmode.backups.locations.scratch import private_scratch
+from dualmode.backups.locations.scratch import private_file
 from dualmode.runtime.directories import make_private_directory
 from dualmode.storage.bbolt.files import MappedFile, open_mapped
 
@@ -154,8 +154,7 @@ def plaintext(
         return
     if identity is None:
         raise MissingKeyError(f"{location.address_of(name)} is encrypted, and no secret key file was given")
-    with private_scratch(scratch) as directory:
-        decrypted = directory / "snapshot"
+    with private_file(scratch) as decrypted:
         with location.local_file(name, scratch, progress) as path:
             decrypt(path, decrypted, identity, location.address_of(name))
         yield decrypted
