@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from dualmode.edge.mux import FixedRoute
+from dualmode.edge.mux import FixedRoute, MuxBuilder
 from dualmode.http.interface import Fields, RequestHead
 from dualmode.http.routing import Link, PeerIdentity, Sink
-from dualmode.rpc.access_guard import AccessGuard, CorsRoute
+from dualmode.rpc.access_guard import NO_DETAILS, AccessGuard, CorsRoute, PageRefusingMux
 from dualmode.rpc.http_access import AccessRules, host_of
 from tests.rpc.fake_link import FakeLink, grpc_head
 
@@ -103,7 +103,8 @@ def request_to(host: str, fields: dict[str, str], method: str = "POST", peer: Pe
         ("POST", "localhost:2379", {"sec-fetch-site": "same-site", "origin": "http://localhost:8000"}, 403),
         ("GET", "localhost:2379", {"sec-fetch-site": "cross-site", "origin": "http://news.example"}, 403),
         ("GET", "localhost:2379", {"sec-fetch-site": "cross-site", **SOCKET}, 403),
-        ("GET", "10.0.0.1:2379", {"origin": "http://news.example", **SOCKET}, 403),
+        ("GET", "10.0.0.1:2379", {"origin": "http://news.example", **PAGE_SOCKET}, 403),
+        ("GET", "10.0.0.1:2379", {"origin": "http://news.example", "accept-language": "en", **SOCKET}, 403),
         ("GET", "10.0.0.1:2379", {"origin": "http://10.0.0.1:8000", **PAGE_SOCKET}, 403),
         ("GET", "own:2379", {"origin": "http://own:2379", "x-forwarded-proto": "https", **PAGE_SOCKET}, 403),
         # Rebound names. Such a page can set most fields.
@@ -112,6 +113,8 @@ def request_to(host: str, fields: dict[str, str], method: str = "POST", peer: Pe
         ("POST", "10.0.0.1.example", {"origin": "http://10.0.0.1.example", "x-forwarded-proto": "https"}, 421),
         ("GET", "news.example:2379", {"x-forwarded-host": "localhost", **BROWSER}, 421),
         ("GET", "news.example:2379", {"origin": "http://news.example:2379", **PAGE_SOCKET}, 421),
+        ("GET", "news.example:2379", {"user-agent": "curl/8", "accept-language": ""}, 421),
+        ("GET", "news.example:2379", {"user-agent": "node", "accept-language": "*"}, 421),
         # A form that a page with TLS submits without TLS, after rebinding its name.
         ("POST", "news.example:2379", {"origin": "https://news.example:2379", **BROWSER}, 421),
         # The status page, and a link to it.
@@ -131,6 +134,8 @@ def request_to(host: str, fields: dict[str, str], method: str = "POST", peer: Pe
         ("GET", "front.example", {"sec-fetch-site": "none", **BROWSER}, None),
         ("POST", "10.0.0.1:2379", {"origin": "http://front.example", "x-forwarded-host": "front.example"}, None),
         # Programs.
+        ("GET", "any.example:2379", {"user-agent": "node", "accept-language": "*", "sec-fetch-mode": "cors"}, None),
+        ("GET", "upstream-of-nginx", {"origin": "http://front.example", **SOCKET}, None),
         ("POST", "any.example:2379", {}, None),
         ("GET", "any.example:2379", {"user-agent": "Mozilla/5.0 (Windows NT 10.0) WindowsPowerShell/5.1"}, None),
         ("GET", "any.example:2379", {"origin": "http://any.example:2379", **SOCKET}, None),
@@ -160,6 +165,29 @@ def test_a_rebound_page_cannot_call_grpc_methods() -> None:
     assert guard(request_to("news.example", call), PLAIN, route) is route
     request = request_to("news.example", call | {"origin": "http://news.example"})
     assert served(guard(request, PLAIN, route), request).response().field(b":status") == b"421"
+
+
+@pytest.mark.parametrize("hosts", [[], ["own"]])
+@pytest.mark.parametrize(
+    ("path", "status"),
+    [
+        *(
+            (path, b"200")
+            for path in (b"/health?serializable=true", b"/livez", b"/readyz/non_learner", b"/proxy/health")
+        ),
+        *((path, b"421") for path in (b"/metrics", b"/readyz/../metrics", b"/healthy", b"/status/diagnosis")),
+    ],
+)
+def test_health_checks_respond_under_any_host_name_but_without_details(hosts, path, status):
+    class Check(AllLinkMethodsRoute):
+        def serve(self, link, stream_id, head, body):
+            link.respond(stream_id, Fields((b":status", b"200" if head.get(NO_DETAILS) else b"500")), b"")
+
+    request = RequestHead(b"GET", b"http", b"any.example", path, ((b"accept-language", b"en"),), b"1.1")
+    rules, mux = AccessRules(hosts, []), MuxBuilder().fallback(Check()).build()
+    for route in (AccessGuard(rules)(request, PLAIN, Check()), PageRefusingMux(mux, rules).resolve(request, PLAIN)):
+        route.serve(link := FakeLink(), 1, request, b"")
+        assert link.response().field(b":status") == status
 
 
 def test_an_allowed_origin_may_write() -> None:

@@ -296,13 +296,13 @@ PLAIN = PeerIdentity("192.0.2.1:1000", is_tls=False)
         (["*"], ((b"origin", b"http://page"),), "101"),
         (["http://page"], ((b"origin", b"http://page"),), "101"),
         (["http://page"], (), "101"),
-        (["http://page"], ((b"origin", b"http://other"),), "403"),
+        (["http://page"], ((b"origin", b"http://other"), (b"accept-language", b"en")), "403"),
     ],
 )
 async def test_the_origin_header_is_checked(
     nursery: trio.Nursery, cors: list[str], fields: tuple[tuple[bytes, bytes], ...], status: str
 ) -> None:
-    """An upgrade succeeds (101) if it has no Origin or one that --cors allows, and otherwise gets 403."""
+    """An upgrade succeeds (101) unless a browser sends it with an Origin other than one that --cors allows."""
     guard = AccessGuard(AccessRules([], cors), upgraded)
     head = upgrade_head(*fields)
     link = FakeLink(nursery)
