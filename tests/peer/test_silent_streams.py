@@ -2,11 +2,12 @@
 
 from contextlib import asynccontextmanager, suppress
 
+import pytest
 import trio
 
 from dualmode.raft import Message, MessageType
 from tests.harness.waiting import until
-from tests.peer.fakes import A, B, open_streams, running_peer, wait_until_connected
+from tests.peer.fakes import A, B, add_as_peers, open_streams, running_peer, wait_until_connected
 
 READ_SECONDS = 1.0
 
@@ -68,12 +69,15 @@ async def test_a_member_whose_port_drops_packets_posts_its_messages(tmp_path):
         await until(lambda: len(open_streams(a, B)) == 2)
 
 
-async def test_the_end_of_a_stream_spares_the_other_direction_if_that_is_new(tmp_path):
+@pytest.mark.parametrize(("ended_streams", "age_seconds"), [(1, 600), (2, 0)], ids=["one stream", "new streams"])
+async def test_the_other_direction_outlasts_the_end_of(tmp_path, ended_streams, age_seconds):
     async with running_peer(A, tmp_path, read_seconds=600) as a, running_peer(B, tmp_path, read_seconds=600) as b:
-        a.transport.add_peer(B, (b.url,))
-        b.transport.add_peer(A, (a.url,))
+        add_as_peers(a, b)
         await wait_until_connected(a, b)
-        before = dict(b.transport.peers[A]._attached)
-        a.transport.peers[B]._attached.popitem()[1].close()
+        peer = b.transport.peers[A]
+        before = dict(peer._attached)
+        peer._attached_at = dict.fromkeys(before, trio.current_time() - age_seconds)
+        for _ in range(ended_streams):
+            a.transport.peers[B]._attached.popitem()[1].close()
         await wait_until_connected(a, b)
-        assert b.transport.peers[A]._attached == before
+        assert peer._attached == before

@@ -72,7 +72,7 @@ class Operator:
 
     def _settle(self, seconds=_SETTLE_SECONDS):
         with suppress(NotInTimeError):
-            eventually(lambda: all(self._is_ready(one) for one in self.hosts if one.is_running), "a start", seconds)
+            eventually(lambda: self.serving() == [one for one in self.hosts if one.is_running], "service", seconds)
 
     def check(self):
         """Let the clients use every serving member, and return the names of those. Raises `Violation`."""
@@ -133,6 +133,8 @@ class Operator:
     def _stop(self, hosts):
         for host in hosts:
             host.stop(is_killed=self._rng.random() < 0.7)
+        if sum(host.is_running for host in self.hosts) > 1:
+            self._settle()  # They may have to elect a leader.
 
     def _start(self, hosts):
         started = []
