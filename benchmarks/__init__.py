@@ -10,6 +10,7 @@ BENCHMARKS: Final = {
     "kubernetes": ("kubernetes", "CPU and memory of three members under a real Kubernetes control plane"),
     "steady-load": ("steady_load", "CPU and disk writes of three members under watched updates of large pods"),
     "capacity": ("capacity", "Whether a store of a given size is served, copied to a new member and restored"),
+    "restore": ("restore", "Duration, outage and memory of restoring a large snapshot into three members"),
     "cold-updates": ("cold_updates", "The update rate of a store that is far larger than its member's memory"),
     "sustained-writes": ("sustained_writes", "Whether compaction keeps up with writes at full speed"),
     "failover": ("reference.failover", "Time until writes resume after the leader is killed or frozen"),

@@ -140,6 +140,11 @@ def test_the_kubernetes_benchmark_measures_a_control_plane() -> None:
 
 
 @pytest.mark.full
+def test_a_restore_is_measured() -> None:
+    assert "longest write" in run("restore", "--program=plain", "--megabytes=2")
+
+
+@pytest.mark.full
 def test_the_capacity_scenario_ends_with_a_restored_member() -> None:
     output = run("capacity", "--build=plain", "--megabytes=4", "--per-second=50")
     assert row_names(output)[-1] == "Peak resident memory of the restored member, MiB"
