@@ -25,11 +25,9 @@ from tests.member.restore.commands import (
     stage,
     switch,
 )
-from tests.releases import missing_commits
+from tests.releases import V0_12_0, missing_commits
 
 pytestmark = [pytest.mark.slow, pytest.mark.full]
-#: The last release that cannot restore.
-V0_12_0 = "d9e9133c"
 THREE = dict.fromkeys(("m1", "m2", "m3"), "dualmode")
 needs_history = pytest.mark.skipif(bool(missing_commits([V0_12_0])), reason="needs the git history")
 
@@ -67,11 +65,14 @@ def test_a_restore_through_a_proxy_reaches_every_member_and_a_later_one(tmp_path
         client = cluster.connect(proxies[0]).log_in(*cluster.user.split(":"))
         watch = client.stream("etcdserverpb.Watch/Watch", {"create_request": {"key": b"good"}})
         assert next(watch).created
+        assert client.Range(key=b"bad", serializable=True).kvs
         for name in ("namespace", "read-only"):
             run("restore", file, "--apply", *at(cluster, name), status=1)
         assert_all_have(cluster, "bad")
         printed = run("restore", file, "--apply", *at(cluster, "plain"))
         assert next(watch).canceled
+        client.log_in(*cluster.user.split(":"))
+        eventually(lambda: not client.Range(key=b"bad", serializable=True).kvs, "the proxy's cache is emptied")
         run("snapshot", "save", f"--replaced={replaced_revision(printed)}", tmp_path / "bad.db", *at(cluster, "plain"))
         cluster.add("m4", "dualmode")
         assert_all_have(cluster, "good")

@@ -2,6 +2,7 @@
 
 import json
 import shutil
+import threading
 import time
 
 import grpc
@@ -11,7 +12,9 @@ import pytest
 import dualmode
 from dualmode.ctl.backup import restore_steps
 from tests.harness.grpc_client import Client, error_of
+from tests.harness.servers import DUALMODE, ETCD
 from tests.harness.waiting import eventually
+from tests.member.conversion import sites as conversion
 from tests.member.restore.commands import (
     STEP,
     Request,
@@ -286,3 +289,27 @@ def test_the_backups_continue_in_the_same_location(site, tmp_path):
         site.run("backup", "take", backups)
         run("backup", "check", backups)
         assert f"Chose revision {seen}" in site.run("restore", backups)
+
+
+def test_the_recipes_of_the_python_client_carry_on(site):
+    is_lost = threading.Event()
+    with site.member.client() as etcd, etcd.mirror("") as mirror, etcd.lock("door", on_lost=is_lost.set):
+        site.restore("--apply")
+        mirror.wait_for(etcd.put("later", "1").revision, timeout=30)
+        assert {key.decode(): mirror[key].text for key in mirror} == GOOD | {"later": "1"}
+        assert is_lost.wait(30)
+
+
+@pytest.mark.full
+@pytest.mark.interop
+def test_a_member_that_keeps_a_replaced_state_returns_to_etcd(tmp_path):
+    site = conversion.Site(tmp_path / "disk")
+    site.put((str(ETCD),), "a")
+    with site.running(DUALMODE):
+        run("snapshot", "save", file := tmp_path / "a.db", endpoint := f"--endpoints=127.0.0.1:{site.port}")
+        run("ctl", "put", "mistake", "1", endpoint)
+        run("restore", file, "--apply", endpoint)
+    conversion.back_to_etcd(*site.flags)
+    assert site.put((str(ETCD),), "b") == ["a", "b"]
+    with dualmode.Member(await_restore=True) as founded:
+        assert "--highest-cluster-version 3.5" in run("restore", file, "--endpoints", founded.url)

@@ -1,0 +1,98 @@
+"""The moments around a switch, on a member without listeners."""
+
+import hashlib
+import shutil
+from contextlib import asynccontextmanager, closing
+from unittest.mock import patch
+
+import pytest
+import trio
+
+from dualmode.api import dualmodepb, etcdserverpb
+from dualmode.member.directory import store_directories
+from dualmode.member.directory.store_switch import StoreSwitch
+from dualmode.member.restore import staging
+from dualmode.member.state import restores
+from dualmode.storage.backend import Backend
+from dualmode.storage.mvcc.store import Store
+from tests.backups.model_cluster import Cluster
+from tests.harness.waiting import until
+from tests.member.harness import running_member, submit
+
+Request = dualmodepb.RestoreRequest
+
+
+@asynccontextmanager
+async def staged_member(directory, **options):
+    """Provide a member that has staged a store with the key `a`, and the entry that switches to it."""
+    (source := Cluster(1, 7, 1)).write(b"a", 1)
+    data = source.snapshot()[:-32]
+    async with running_member(directory, **options) as member:
+        await submit(member, Request(action=Request.BEGIN, size=len(data), sha256=hashlib.sha256(data).digest()))
+        begun = restores.begun(member.store)
+        upload = Request(action=Request.UPLOAD, id=begun.id, sha256=begun.sha256, data=data)
+        while not (progress := await member.restoring.staging.step(upload)).is_staged:
+            assert not progress.error
+        members = [member.opened.member_id]
+        yield member, Request(action=Request.SWITCH, id=begun.id, sha256=begun.sha256, staged_members=members)
+
+
+async def test_a_member_is_not_ready_to_switch_during_a_defragmentation(tmp_path):
+    async with staged_member(tmp_path) as (member, switch):
+        async with member.resources.store_guard:
+            progress = await member.restoring.staging.step(switch)
+        assert (progress.is_staged, progress.is_transient) == (False, True)
+        assert (await member.restoring.staging.step(switch)).is_staged
+
+
+@pytest.mark.slow
+async def test_a_restore_whose_client_has_gone_is_cancelled(tmp_path, monkeypatch):
+    async with staged_member(tmp_path) as (member, switch):
+        monkeypatch.setattr(staging, "ABANDONED_SECONDS", 0)
+        await until(lambda: not store_directories.restore_ids(tmp_path / "member"))
+        with pytest.raises(restores.ENDED):
+            await submit(member, switch)
+
+
+async def test_the_replaced_store_is_complete_at_the_commit_point(tmp_path, monkeypatch):
+    take = store_directories.take
+
+    def copy_and_take(*arguments):
+        shutil.copytree(tmp_path / "member" / "store", tmp_path / "after a kill")
+        return take(*arguments)
+
+    async with staged_member(tmp_path) as (member, switch):
+        await submit(member, etcdserverpb.PutRequest(key=b"last"))
+        monkeypatch.setattr(store_directories, "take", copy_and_take)
+        await submit(member, switch)
+        assert member.store.compacted == member.store.revision > 3, "a watch that waits for revision 3 fails"
+    with closing(Backend.open(tmp_path / "after a kill")) as backend:
+        assert Store(backend).get(b"last")
+
+
+async def test_a_switch_that_is_repeated_after_a_failure_gives_the_same_store(tmp_path, monkeypatch):
+    run, found = StoreSwitch.run, []
+
+    def run_twice(switch):
+        with patch.object(store_directories, "take", side_effect=OSError), pytest.raises(OSError, match=r"^$"):
+            run(switch)
+        return run(switch)
+
+    for name, function in (("once", run), ("twice", run_twice)):
+        monkeypatch.setattr(StoreSwitch, "run", function)
+        async with staged_member(tmp_path / name) as (member, switch):
+            await submit(member, switch)
+            found.append((member.store.revision, member.state.accounts.revision, member.store.state.record_count))
+    assert found[0] == found[1]
+
+
+@pytest.mark.slow
+async def test_a_lease_that_expires_during_the_switch_does_not_end_the_restored_one(tmp_path):
+    async with staged_member(tmp_path, heartbeat_seconds=0.01, election_seconds=0.05) as (member, switch):
+        await submit(member, etcdserverpb.LeaseGrantRequest(ID=7, TTL=1))
+        async with trio.open_nursery() as nursery, member.resources.store_guard:
+            nursery.start_soon(submit, member, switch)
+            await until(lambda: member.replica.applying.due_switch)
+            last_index = member.replica.node.last_index
+            await trio.sleep(2)  # Nothing may happen.
+            assert member.replica.node.last_index == last_index
