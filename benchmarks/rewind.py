@@ -16,7 +16,7 @@ from dualmode.backups.format.names import backup_name, stem_of
 from dualmode.backups.format.segments import Contents, Mark, Segment, encode
 from dualmode.backups.locations.directory import Directory
 from dualmode.backups.restoring.past import Past
-from dualmode.backups.restoring.prepared_backup import prepare
+from dualmode.backups.restoring.state_file import export_state
 from dualmode.ctl.terminal.progress import ProgressPrinter
 from dualmode.storage.bbolt.writer import Writer
 
@@ -54,5 +54,6 @@ def main(revisions: int) -> None:
         _write_chain(Path(directory), revisions)
         started = time.process_time()
         with Past(Directory(Path(directory)), None, progress=ProgressPrinter()) as past:
-            prepared = prepare(past, past.find(None), (), time.time())
-        print(f"{revisions} revisions, {prepared.keys.total} keys: {time.process_time() - started:.1f} CPU s")
+            state = past.find(None)
+            keys = export_state(past, state, state.revision, None)
+        print(f"{revisions} revisions, {keys.total} keys: {time.process_time() - started:.1f} CPU s")

@@ -14,6 +14,8 @@ x-member: &member
   environment: &environment
     DUALMODE_CLUSTER_HOSTS: m1,m2,m3
     DUALMODE_CLUSTER_SIZE: "3"
+    # After a total loss, set AWAIT_RESTORE=true. See docs/containers.md#restoring.
+    DUALMODE_AWAIT_RESTORE: ${AWAIT_RESTORE:-false}
     ETCD_AUTO_COMPACTION_RETENTION: 1h
     ETCD_LISTEN_METRICS_URLS: http://0.0.0.0:2381
     ETCD_LISTEN_CLIENT_URLS: https://0.0.0.0:2379

@@ -69,8 +69,9 @@ witnessTimeout: ""
 # cluster exists.
 forbidEmptyCluster: false
 
-# Whether to stop the members and the backup job, as a restore needs. The members' pods idle with their volumes mounted.
-maintenance: false
+# Whether members whose volumes are all empty found a cluster that serves nothing until `dualmode restore` has filled it. It
+# also gives their pods the Secrets under `restore`. With restore.enabled, they restore the newest backup instead.
+awaitRestore: false
 
 # Further flags for the members, such as --auto-compaction-retention=1h.
 extraArgs: []
@@ -109,8 +110,6 @@ restore:
   location: ""
   # A Secret with the provider's variables for restoring, if not backup.credentialsSecretName.
   credentialsSecretName: ""
-  # The name of the backup to restore if the members report several candidates. Remove it afterwards.
-  candidate: ""
   # A Secret whose key identity.txt holds the age private key. Required with backup.encryptFor.
   identitySecretName: ""
 

@@ -15,7 +15,7 @@ from dualmode.backups.planning.retention import KeepRule
 from dualmode.backups.recording.full_backup import BackupPlan, take
 from dualmode.backups.restoring.past import Past
 from dualmode.storage.mvcc.keyvalue import key_of
-from tests.backups.commands import run_backup
+from tests.backups.commands import prepare_in_location, run_backup
 from tests.backups.model_cluster import Cluster
 
 
@@ -56,6 +56,13 @@ class Site:
     def run(self, command, *flags, status=0, source=None):
         """Run a backup command, and return what it printed."""
         found = run_backup(command, source or self.directory, *flags)
+        printed = "".join(self._capsys.readouterr())
+        assert found == status, printed
+        return printed
+
+    def prepare(self, *flags, status=0):
+        """Make a chosen state the newest backup, as earlier releases did, and return what the command printed."""
+        found = prepare_in_location(self.directory, *flags)
         printed = "".join(self._capsys.readouterr())
         assert found == status, printed
         return printed

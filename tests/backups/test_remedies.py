@@ -24,7 +24,7 @@ def follow(message, **placeholders):
 
 
 @pytest.mark.parametrize("problem", ["damaged segment", "damaged backup", "compressed segment", "missing backup"])
-def test_an_incomplete_newest_state(site, problem):
+def test_an_incomplete_newest_state(site, member, capsys, problem):
     chain = site.begin_chain()
     site.write("a", chain)
     site.write("b")
@@ -39,9 +39,9 @@ def test_an_incomplete_newest_state(site, problem):
         flip_bit(file)
     else:
         file.rename(f"{file}.gz" if "compressed" in problem else file.with_name("gone"))
-    follow(site.run("check", "--read-all", status=1), POINT=2)
-    site.run("check", "--read-all")
-    assert site.restored() == "a"
+    words = shlex.split(re.search("`dualmode (restore [^`]*)`", site.run("check", "--read-all", status=1))[1])
+    assert main([*(word.replace("POINT", "2") for word in words), f"--endpoints={member.url}"], {}) == 0
+    assert "That state has 1 key." in capsys.readouterr().out
 
 
 @pytest.mark.parametrize("problem", ["wiped", "dated ahead", "an abandoned restore"])
@@ -53,7 +53,7 @@ def test_a_history_that_must_be_accepted(site, problem):
     elif problem == "dated ahead":
         site.now -= 7200
     else:
-        site.run("prepare", "--to", 2)
+        site.prepare("--to", 2)
     site.write("x")
     name = site.take().name
     follow(site.run("check", status=1), NAME=name)
@@ -75,10 +75,10 @@ def test_a_file_without_a_hash(site, tmp_path):
     site.write("ab")
     (file := tmp_path / "etcd db").write_bytes(site.cluster.snapshot()[:-32])
     follow(site.run("restore", "--data-dir", tmp_path / "data", source=file, status=1), FILE=tmp_path / "made")
-    assert "2 keys" in site.run("prepare", "--from", tmp_path / "made")
+    assert "2 keys" in site.run("prepare", "--dry-run", source=tmp_path / "made")
 
 
-@pytest.mark.parametrize("result", ["stored", "dry run", "file"])
+@pytest.mark.parametrize("result", ["dry run", "file"])
 def test_the_advice_of_prepare_changes_only_the_point(site, tmp_path, result):
     own, other, file = site.directory, tmp_path / "Ben's backups", tmp_path / "made"
     site.write("a")
@@ -88,8 +88,8 @@ def test_the_advice_of_prepare_changes_only_the_point(site, tmp_path, result):
     site.write("bc", chain)
     flip_bit(chain.files[-1])
     site.directory, before = own, set(other.iterdir())
-    flags = {"stored": [], "dry run": ["--dry-run"], "file": ["--output", file]}[result]
+    flags = {"dry run": ["--dry-run"], "file": ["--output", file]}[result]
     follow(site.run("prepare", "--from", other, *flags, status=1))
     assert set(other.iterdir()) == before
-    assert site.restored() == ("ab" if result == "stored" else "a")
+    assert site.restored() == "a"
     assert file.exists() == (result == "file")

@@ -90,10 +90,10 @@ def test_pods_mount_only_secrets_that_cert_manager_creates():
 
 
 def test_a_drill_reads_its_restore_location_and_writes_no_backups():
-    restore = {"enabled": True, "location": "s3://bucket/etcd", "credentialsSecretName": "reader", "candidate": "name"}
+    restore = {"enabled": True, "location": "s3://bucket/etcd", "credentialsSecretName": "reader"}
     manifests = render(restore=restore, forbidEmptyCluster=True)
     (member,) = manifests["StatefulSet", RELEASE]["spec"]["template"]["spec"]["containers"]
-    flags = {"--restore-from=s3://bucket/etcd", "--restore-candidate=name", "--cluster-forbid-empty"}
+    flags = {"--restore-from=s3://bucket/etcd", "--cluster-forbid-empty"}
     assert flags <= set(member["args"])
     assert member["envFrom"] == [{"secretRef": {"name": "reader"}}]
     assert "CronJob" not in {kind for kind, _ in manifests}
@@ -382,11 +382,14 @@ def test_continuous_backup_runs_the_same_job_as_a_deployment_with_only_a_readine
         render(backup={"continuous": True})
 
 
-@pytest.mark.parametrize("continuous", [False, True])
-def test_maintenance_keeps_the_volumes_mounted_but_runs_no_member_and_no_backup_job(continuous):
-    manifests = render(maintenance=True, backup=EVERYTHING["backup"] | {"continuous": continuous})
-    assert f"{RELEASE}-backup" not in {name for _, name in manifests}
-    [idle] = manifests["StatefulSet", RELEASE]["spec"]["template"]["spec"]["containers"]
-    assert "dualmode" not in idle["command"]
-    assert not idle.keys() & {"args", "startupProbe", "livenessProbe"}
-    assert {"name": "data", "mountPath": "/var/lib/dualmode"} in idle["volumeMounts"]
+def test_members_that_await_a_restore_can_read_the_backups_but_restore_none_by_themselves():
+    backup, restore = {"location": "s3://bucket/etcd", "credentialsSecretName": "s3"}, {"identitySecretName": "key"}
+    manifests = render(awaitRestore=True, backup=backup, restore=restore)
+    [member] = manifests["StatefulSet", RELEASE]["spec"]["template"]["spec"]["containers"]
+    assert [flag for flag in member["args"] if "restore" in flag] == ["--await-restore"]
+    assert member["envFrom"] == [{"secretRef": {"name": "s3"}}]
+    assert "/run/restore" in {mount["mountPath"] for mount in member["volumeMounts"]}
+
+
+def test_the_defaults_of_removed_values_are_accepted_because_an_upgrade_reuses_them():
+    assert render(maintenance=False, restore={"candidate": ""}) == render()

@@ -59,7 +59,6 @@ _CLIENT = "--advertise-client-urls=http://127.0.0.1:1 --listen-client-urls="
         ("--cluster-size=3", "--cluster-size requires --cluster-hosts"),
         ("--restore-from=/backups", "--restore-from requires --cluster-hosts"),
         ("--cluster-forbid-empty", "--cluster-forbid-empty requires --cluster-hosts"),
-        ("--restore-candidate=name", "--restore-candidate requires --restore-from"),
         ("--restore-identity=key", "--restore-identity requires --restore-from"),
         ("--cluster-hosts=a --cluster-size=3", "lets any host that reaches the peer port join the cluster"),
         (f"{_UNATTENDED} --initial-cluster=default=http://a:1", "remove --initial-cluster"),

@@ -23,7 +23,7 @@ ROOT = Path(__file__).parents[2]
 SAMPLES = [
     path
     for path in sorted((ROOT / "conf").glob("**/*.yml"))
-    if path.name not in ("alerts.yml", "compose.yml", "compose-restore.yml", "prometheus.yml")
+    if path.name not in ("alerts.yml", "compose.yml", "prometheus.yml")
 ]
 
 

@@ -37,6 +37,7 @@ DELETE_KEYS = """
 dualmode ctl put app/users/anna 1; dualmode ctl put app/users/ben 2; dualmode backup take backups
 deleted=$(dualmode ctl del --prefix app/ -w fields | awk '/"Revision"/ {print $3}')
 """
+LAST_REVISION = """last=$(dualmode ctl get hello -w fields | awk '/"Revision"/ {print $3}')"""
 
 
 @pytest.fixture
@@ -69,20 +70,21 @@ def test_the_pages_for_failed_members(reader):
     recover(reader, "no-leader", {"Symptom": "lose m2 m3", "1. Force the survivor that the remedy names": "stop m1"})
 
 
-def restore_all(reader, choice=""):
+def restore_all(reader):
+    """Rewind to before the deletion, back that up, undo the restore, and then lose everything."""
     before = {
-        "1. Choose the point": f"{runbooks(['backup'])['Taking backups']}backup_job=$!; choice=({choice})",
-        "3. Prepare the backup": "[ ! -e /proc/$backup_job ]; dualmode ctl put served meanwhile",
-        "4. Stop the members and move their data aside": "lose m1",
+        "Rewinding a cluster": "dualmode backup take backups; " + LAST_REVISION,
+        "Undoing a restore": "dualmode ctl get app/users/ben | grep 2; dualmode backup take backups",
+        "After a total loss": '[ -z "$(dualmode ctl get app/users/ben)" ]; lose m1 m2 m3',
     }
-    reader.follow("recover/everything-lost", before)
+    reader.follow("recover/everything-lost", before, {"811": "$((deleted - 1))", "812": "$last"})
 
 
 @pytest.mark.slow
 def test_the_restore_page_brings_back_deleted_keys(reader):
     start_cluster(reader)
     reader.run(DELETE_KEYS)
-    restore_all(reader, "--to $((deleted - 1))")
+    restore_all(reader)
     reader.run("dualmode ctl get app/users/ben", "... app/users/ben 2")
 
 
@@ -96,11 +98,9 @@ def test_the_pages_for_lost_data(reader):
     before = {"Undoing the change": DELETE_KEYS, "If the revision has been compacted": compact}
     recover(reader, "keys-deleted", before, replaced=revisions)
     restore_all(reader)
-    restore_all(reader, "--to $((deleted - 1))")
     reader.run("dualmode ctl get app/users/ben", "... app/users/ben 2")
     wipe = "lose m1 m2 m3; start m1; start m2; start m3; healthy; dualmode backup take backups || true"
-    restore = """lose m1 m2 m3; last=$(ls backups | grep db$ | tail -n 2 | head -n 1)
-        for name in m1 m2 m3; do start $name --restore-from backups --restore-candidate $last; done; healthy"""
+    restore = "dualmode restore backups --candidate $(ls backups | grep db$ | tail -n 2 | head -n 1) --apply"
     recover(reader, "backup-check", {"Several histories": wipe, "2. If the wipe was an accident, restore": restore})
 
 

@@ -14,9 +14,8 @@ until dualmode ctl --endpoints http://127.0.0.1:22379 get hello --consistency s 
 until dualmode backup check backups | grep 'reach revision 3'; do sleep 1; done"""
 KILL_THE_FIRST_SITE = "kill -9 $first; wait $first || true"
 #: The page leaves these steps to the restore procedure.
-RESTORE_THE_BACKUP = """dualmode backup prepare backups; dualmode backup restore backups --data-dir second.etcd
-dualmode member --data-dir second.etcd &
-until dualmode ctl endpoint health; do sleep 1; done"""
+RESTORE_THE_BACKUP = """dualmode member --data-dir second.etcd --await-restore &
+dualmode restore backups --wait 1m --apply"""
 STOP_THE_LEARNER = "kill $learner; wait $learner || true"
 
 

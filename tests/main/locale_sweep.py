@@ -41,7 +41,6 @@ _UNATTENDED = {"cluster-hosts": "localhost", "cluster-size": "1", "cluster-allow
 COMPANIONS = {
     **dict.fromkeys(_DISCOVERY, _DISCOVERY),
     **dict.fromkeys(("cluster-hosts", "restore-from"), _UNATTENDED),
-    "restore-candidate": _UNATTENDED | {"restore-from": "."},
     "discovery-srv-name": {"discovery-srv": "example.com"},
     "resolver-prefix": {"resolver-ttl": "5", "advertise-client-url": "localhost:1"},
 }

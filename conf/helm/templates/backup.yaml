@@ -2,7 +2,7 @@
 {{- if and .continuous (not .location) }}
 {{- fail "backup.continuous needs backup.location" }}
 {{- end }}
-{{- if and .location (not $.Values.maintenance) }}
+{{- if .location }}
 {{- $labels := include "dualmode.labels" (list $ "backup") }}
 {{- if .continuous }}
 apiVersion: apps/v1

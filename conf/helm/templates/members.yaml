@@ -21,7 +21,8 @@
 {{- end }}
 {{- end }}
 {{- $credentials := $restore.credentialsSecretName | default .Values.backup.credentialsSecretName }}
-{{- $hasIdentity := and $restore.enabled $restore.identitySecretName }}
+{{- $readsBackups := or $restore.enabled .Values.awaitRestore }}
+{{- $hasIdentity := and $readsBackups $restore.identitySecretName }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -42,9 +43,6 @@ spec:
       containers:
         - name: member
           {{- include "dualmode.container" (list . dict) | nindent 10 }}
-          {{- if .Values.maintenance }}
-          command: [sh, -c, "trap 'exit 0' TERM; echo 'no member runs, because maintenance is set'; sleep infinity & wait"]
-          {{- else }}
           command: [dualmode]
           args:
             - member
@@ -74,21 +72,20 @@ spec:
             {{- if .Values.forbidEmptyCluster }}
             - --cluster-forbid-empty
             {{- end }}
+            {{- if .Values.awaitRestore }}
+            - --await-restore
+            {{- end }}
             {{- if $restore.enabled }}
             {{- $location := $restore.location | default .Values.backup.location }}
             - {{ required "restore.enabled needs backup.location or restore.location" $location | printf "--restore-from=%s" | quote }}
-            {{- with $restore.candidate }}
-            - {{ printf "--restore-candidate=%s" . | quote }}
             {{- end }}
-            {{- end }}
-            {{- if $hasIdentity }}
+            {{- if and $restore.enabled $hasIdentity }}
             - --restore-identity=/run/restore/identity.txt
             {{- end }}
             {{- range .Values.extraArgs }}
             - {{ quote . }}
             {{- end }}
           {{- include "dualmode.probes" (dict "live" "/livez" "ready" "/readyz") | nindent 10 }}
-          {{- end }}
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -99,7 +96,7 @@ spec:
             {{- include "dualmode.rootVariables" . | nindent 12 }}
             - {name: TMPDIR, value: /var/tmp}
             {{- include "dualmode.items" (list . dict "extraEnv") | nindent 12 }}
-          {{- if and $restore.enabled $credentials }}
+          {{- if and $readsBackups $credentials }}
           envFrom: [{secretRef: {name: {{ quote $credentials }}}}]
           {{- end }}
           ports:

@@ -58,7 +58,7 @@ def command_for(chain: Chain, revision: int) -> str:
     """Return the command that chooses `revision` of `chain`, or its last one before a gap, whatever others have."""
     assert chain.base is not None, "the chain is in a history"
     backup, revision = chain.base.backup, min(revision, chain.reach)
-    return f"`dualmode backup prepare {shell_word(backup.location)} --to {revision} --candidate {backup.name}`"
+    return f"`dualmode restore {shell_word(backup.location)} --to {revision} --candidate {backup.name}`"
 
 
 def stranded_warnings(histories: Histories) -> list[str]:

@@ -37,15 +37,6 @@ def place(histories: Histories, name: str, origin: Origin, lineage: Lineage) -> 
     return [record, *epochs, *_supersede(histories, [other.tip for other in superseded], history)]
 
 
-def place_above_all(histories: Histories, name: str, lineage: Lineage) -> list[Marker]:
-    """Return the markers that make the prepared backup `name` the only current history. No cluster has it yet."""
-    stem = stem_of(name)
-    return [
-        Record(stem, stem, SourceHealth.SOUND, 0, lineage.revision, lineage.samples),
-        *_supersede_others(histories, stem),
-    ]
-
-
 def mergers(histories: Histories, record: Record, earlier: Histories) -> list[Merger]:
     """Return the markers that merge a history which `record` has just begun with those that appeared meanwhile.
 

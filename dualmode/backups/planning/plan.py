@@ -218,17 +218,17 @@ class Plan:
         if state.runs:
             return DamagedBackupError(
                 f"{cause}. The nearest state that can be restored is {state}; "
-                f"{self._command_for(state.revision)} accepts that loss",
+                f"{self._command_for(state.revision)} chooses it",
                 state.entry.backup.name,
             )
         return DamagedBackupError(
             f"{cause}. The newest intact backup is {state.entry.backup}, at revision {state.revision}; "
-            f"{self._command_for(state.entry.backup.name)} accepts that loss",
+            f"{self._command_for(state.entry.backup.name)} chooses it",
             state.entry.backup.name,
         )
 
     def _command_for(self, point: int | str) -> str:
-        return f"`dualmode backup prepare {shell_word(self._location)} --to {point}`"
+        return f"`dualmode restore {shell_word(self._location)} --to {point}`"
 
     def _check_for_lost_backups(self, revision: int) -> None:
         for chain in self.histories.chains:

@@ -8,7 +8,7 @@ recorded after it. A *history* is a series of backups that continue each other, 
 from __future__ import annotations
 
 from dualmode.backups.locations.interface import shell_word
-from dualmode.backups.planning.histories import DOUBTS, Histories, History
+from dualmode.backups.planning.histories import DOUBTS, History
 from dualmode.backups.planning.history_reports import stranded_warnings
 from dualmode.backups.planning.plan import Plan
 from dualmode.backups.planning.points import format_time
@@ -122,20 +122,10 @@ def describe_earlier_users(plan: Plan, state: PastState) -> list[str]:
     location = shell_word(plan.histories.listing.location)
     return [
         "Users and roles are those of that backup, which was taken after that write. For those from before it, run "
-        f"`dualmode backup prepare {location} --to {route.state_at(state.revision).exact_point}`."
+        f"`dualmode restore {location} --to {route.state_at(state.revision).exact_point}`."
         for route in plan.routes[history]
         if route.first < state.revision <= route.last
     ][:1]
-
-
-def describe_replaced(histories: Histories, state: PastState, source: Histories) -> list[str]:
-    """Return a line for each history that preparing `state` supersedes, unless it is a copy of its own in `source`."""
-    own_ends = [(one.tip.record, one.last_revision) for one in source.current if state.entry in one.entries]
-    return [
-        f"It also replaces the history that ends with {history.tip.backup}, at revision {history.last_revision}."
-        for history in histories.current
-        if (history.tip.record, history.last_revision) not in own_ends
-    ]
 
 
 def _describe_end(history: History) -> str:
@@ -143,4 +133,4 @@ def _describe_end(history: History) -> str:
     revision, name = history.last_revision, history.tip.backup.name
     point = f"{revision} --candidate {name}" if history.later_segments else name
     location = shell_word(history.tip.backup.location)
-    return f"revision {revision}; `dualmode backup prepare {location} --to {point}` chooses it"
+    return f"revision {revision}; `dualmode restore {location} --to {point}` chooses it"

@@ -39,22 +39,19 @@ class Choice(NamedTuple):
         return record.cluster_id, history.epoch_id if history else ""
 
 
-def choose(
-    target: Past | None, sources: Sequence[Past], point: Point | None, candidate: str
-) -> tuple[Choice, list[str]]:
+def choose(sources: Sequence[Past], point: Point | None, candidate: str) -> tuple[Choice, list[str]]:
     """Return the best state for `point`, and a line about each location if several were searched.
 
-    `target` is the location that will receive the state, and may be empty. Each of `sources` must yield a state, unless
-    it is a location of the same cluster that only lacks that point. A file takes precedence over all locations, and
-    a backup in `candidate` or `point` selects the locations that have it. The errors are those of `Past.find`.
+    Each of `sources` must yield a state, unless it is a location of the same cluster that only lacks that point. A file
+    takes precedence over all locations, and a backup in `candidate` or `point` selects the locations that have it. The
+    errors are those of `Past.find`.
     """
-    for source in sources:
+    for source in sources if len(sources) > 1 else ():
         try:
             searched_histories(source.histories, "")
         except (NoBackupsError, DamagedBackupError) as error:
             raise _yields_nothing(source, error) from None
-    pasts = [target, *sources] if target else list(sources)
-    pasts = [past for past in pasts if past.file_name] or pasts
+    pasts = [past for past in sources if past.file_name] or list(sources)
     pasts = [past for past in pasts if any(one.name == candidate for one in past.histories.listing.backups)] or pasts
     if isinstance(point, AtBackup):
         pasts = [past for past in pasts if any(one.stem == point.stem for one, _ in past.histories.entries)] or pasts
@@ -77,13 +74,13 @@ def choose(
         if _knows_later(past, best, point):
             raise failure
         is_same_cluster = any(record.cluster_id == best.cluster[0] != 0 for _, record in past.histories.entries)
-        if past is not target and not (is_same_cluster and isinstance(failure, UnrestorablePointError)):
+        if not (is_same_cluster and isinstance(failure, UnrestorablePointError)):
             raise _yields_nothing(past, failure)
     return best, [*(f"{choice}." for choice in found), *(f"Skipped: {failure}." for failure in failures.values())]
 
 
 def _yields_nothing(source: Past, cause: Exception) -> UnrestorablePointError:
-    return UnrestorablePointError(f"{cause}. To continue without {source}, remove it from --from")
+    return UnrestorablePointError(f"{cause}. To continue without {source}, leave it out of the command")
 
 
 def _is_rival(choice: Choice, best: Choice, point: Point | None) -> bool:

@@ -48,6 +48,28 @@ def problems_in(response: Response) -> str:
     return ". ".join(f"member {one.name} cannot take part: {one.error}" for one in response.members if one.error)
 
 
+async def step_patiently(cluster: Cluster, request: Request, wait_seconds: float) -> Response:
+    """Repeat a step while a member is absent or busy. Raises CallError, and CommandError if one cannot take part."""
+    began, is_reported = time.monotonic(), False
+    while True:
+        try:
+            response = await step(cluster, request)
+            if not (problems := problems_in(response)):
+                return response
+            is_final = any(one.error and not one.is_transient for one in response.members)
+            if is_final or time.monotonic() - began >= wait_seconds:
+                raise CommandError(problems)
+        except CallError as error:
+            if not error.is_outage or time.monotonic() - began >= wait_seconds:
+                raise
+            problems = str(error)
+        if time.monotonic() - began >= 1 and not is_reported:
+            print_status(f"waiting for up to {wait_seconds:.0f} s: {problems}")
+            is_reported = True
+        request.data = b""  # Only a call without data finds that the restore has ended.
+        await BLOCKING_LINK.pause(_POLL_SECONDS)
+
+
 class Transfer:
     """The steps that change something. Each is repeated while a member is absent, for up to `wait_seconds`."""
 
@@ -59,7 +81,7 @@ class Transfer:
         self._cluster = cluster
         self._file = file
         self._switch = switch
-        self._wait_seconds = wait_seconds
+        self._patiently = partial(step_patiently, cluster, wait_seconds=wait_seconds)
         self._may_have_switched = False
 
     async def run(self, report: Callable[[Completed], None]) -> None:
@@ -128,25 +150,3 @@ class Transfer:
             request = upload(offset=offset, data=data) if loaded_bytes else switch
             self._may_have_switched |= request is switch
         return response.completed
-
-    async def _patiently(self, request: Request) -> Response:
-        began, is_reported = time.monotonic(), False
-        while True:
-            try:
-                response = await step(self._cluster, request)
-                if not (problems := problems_in(response)):
-                    return response
-                if any(one.error and not one.is_transient for one in response.members):
-                    raise CommandError(problems)
-            except CallError as error:
-                if not error.is_outage:
-                    raise
-                problems = str(error)
-            waited_seconds = time.monotonic() - began
-            if waited_seconds >= self._wait_seconds:
-                raise CommandError(f"{problems}. Gave up after {waited_seconds:.0f} s; --wait sets that time")
-            if waited_seconds >= 1 and not is_reported:
-                print_status(f"waiting: {problems}")
-                is_reported = True
-            request.data = b""  # Only a call without data finds that the restore has ended.
-            await BLOCKING_LINK.pause(_POLL_SECONDS)

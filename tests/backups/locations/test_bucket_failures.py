@@ -114,12 +114,6 @@ def test_a_download_is_resumed_while_bytes_of_the_same_object_arrive(serve, case
             serve(respond).read("file")
 
 
-def test_the_dry_run_finds_that_the_credentials_may_not_upload(serve, site):
-    empty = 200, b"<ListBucketResult></ListBucketResult>", {}
-    serve(lambda request: empty if "list-type" in request.path else refusal("AccessDenied", "Read only"))
-    assert "cannot upload" in site.run("prepare", "--from", site.take(), "--dry-run", source=URL, status=1)
-
-
 def test_a_machine_without_ca_certificates_is_told_to_install_them(serve, monkeypatch, tmp_path):
     monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "missing"))
     monkeypatch.setenv("SSL_CERT_DIR", str(tmp_path))

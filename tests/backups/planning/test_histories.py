@@ -89,7 +89,9 @@ def test_a_wiped_cluster_replaces_no_backup_until_its_history_is_accepted(tmp_pa
             assert good in error
             assert new in error
         assert run_backup("restore", directory, "--candidate", good, "--data-dir", tmp_path / "r") == 0
-        with unattended(directory, restore_candidate=good) as restored, restored.client() as etcd:
+        chosen = shutil.copytree(directory, tmp_path / "chosen")
+        assert run_backup("accept", chosen, good) == 0
+        with unattended(chosen) as restored, restored.client() as etcd:
             assert etcd.get("b").text == "2"
         assert run_backup("accept", directory, new) == 0
         assert take(wiped, directory) == 0

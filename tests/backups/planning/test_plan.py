@@ -63,7 +63,7 @@ def test_chains_with_different_pasts_are_not_joined(site, damage, later_letters)
     DAMAGE[damage](second.backup)
     assert "to 4" not in site.run("list", "--read-all")
     site.run("check", "--read-all", status=1)
-    site.run("prepare", status=1)
+    site.prepare(status=1)
 
 
 @pytest.mark.parametrize("damage", ["flipped", "missing"])
@@ -97,7 +97,7 @@ def test_a_manual_backup_makes_nothing_worse(site, kind, later_letters):
     site.write(later_letters)
     chain.upload()
     assert site.restored() == site.restored(AtTime(site.now)) == f"ab{later_letters}"
-    printed = site.run("check", "--max-lag", "1m", "--max-age", "1d") + site.run("list") + site.run("prepare")
+    printed = site.run("check", "--max-lag", "1m", "--max-age", "1d") + site.run("list") + site.prepare()
     assert f"from 1 to {site.cluster.revision}," in printed
     assert "known to continue" not in printed
 
@@ -122,8 +122,8 @@ def test_later_writes_to_a_replaced_cluster_need_a_decision(site):
     copy = site.take()
     site.cluster, site.now = original, site.now + 60
     site.write("bc", chain)
-    for command in ("check", "prepare"):
-        assert "has writes up to revision 4" in site.run(command, status=1)
+    for command in (["check"], ["prepare", "--dry-run"]):
+        assert "has writes up to revision 4" in site.run(*command, status=1)
     site.run("accept", copy.name)
     assert site.restored() == "ax"
 

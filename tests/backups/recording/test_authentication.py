@@ -59,10 +59,9 @@ def test_such_keys_are_not_joined_to_an_earlier_backup_without_authentication(tm
     assert not (tmp_path / "open").exists()
     assert run_backup("check", backups, "--read-all") == 1
 
-    prepare, undo = (shlex.split(command) for command in re.findall("`dualmode (.*?)`", error))
-    assert main(prepare, {}) == 0
-    assert run_backup("restore", backups, "--data-dir", tmp_path / "restored") == 0
-    with dualmode.Member(data_dir=tmp_path / "restored") as restored:
+    restore, undo = (shlex.split(command) for command in re.findall("`dualmode (.*?)`", error))
+    with dualmode.Member(await_restore=True) as restored:
+        assert main([*restore, "--apply", "--endpoints", restored.url], {}) == 0
         ctl(restored, "auth enable", shlex.join(undo[1:]))
         capsys.readouterr()
         ctl(restored, "get p --prefix --keys-only")

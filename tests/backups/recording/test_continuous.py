@@ -19,7 +19,7 @@ from dualmode.ctl.invocation.global_flags import GlobalOptions
 from dualmode.ctl.invocation.session import Session
 from dualmode.embed.member import wait_until
 from dualmode.main import main
-from tests.backups.commands import run_backup
+from tests.backups.commands import prepare_in_location, run_backup
 from tests.harness.backup_job import running_job, wait_for_revision
 
 pytestmark = pytest.mark.slow
@@ -115,7 +115,7 @@ def test_a_directory_is_searched_restored_and_checked(tmp_path, capsys):
     assert run_backup("check", backups) == 1
     assert run_backup("restore", backups, "--data-dir", tmp_path / "older") != 0
     assert "nearest state that can be restored is revision 3" in capsys.readouterr().err
-    assert run_backup("prepare", backups, "--to", "3") == 0
+    assert prepare_in_location(backups, "--to", "3") == 0
 
 
 def test_a_change_of_users_begins_a_chain_that_continues_the_previous_one(tmp_path, capsys):

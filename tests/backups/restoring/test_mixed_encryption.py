@@ -27,8 +27,8 @@ def test_no_key_is_needed_for_writes_that_the_chain_has(site, later):
     assert f"{manual} is encrypted" in site.run("list", "--read-all")
     assert main(["ctl", "changes", "--backup", str(site.directory), "--rev", "4"], {}) == 0
     assert site.restored(AtRevision(3)) == "ab"
-    assert "--identity" in site.run("prepare", "--to", manual.name, status=1)
-    assert f"not of the later {manual.name}" in site.run("prepare")
+    assert "--identity" in site.prepare("--to", manual.name, status=1)
+    assert f"not of the later {manual.name}" in site.prepare()
     assert site.restored() == "ab" + later
 
 
@@ -39,17 +39,10 @@ def test_the_key_is_needed_for_a_backup_after_the_end_of_the_chain(site, unrecor
     site.now += pause_seconds
     site.take(recipients=RECIPIENTS)
     site.run("check")
-    assert "--identity" in site.run("prepare", status=1)
+    assert "--identity" in site.prepare(status=1)
 
 
-def test_no_new_plaintext_is_put_into_an_encrypted_location(site, tmp_path):
-    site.write("ab")
-    file = site.take().rename(tmp_path / "saved")
-    site.take(recipients=RECIPIENTS)
-    assert "has encrypted backups" in site.run("prepare", "--from", file, status=128)
-
-
-def test_encrypted_changes_stay_encrypted_after_a_plain_manual_backup(site, tmp_path, monkeypatch):
+def test_encrypted_changes_are_joined_to_a_plain_manual_backup(site, tmp_path, monkeypatch):
     identity = pyrage.x25519.Identity.generate()
     (key := tmp_path / "key").write_text(str(identity))
     recipients = [identity.to_public()]
@@ -58,7 +51,7 @@ def test_encrypted_changes_stay_encrypted_after_a_plain_manual_backup(site, tmp_
     site.write("a", chain)
     site.take()
     site.write("b", chain)
-    assert ".db.age: 2 keys" in site.run("prepare", "--identity", key)
+    assert "2 keys" in site.run("prepare", "--identity", key, "--dry-run")
 
 
 @pytest.mark.slow

@@ -19,7 +19,7 @@ from dualmode.backups.restoring.past import Past
 from dualmode.main import main
 from dualmode.storage.mvcc.keyvalue import key_of
 from tests.backups.chain_writer import back_up, saving
-from tests.backups.commands import run_backup
+from tests.backups.commands import prepare_in_location, run_backup
 from tests.backups.model_cluster import Cluster
 
 pytestmark = pytest.mark.usefixtures("immediate_pruning")
@@ -41,7 +41,7 @@ def test_renamed_changes_are_not_left_out_silently(tmp_path, cluster, capsys, pa
     for command in (("prepare", tmp_path, "--dry-run"), ("check", tmp_path, "--read-all")):
         assert run_backup(*command) != 0
         assert f".changes{suffix} has later changes" in capsys.readouterr().err
-    assert run_backup("prepare", tmp_path, "--to", 2) == 0
+    assert prepare_in_location(tmp_path, "--to", 2) == 0
     assert run_backup("check", tmp_path, "--read-all") == 0
 
 
@@ -119,20 +119,20 @@ def test_a_revision_with_two_sets_of_writes_is_refused(tmp_path, cluster, capsys
 @pytest.mark.parametrize("remedy", ["prepare again", "accept the prepared backup", "accept the cluster"])
 def test_writes_that_prepare_did_not_see_make_the_location_ambiguous(tmp_path, cluster, capsys, remedy):
     follow = back_up(tmp_path, cluster, b"a", b"b")
-    assert run_backup("prepare", tmp_path, "--to", 3) == 0
+    assert prepare_in_location(tmp_path, "--to", 3) == 0
     old, prepared = sorted(file.name for file in tmp_path.glob("*.db"))
     follow()  # An idle job records only the time.
     assert run_backup("check", tmp_path, "--read-all") == 0
 
     follow(b"c")
-    for command, *flags in (["check"], ["prepare"], ["restore", "--data-dir", tmp_path / "data"]):
+    for command, *flags in (["check"], ["prepare", "--dry-run"], ["restore", "--data-dir", tmp_path / "data"]):
         capsys.readouterr()
         assert run_backup(command, tmp_path, *flags) != 0
         error = capsys.readouterr().err
         assert all(text in error for text in (old, prepared, "changes up to revision 5"))
 
     if remedy == "prepare again":
-        assert run_backup("prepare", tmp_path, "--to", 3) == 0
+        assert prepare_in_location(tmp_path, "--to", 3) == 0
         assert "loses the 2 revisions up to 5" in capsys.readouterr().out
     else:
         assert run_backup("accept", tmp_path, old if remedy == "accept the cluster" else prepared) == 0
@@ -168,7 +168,7 @@ def test_a_cluster_that_lacks_the_writes_of_a_chain_is_another_history(tmp_path,
     assert run_backup("accept", tmp_path, result.name) == 0
     assert not take_and_prune(tmp_path, set_back).problems
     assert run_backup("check", tmp_path, "--read-all") == 0
-    assert run_backup("prepare", tmp_path, "--to", cluster.revision, "--candidate", old.name) == 0
+    assert prepare_in_location(tmp_path, "--to", cluster.revision, "--candidate", old.name) == 0
     assert f": {3 + len(earlier_keys)} keys at" in capsys.readouterr().out
 
 
@@ -229,15 +229,15 @@ def test_a_state_that_a_late_chain_contradicts_is_not_chosen(tmp_path, capsys, l
     commands = [
         ("check", "--read-all"),
         ("restore", "--data-dir", tmp_path / "data"),
-        *(("prepare", *flags) for flags in ((), ("--candidate", old.name), ("--candidate", tip.name))),
-        ("prepare", "--to", 4, "--candidate", tip.name),
+        *(("prepare", "--dry-run", *flags) for flags in ((), ("--candidate", old.name), ("--candidate", tip.name))),
+        ("prepare", "--dry-run", "--to", 4, "--candidate", tip.name),
     ]
     # The record of a backup that has only one key samples nothing but its last write.
     for command, *flags in commands + [("check",)] * (later_keys != b"xxxx"):
         assert run_backup(command, tmp_path, *flags) != 0, (command, flags)
         assert f"--to 4 --candidate {old.name}" in capsys.readouterr().err, (command, flags)
     assert chosen_keys(tmp_path, "4", old.name) == b"abc"
-    assert run_backup("prepare", tmp_path, "--to", 4, "--candidate", old.name) == 0
+    assert prepare_in_location(tmp_path, "--to", 4, "--candidate", old.name) == 0
     assert run_backup("check", tmp_path, "--read-all") == 0
 
 
@@ -269,7 +269,7 @@ def test_a_restore_names_a_late_chain_whose_revisions_the_backup_has_compacted(t
     follow(b"a")
     assert run_backup("prepare", tmp_path, "--dry-run") == 0
     assert f"--to 2 --candidate {old.name}" in capsys.readouterr().err
-    assert run_backup("prepare", tmp_path, "--to", 2, "--candidate", old.name) == 0
+    assert prepare_in_location(tmp_path, "--to", 2, "--candidate", old.name) == 0
     assert run_backup("check", tmp_path) == 0
     assert "--to 2" not in "".join(capsys.readouterr()), "repeating it would rewind the recovered cluster"
 
@@ -354,7 +354,7 @@ def test_prepare_counts_the_keys_whose_ttl_is_unknown(tmp_path, cluster, capsys)
         cluster.records[-1][1].lease = 9
     back_up(tmp_path, cluster)
     for revision, is_warned in ((2, False), (4, True)):
-        assert run_backup("prepare", tmp_path, "--to", revision) == 0
+        assert prepare_in_location(tmp_path, "--to", revision) == 0
         assert ("2 keys will have a TTL of 60 s" in capsys.readouterr().out) == is_warned
 
 

@@ -15,7 +15,7 @@ from dualmode.backups.planning.points import format_time
 from dualmode.main import main
 from dualmode.storage.bbolt.files import open_mapped
 from dualmode.storage.leases import decode_lease
-from tests.backups.commands import run_backup
+from tests.backups.commands import prepare_in_location, run_backup
 from tests.backups.listing import newest_backup
 
 pytestmark = pytest.mark.slow
@@ -68,7 +68,7 @@ def test_each_kind_of_point_is_restored_at_a_higher_revision_and_nothing_is_dele
         (next(backups.glob("*-r10.db")).name, {"other": "3"}),
     ]
     for number, (point, keys) in enumerate(choices):
-        assert run_backup("prepare", backups, "--to", point) == 0
+        assert prepare_in_location(backups, "--to", point) == 0
         assert revision < (revision := newest_backup(Directory(backups)).revision) < 10**14
         assert keys_in(backups, tmp_path / str(number)) == keys
     assert files < set(backups.iterdir())
@@ -97,34 +97,38 @@ def test_a_key_whose_lease_the_backup_has_forgotten_still_expires(backups, tmp_p
 )
 def test_a_point_that_cannot_be_restored_is_an_error(backups, capsys, point, message):
     files = set(backups.iterdir())
-    assert run_backup("prepare", backups, "--to", point) != 0
+    assert prepare_in_location(backups, "--to", point) != 0
     assert re.search(message, capsys.readouterr().err)
     assert set(backups.iterdir()) == files
 
 
 def test_a_revision_that_two_histories_have_needs_a_choice(member, backups, capsys):
     assert run_backup("take", backups, "--endpoints", member.url) == 1
-    assert run_backup("prepare", backups, "--to", "2") != 0
+    assert prepare_in_location(backups, "--to", "2") != 0
     assert "--candidate" in capsys.readouterr().err
     name = next(backups.glob("*-r4.db")).name
-    assert run_backup("prepare", backups, "--to", "2", "--candidate", name) == 0
+    assert prepare_in_location(backups, "--to", "2", "--candidate", name) == 0
     assert f"Chose revision 2, from {name}" in capsys.readouterr().out
 
 
 def test_a_damaged_backup_is_not_replaced_by_an_older_one(source, backups):
     file = next(backups.glob("*-r7.db"))
     file.write_bytes(file.read_bytes()[:-1] + bytes([file.read_bytes()[-1] ^ 1]))
-    assert run_backup("prepare", backups, "--to", format_time(source.start + 5400)) != 0
+    assert prepare_in_location(backups, "--to", format_time(source.start + 5400)) != 0
 
 
-def test_an_encrypted_bucket_gets_an_encrypted_result(member, s3, tmp_path):
+def test_an_encrypted_bucket_is_restored_or_written_to_an_encrypted_file(member, s3, tmp_path):
     pyrage = pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'")
-    secret, key = pyrage.x25519.Identity.generate(), tmp_path / "key"
+    secret, key, file = pyrage.x25519.Identity.generate(), tmp_path / "key", tmp_path / "state.db.age"
     key.write_text(str(secret))
     assert run_backup("take", s3.url, "--endpoints", member.url, "--encrypt-for", secret.to_public()) == 0
-    assert run_backup("prepare", s3.url, "--identity", key) == 0
-    assert [file.suffix for file in s3.files.glob("2*")] == [".age", ".age"]
-    assert run_backup("check", s3.url, "--read-all", "--identity", key) == 0
+    assert run_backup("prepare", s3.url, "--identity", key, "--output", file, "--encrypt-for", secret.to_public()) == 0
+    assert file.read_bytes().startswith(b"age-encryption")
+    with dualmode.Member() as target, target.client() as etcd:
+        for source in (s3.url, file):
+            etcd.put("a", "a mistake")
+            assert main(["restore", str(source), f"--identity={key}", f"--endpoints={target.url}", "--apply"], {}) == 0
+            assert etcd.get("a").text == "1"
 
 
 def test_changes_finds_a_compacted_deletion_and_undo_brings_the_keys_back(source, backups, capsys):

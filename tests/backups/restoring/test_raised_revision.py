@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import re
-import shlex
 
 import pytest
 
 import dualmode
-from dualmode.main import main
-from tests.backups.commands import run_backup
+from tests.backups.commands import prepare_in_location, run_backup
 
 pytestmark = pytest.mark.slow
 LOST_REVISION = 3
@@ -22,11 +20,6 @@ def lose_a_write(backups, *flags):
         assert etcd.put("lost", "1").revision == LOST_REVISION
 
 
-def restore_one_of_two(source, name, directory, *flags):
-    own = (f"--name={name}", f"--initial-advertise-peer-urls=http://{name}:2380", f"--data-dir={directory / name}")
-    return run_backup("restore", source, *own, "--initial-cluster=a=http://a:2380,b=http://b:2380", *flags)
-
-
 def restored_revisions(capsys):
     return [int(one) for one in re.findall(r"records up to revision (\d+)", capsys.readouterr().err)]
 
@@ -34,7 +27,7 @@ def restored_revisions(capsys):
 @pytest.mark.parametrize("is_prepared", [False, True])
 def test_each_restore_of_a_single_member_passes_the_revisions_of_the_one_before(tmp_path, is_prepared):
     lose_a_write(backups := tmp_path / "b")
-    assert not is_prepared or run_backup("prepare", backups) == 0
+    assert not is_prepared or prepare_in_location(backups) == 0
     seen = LOST_REVISION
     for name in ("first", "second"):
         assert run_backup("restore", backups, "--data-dir", tmp_path / name) == 0
@@ -44,35 +37,17 @@ def test_each_restore_of_a_single_member_passes_the_revisions_of_the_one_before(
                 watch.next(30)
             before, seen = seen, etcd.put("lost", "2").revision
             assert seen > before
-            assert not is_prepared or run_backup("confirm", backups, "--endpoints", member.url) == 0
 
 
-@pytest.mark.parametrize("is_encrypted", [False, True])
-@pytest.mark.parametrize("advice", ["in place", "read-only", "file"])
-def test_several_members_are_refused_with_a_command_that_gives_them_one_revision(
-    tmp_path, monkeypatch, capsys, advice, is_encrypted
-):
-    monkeypatch.chdir(tmp_path)
-    source, encrypt, identity = tmp_path / "my backups", (), ()
-    if is_encrypted:
-        key = pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'").x25519.Identity.generate()
-        (tmp_path / "key").write_text(str(key))
-        encrypt, identity = ("--encrypt-for", key.to_public()), ("--identity", "key")
-    lose_a_write(source, *encrypt)
-    if advice == "file":
-        (source,) = source.glob("*.db*")
-    assert restore_one_of_two(source, "a", tmp_path, *identity) != 0
+def test_several_members_are_refused_with_the_command_that_restores_them(tmp_path, capsys):
+    own = ("--name=a", "--initial-advertise-peer-urls=http://a:2380", f"--data-dir={tmp_path / 'a'}")
+    assert run_backup("restore", "my backups", *own, "--initial-cluster=a=http://a:2380,b=http://b:2380") != 0
+    assert "`dualmode restore 'my backups'`" in capsys.readouterr().err
     assert not (tmp_path / "a").exists()
-    commands = re.findall(r"`dualmode (.+?)`", capsys.readouterr().err)
-    assert main(shlex.split(commands[0 if advice == "in place" else -1]), {}) == 0
-    if advice != "in place":
-        source = "prepared.db.age" if is_encrypted else "prepared.db"
-    assert [restore_one_of_two(source, name, tmp_path, *identity) for name in "ab"] == [0, 0]
-    first, second = restored_revisions(capsys)
-    assert first == second > 10**9
 
 
 def test_an_explicit_bump_is_used_as_it_is(tmp_path, capsys):
     lose_a_write(tmp_path / "backups")
-    assert restore_one_of_two(tmp_path / "backups", "a", tmp_path, "--bump-revision=100", "--mark-compacted") == 0
+    flags = (f"--data-dir={tmp_path / 'a'}", "--bump-revision=100", "--mark-compacted")
+    assert run_backup("restore", tmp_path / "backups", *flags) == 0
     assert restored_revisions(capsys) == [102]

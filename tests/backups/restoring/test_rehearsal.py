@@ -19,40 +19,41 @@ import pyrage
 from dualmode.backups.format.names import SourceHealth
 from dualmode.backups.planning.points import format_time
 from dualmode.runtime import platform
+from dualmode.storage.bbolt.files import open_mapped
+from dualmode.storage.mvcc.keyvalue import key_of
 from tests.backups.scripted import ScriptedChain, flip_bit
 
 
 @pytest.mark.parametrize("flags", [(), ("--output", "out.db")])
-@pytest.mark.parametrize("target", ["backups", "new/backups"])
-def test_it_counts_the_keys_and_leaves_nothing(site, tmp_path, monkeypatch, target, flags):
+def test_it_counts_the_keys_and_leaves_nothing(site, tmp_path, monkeypatch, flags):
     monkeypatch.chdir(tmp_path)
     site.write("aba")
     file, files = site.take(), set(tmp_path.rglob("*"))
-    assert "2 keys" in site.run("prepare", "--from", file, "--dry-run", *flags, source=target)
+    assert "2 keys" in site.run("prepare", "--from", file, "--dry-run", *flags)
     assert set(tmp_path.rglob("*")) == files
 
 
-@pytest.mark.parametrize("fault", ["read-only", "no key", "no key for the result", "no directory", "a file in the way"])
+@pytest.mark.parametrize("fault", ["read-only", "no key", "no directory"])
 def test_it_fails_as_the_real_command_does(site, tmp_path, monkeypatch, fault):
     def refuse(*_, **__):
         raise OSError(errno.EROFS, "Read-only file system")
 
     site.write("ab")
-    file = site.take()
-    if "key" in fault:
-        site.take(recipients=[pyrage.x25519.Identity.generate().to_public()])
+    site.take(recipients=[pyrage.x25519.Identity.generate().to_public()] * (fault == "no key"))
     if fault == "read-only":
         monkeypatch.setattr(tempfile, "mkdtemp", refuse)
-    flags, status, expected = {
-        "read-only": ((), 6, f"{site.directory}: Read-only"),
-        "no key": ((), 1, "--identity"),
-        "no key for the result": (("--from", file), 128, "--encrypt-for"),
-        "no directory": (("--output", tmp_path / "missing" / "out.db"), 6, "No such file"),
-        "a file in the way": (("--from", file), 6, "Not a directory"),
+    output, status, expected = {
+        "read-only": ("out.db", 6, f"{tmp_path}: Read-only"),
+        "no key": ("out.db", 1, "--identity"),
+        "no directory": ("missing/out.db", 6, "No such file"),
     }[fault]
-    target = file / "new" if fault == "a file in the way" else None
     for mode in (["--dry-run"], []):
-        assert expected in site.run("prepare", *flags, *mode, status=status, source=target)
+        assert expected in site.run("prepare", "--output", tmp_path / output, *mode, status=status)
+
+
+def test_without_an_output_the_command_points_to_the_one_that_restores(site):
+    site.take()
+    assert f"`dualmode restore {site.directory} other`" in site.run("prepare", "--from=other", status=128)
 
 
 def test_it_leaves_a_running_member_its_space(site, monkeypatch):
@@ -62,8 +63,8 @@ def test_it_leaves_a_running_member_its_space(site, monkeypatch):
     assert "--reserve-bytes" in site.run("prepare", "--dry-run", status=1)
     site.run("prepare", "--dry-run", f"--reserve-bytes={10**7 - 1}", status=1)  # The unwritten rows count.
     site.run("prepare", "--dry-run", "--reserve-bytes=0")
-    site.run("prepare", "--reserve-bytes=20000000", status=1)
-    site.run("prepare")
+    site.prepare("--reserve-bytes=20000000", status=1)
+    site.prepare()
 
 
 def test_a_time_that_no_chain_covers_leads_to_the_revision(site):
@@ -77,7 +78,7 @@ def test_a_time_that_no_chain_covers_leads_to_the_revision(site):
     assert "take a backup" in site.run("prepare", "--dry-run", "--to", 4, status=1)
     site.take()
     assert "revisions 3 to 5" in site.run("prepare", *choice)
-    site.run("prepare", "--to", 4)
+    site.prepare("--to", 4)
     assert site.restored() == "abc"
 
 
@@ -91,11 +92,21 @@ def test_a_time_whose_state_is_known_has_no_warning(site, is_continuous):
     assert "warning" not in site.run("prepare", "--dry-run", "--to", format_time(time))
 
 
+def rehearse(site, *flags):
+    return site.run("prepare", "--dry-run", "--output", site.directory.with_name("out.db"), *flags)
+
+
 def repeated(site, rehearsal):
     """Run the command that a dry run has printed, and return its output."""
     [command] = re.findall("To carry this out, run `dualmode backup prepare (.*)`", rehearsal)
     source, *flags = shlex.split(command)
     return site.run("prepare", *flags, source=source)
+
+
+def written(site):
+    """Return the letters in the file that was rehearsed."""
+    with open_mapped(site.directory.with_name("out.db")) as mapped:
+        return b"".join(key_of(value) for _, value in mapped.bbolt.items(b"key")).decode()
 
 
 def test_its_command_restores_from_the_same_backup_when_a_later_one_has_the_same_revision(site):
@@ -105,7 +116,7 @@ def test_its_command_restores_from_the_same_backup_when_a_later_one_has_the_same
     site.write("b", chain)
     chain.upload()
     later = site.take()
-    rehearsal = site.run("prepare", "--dry-run", "--to", "3s ago")
+    rehearsal = rehearse(site, "--to", "3s ago")
     assert f"from {chain.backup.name} and its changes" in rehearsal
     by_revision = site.run("prepare", "--dry-run", "--to", 3)
     assert f"from {later.name}" in by_revision
@@ -113,7 +124,7 @@ def test_its_command_restores_from_the_same_backup_when_a_later_one_has_the_same
     site.write("c", chain)
     site.take()
     assert f"from {chain.backup.name} and its changes" in repeated(site, rehearsal)
-    assert site.restored() == "ab"
+    assert written(site) == "ab"
 
 
 @pytest.mark.parametrize("source", ["location", "file", "other location"])
@@ -131,10 +142,10 @@ def test_its_command_keeps_the_source_and_the_other_flags(site, tmp_path, source
 def test_its_command_for_the_newest_state_includes_later_writes(site):
     site.write("a")
     chain = site.begin_chain()
-    rehearsal = site.run("prepare", "--dry-run")
+    rehearsal = rehearse(site)
     site.write("b", chain)
     repeated(site, rehearsal)
-    assert site.restored() == "ab"
+    assert written(site) == "ab"
 
 
 def test_a_revision_of_a_named_backup_is_never_taken_from_another(site):
@@ -142,9 +153,9 @@ def test_a_revision_of_a_named_backup_is_never_taken_from_another(site):
     first = site.take()
     site.write("b")
     site.take()
-    assert "does not lead to revision 3" in site.run("prepare", "--to", f"{first.name}@3", status=1)
+    assert "does not lead to revision 3" in site.prepare("--to", f"{first.name}@3", status=1)
     for suffix in ("@", "@0", "@x", "@-1"):
-        assert "a revision after @" in site.run("prepare", "--to", first.name + suffix, status=1)
+        assert "a revision after @" in site.prepare("--to", first.name + suffix, status=1)
 
 
 def test_its_command_outlasts_a_later_backup_if_it_has_joined_changes_to_a_backup_by_hand(site):
@@ -153,10 +164,10 @@ def test_its_command_outlasts_a_later_backup_if_it_has_joined_changes_to_a_backu
     site.write("b", chain)
     by_hand = site.take()
     site.write("cd", chain)
-    rehearsal = site.run("prepare", "--dry-run", "--to", 4)
+    rehearsal = rehearse(site, "--to", 4)
     site.take()
     assert f"from {by_hand.name} and its changes" in repeated(site, rehearsal)
-    assert site.restored() == "abc"
+    assert written(site) == "abc"
 
 
 @pytest.mark.parametrize("health", [SourceHealth.SOUND, SourceHealth.ISOLATED])
@@ -167,9 +178,9 @@ def test_its_command_takes_the_same_way_around_a_damaged_backup(site, health):
     second = site.begin_chain()
     site.write("cd", second)
     flip_bit(second.backup)
-    rehearsal = site.run("prepare", "--dry-run", "--to", 4)
+    rehearsal = rehearse(site, "--to", 4)
     assert f"from {first.backup.name} and its changes" in repeated(site, rehearsal)
-    assert site.restored() == "abc"
+    assert written(site) == "abc"
 
 
 def test_a_named_backup_is_not_joined_to_changes_with_another_past(site):
@@ -179,4 +190,4 @@ def test_a_named_backup_is_not_joined_to_changes_with_another_past(site):
     site.cluster = wiped
     site.write("x")
     other = site.take(SourceHealth.ISOLATED)
-    assert "does not lead to revision 4" in site.run("prepare", "--to", f"{other.name}@4", status=1)
+    assert "does not lead to revision 4" in site.prepare("--to", f"{other.name}@4", status=1)

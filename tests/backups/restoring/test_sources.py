@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import shutil
 import threading
 
 import pyrage
@@ -17,7 +16,6 @@ from dualmode.backups.restoring.change_search import ChangeSearch
 from dualmode.backups.restoring.past import Past
 from dualmode.backups.restoring.reader import READ_AHEAD
 from dualmode.main import main
-from tests.backups.commands import run_backup
 from tests.backups.model_cluster import Cluster
 from tests.backups.scripted import flip_bit
 
@@ -35,18 +33,14 @@ def test_a_file_is_a_location_with_one_backup(site, tmp_path, capsys, name):
     assert name in site.run("check", "--read-all", source=file)
     assert main(["ctl", "changes", "--backup", str(file)], {}) == 0
     assert "Found 3 changes" in capsys.readouterr().out
-    site.run("prepare", "--to", 3, source=file)
-    assert site.restored() == "ab"
-    assert "It also replaces" in site.run("prepare", "--from", file)
-    assert site.restored() == "abc"
-    site.directory = tmp_path / "new"
-    site.run("prepare", "--from", file)
+    assert "2 keys" in site.run("prepare", "--to", 3, "--dry-run", source=file)
+    site.prepare("--from", file)
     assert site.restored() == "abc"
 
 
-@pytest.mark.parametrize(("command", "status"), [("list", 6), ("check", 1), ("restore", 1), ("prepare", 128)])
+@pytest.mark.parametrize(("command", "status"), [("list", 6), ("check", 1), ("restore", 1), ("prepare --dry-run", 128)])
 def test_a_missing_file_is_not_an_empty_location(site, command, status):
-    assert "no such file" in site.run(command, status=status)
+    assert "no such file" in site.run(*command.split(), status=status)
 
 
 @pytest.mark.slow
@@ -54,7 +48,7 @@ def test_a_file_in_a_bucket_is_a_location_too(site, s3):
     site.write("ab")
     s3.files.mkdir(parents=True, exist_ok=True)
     site.take().rename(s3.files / "snapshot.db")
-    assert "2 keys" in site.run("prepare", "--from", f"{s3.url}/snapshot.db")
+    assert "2 keys" in site.run("prepare", "--dry-run", source=f"{s3.url}/snapshot.db")
     assert "cannot download" in site.run("list", source=f"{s3.url}/missing.db", status=1)
 
 
@@ -67,11 +61,11 @@ def test_the_best_state_among_the_machines_is_prepared_for_the_first(site, tmp_p
     site.directory, others = first, ("--from", second)
     assert "Chose revision 4 " in site.run("prepare", *others, "--dry-run", "--to", format_time(site.now - 1))
     flip_bit(chain.files[1])
-    assert "is damaged" in site.run("prepare", *others, status=1)
+    assert "is damaged" in site.prepare(*others, status=1)
     flip_bit(chain.files[1])
-    site.run("prepare", *others)
+    site.prepare(*others)
     assert site.restored() == "abcd"
-    site.run("prepare", *others, "--to", 3)
+    site.prepare(*others, "--to", 3)
     assert site.restored() == "ab"
 
 
@@ -81,19 +75,19 @@ def test_machines_that_disagree_need_a_candidate(site, tmp_path):
     site.directory, site.cluster, site.now = tmp_path / "m2", Cluster(2, 7, 2), site.now + 3600
     site.write("x")
     site.take()
-    assert "do not continue each other" in site.run("prepare", "--from", old.parent, status=1)
-    site.run("prepare", "--from", old.parent, "--candidate", old.name)
+    assert "do not continue each other" in site.prepare("--from", old.parent, status=1)
+    site.prepare("--from", old.parent, "--candidate", old.name)
     assert site.restored() == "abc"
 
 
 def test_a_repeated_prepare_names_its_loss_and_the_way_back(site):
     site.write("abc", site.begin_chain())
-    site.run("prepare", "--to", 2)
+    site.prepare("--to", 2)
     for _ in range(2):
-        printed = site.run("prepare")
+        printed = site.prepare()
         assert "prepared earlier" in printed
         assert "not backed up" not in printed
-    site.run("prepare", *re.search(f"`dualmode backup prepare {site.directory} (.*)`", printed)[1].split())
+    site.prepare(*re.search(f"`dualmode backup prepare {site.directory} (.*)`", printed)[1].split())
     assert site.restored() == "abc"
 
 
@@ -110,7 +104,7 @@ def test_roots_files_belong_to_the_owner_of_the_directory(site):
     site.directory.mkdir()
     os.chown(site.directory, 999, 998)
     site.write("a", site.begin_chain())
-    site.run("prepare")
+    site.run("prepare", "--output", site.directory / "out.db")
     assert {(file.stat().st_uid, file.stat().st_gid) for file in site.directory.rglob("*")} == {(999, 998)}
 
 
@@ -143,31 +137,6 @@ def test_a_cluster_restored_from_an_empty_backup_and_its_changes_continues_the_l
         site.run("take", "--endpoints", member.url, "--keep-changes", "7d")
 
 
-@pytest.mark.slow
-def test_only_a_cluster_that_was_restored_from_the_prepared_backup_is_confirmed(member, tmp_path, capsys):
-    file, backups = tmp_path / "saved", tmp_path / "backups"
-
-    def refusal(source, *members):
-        capsys.readouterr()
-        status = run_backup("confirm", source, "--endpoints", ",".join(one.url for one in members))
-        return capsys.readouterr().err if status else None
-
-    assert main(["ctl", "--endpoints", member.url, "snapshot", "save", str(file)], {}) == 0
-    assert "no backup was prepared" in refusal(tmp_path, member)
-    assert run_backup("prepare", backups, "--from", file, "--to", 1) == 0
-    with dualmode.Member(**UNATTENDED, restore_from=str(file)) as not_rewound:
-        assert refusal(file, not_rewound) is None
-        assert "does not have the state" in refusal(backups, not_rewound)
-    with dualmode.Member(**UNATTENDED, restore_from=str(backups)) as rewound, rewound.client() as etcd:
-        etcd.put("later", "1")
-        assert "first check that this endpoint is a member" in refusal(file, rewound)
-        assert refusal(backups, rewound) is None
-        assert re.search("which has 0 keys.*\n.* now has 1 key,", capsys.readouterr().out)
-        assert f"{member.url} was not restored" in refusal(backups, rewound, member)
-        etcd.compact(etcd.get("later").mod_revision)
-        assert refusal(backups, rewound) is None
-
-
 def test_the_dry_run_names_a_later_backup_whose_users_it_leaves_out(site):
     site.write("a")
     chain = site.begin_chain()
@@ -194,19 +163,6 @@ def test_the_exit_status_of_undo_for_a_missing_key_or_location(site, member, cap
     assert capsys.readouterr().err.count("specify it with --identity") == 3
 
 
-@pytest.mark.slow
-def test_an_earlier_restore_of_the_same_file_is_not_confirmed(member, tmp_path, capsys):
-    file, first, second = tmp_path / "saved", tmp_path / "first", tmp_path / "second"
-    assert main(["ctl", "--endpoints", member.url, "snapshot", "save", str(file)], {}) == 0
-    assert run_backup("prepare", first, "--from", file) == 0
-    with dualmode.Member(**UNATTENDED, restore_from=str(first)) as earlier, earlier.client() as etcd:
-        etcd.put("a", "a mistake")
-        assert run_backup("prepare", second, "--from", file) == 0
-        sources = (first, second, file, *first.glob("*.db"))
-        assert [run_backup("confirm", source, "--endpoints", earlier.url) for source in sources] == [0, 1, 1, 1]
-    assert capsys.readouterr().err.count("does not have the state") == 3
-
-
 @pytest.mark.parametrize("case", ["empty", "has a snapshot", "damaged", "another cluster", "unset variable"])
 def test_a_named_source_that_yields_nothing_is_an_error(site, tmp_path, case):
     site.write("abc")
@@ -221,9 +177,9 @@ def test_a_named_source_that_yields_nothing_is_an_error(site, tmp_path, case):
         site.cluster = Cluster(2, 8, 2)
         site.take()
     printed = site.run(
-        "prepare", "--from", "" if case == "unset variable" else named, "--to=4", source=target, status=1
+        "prepare", "--from", "" if case == "unset variable" else named, "--to=4", "--dry-run", source=target, status=1
     )
-    assert "--from" in printed
+    assert ("--from" if case == "unset variable" else f"without {named}") in printed
     assert ("snapshot.db" in printed) == (case == "has a snapshot")
 
 
@@ -232,7 +188,7 @@ def test_another_machine_may_lack_the_chosen_revision(site, tmp_path):
     behind, site.directory = site.take().parent, tmp_path / "m1"
     site.write("bc")
     site.take()
-    site.run("prepare", "--from", behind, "--to", 3)
+    site.prepare("--from", behind, "--to", 3)
     assert site.restored() == "ab"
 
 
@@ -241,10 +197,10 @@ def test_an_encrypted_file_may_have_any_name(site, tmp_path):
     key.write_text(str(secret))
     site.write("ab")
     file = site.take(recipients=[secret.to_public()]).rename(tmp_path / "Friday, 1 May")
-    assert "--identity" in site.run("prepare", "--from", file, status=1)
+    assert "--identity" in site.run("prepare", "--dry-run", source=file, status=1)
     os.utime(file, (site.now, site.now))
     site.run("check", "--identity", key, source=file)
-    assert ".db.age: 2 keys" in site.run("prepare", "--from", file, "--identity", key)
+    assert "2 keys" in site.run("prepare", "--dry-run", "--identity", key, source=file)
 
 
 def test_a_file_from_a_data_directory_is_read_on_request(site, tmp_path):
@@ -253,9 +209,8 @@ def test_a_file_from_a_data_directory_is_read_on_request(site, tmp_path):
     file.write_bytes(site.cluster.snapshot()[:-32])
     for command in (["ctl", "du", "--backup"], ["ctl", "changes", "--backup"]):
         assert [main([*command, str(file), *flags], {}) for flags in ([], ["--skip-hash-check"])] == [1, 0]
-    assert "--skip-hash-check" in site.run("prepare", "--from", file, status=1)
-    site.run("prepare", "--from", file, "--skip-hash-check")
-    assert site.restored() == "ab"
+    assert "--skip-hash-check" in site.run("prepare", "--dry-run", source=file, status=1)
+    assert "2 keys" in site.run("prepare", "--dry-run", "--skip-hash-check", source=file)
 
 
 @pytest.mark.slow
@@ -269,13 +224,3 @@ def test_a_bucket_decides_what_is_a_file_whatever_its_name(site, s3):
     files = set(s3.files.rglob("*"))
     assert "from on-demand-1" in site.run("prepare", "--from", file, "--dry-run", source=location)
     assert set(s3.files.rglob("*")) == files
-
-
-def test_a_copy_of_the_chosen_history_is_reported_as_replaced_only_if_it_differs(site, tmp_path):
-    site.write("ab")
-    site.take()
-    copy = shutil.copytree(site.directory, tmp_path / "copy")
-    assert "also replaces" not in site.run("prepare", "--from", copy, "--dry-run")
-    site.write("c")
-    site.take()
-    assert "also replaces" in site.run("prepare", "--from", copy, "--dry-run")

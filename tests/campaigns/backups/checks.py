@@ -16,7 +16,6 @@ from dualmode.backups.planning.points import AtRevision, AtTime, parse_point
 from dualmode.backups.restoring.freshness import check
 from dualmode.backups.restoring.past import Past
 from dualmode.errors import DualmodeError
-from dualmode.main import main
 from dualmode.storage.bbolt.files import open_mapped
 from dualmode.storage.disk_space import reserve_bytes
 from dualmode.storage.leases import decode_lease
@@ -93,18 +92,6 @@ class Checks:
         assert all(ttls.get(kv.lease) == ttl_of(kv.lease) for kv in keys.values() if kv.lease), f"{state} lacks a lease"
         self._world.counts["restores with changes" if state.chain else "restores"] += 1
         return Restored(rows, auth_revision, lives)
-
-    def prepare(self, revision, has_key):
-        """Run `backup prepare` after its dry run, and return whether it succeeded. No fault can strike in between."""
-        world = self._world
-        words = ["backup", "prepare", str(world.location), f"--to={revision}", f"--reserve-bytes={DISK_BYTES // 5}"]
-        words += [f"--identity={world.identity}"] * has_key
-        files = world.location.sizes()
-        rehearsed = main([*words, "--dry-run"], {})
-        assert world.location.sizes() == files or not world.store.may_delete, "the dry run has changed the location"
-        assert main(words, {}) == rehearsed, f"the real command disagrees with its dry run, whose status is {rehearsed}"
-        world.counts["failed dry runs" if rehearsed else "passed dry runs"] += 1
-        return not rehearsed
 
     def check_failure(self, read_all):
         """Return the error of `backup check`, or ""."""

@@ -12,12 +12,15 @@ from pathlib import Path
 
 import pytest
 
+from dualmode.api import dualmodepb, mvccpb
 from dualmode.api.snapshot_epochs import SnapshotEpochs
 from dualmode.backups.catalogue import accept, read_histories
+from dualmode.backups.format.folded_snapshots import row_name
 from dualmode.backups.format.names import SourceHealth, parse_name
 from dualmode.backups.planning.points import AtRevision
+from dualmode.backups.planning.revisions import known_revisions, new_revision
 from dualmode.errors import DualmodeError
-from tests.campaigns.backups.checks import MARGIN_SECONDS, Checks, read_rows
+from tests.campaigns.backups.checks import MARGIN_SECONDS, Checks
 from tests.campaigns.backups.cluster import Life
 from tests.campaigns.backups.world import AUTH_SNAPSHOT_SECONDS, DISK_BYTES, World
 
@@ -265,42 +268,24 @@ class Scenario:
 
         self._recover(restored)
 
-    def _prepare(self, revision):
-        """Prepare a restorable revision, perhaps after an attempt with an obstacle, and return the new backup."""
-        world = self.world
-        if self.random.random() < 0.5:
-            if world.location.path:
-                world.capacity_bytes = world.used_bytes() + DISK_BYTES // 5 + self.random.choice([300, 30_000])
-            else:
-                world.is_read_only = True
-        is_prepared = self.checks.prepare(revision, has_key=self.random.random() < 0.5)
-        world.capacity_bytes, world.is_read_only = None, False
-        world.store.cuts_uploads = False  # That concurrent fault would be a cause.
-        assert is_prepared or self.checks.prepare(revision, has_key=True), "prepare fails without a cause"
-        return max(read_histories(world.location).listing.backups, key=lambda backup: backup.revision)
-
     def rewind(self):
-        def rewound(lost, epoch_id):
+        def rewound(lost, _):
             with self.checks.open() as past:
                 state = past.find(AtRevision(self.random.randint(lost.first_revision, lost.revision)))
                 expected, _, (source, *_) = self.checks.restore(past, state)
-            prepared = self._prepare(state.revision)
-            self.world.backed_up.append(None)
+                known = [lost.revision, *known_revisions(past.histories)]
             self.checks.dismiss_stored_writes()
-            with self.checks.open() as past:
-                try:
-                    newest = past.find(None)
-                except DualmodeError as error:
-                    raise AssertionError(f"{prepared.name} cannot be restored: {error}") from error
-                rows = read_rows(past.snapshot(newest.entry.backup))
-            assert newest.entry.backup.name == prepared.name
-            assert [kv for _, kv in rows if kv.key] == [kv for _, kv in expected if kv.key], f"{prepared.name} differs"
-            # The job may still hold writes of the old cluster, which the operator has not given up.
-            self.world.may_be_ambiguous |= self.world.stored_revisions[lost] < lost.revision
-            epochs = SnapshotEpochs((epoch_id,), prepared.revision)
-            return Life.restored(
-                self.random.choice([lost.cluster_id, 8]), prepared.revision, rows, epochs, source, state.revision
+            restore = dualmodepb.CompletedRestore(
+                id=1,
+                revision=new_revision(known, time.time()),
+                replaced_revision=lost.revision,
+                backup_revision=state.entry.record.revision,
             )
+            rows = [*((name, kv) for name, kv in expected if kv.key), (row_name(restore.revision), mvccpb.KeyValue())]
+            # A member reports the epochs of its last restore only.
+            own_ids = tuple(one for one in lost.epochs.ids if int(one, 16) < 1 << 32)
+            epochs = SnapshotEpochs(own_ids).after_switch(restore)
+            return Life.restored(lost.cluster_id, restore.revision, rows, epochs, source, state.revision)
 
         self._recover(rewound)
 

@@ -24,7 +24,6 @@ from dualmode.backups.planning.plan import Plan
 from dualmode.backups.recording import upstream
 from dualmode.backups.recording.follower import Follower, _RecentWrites, _Unconfirmed
 from dualmode.backups.recording.status import JobStatus
-from dualmode.backups.restoring import prepared_backup
 from tests.campaigns.backups.scenario import has_disasters, run, simulated
 from tests.campaigns.backups.world import DISK_BYTES
 
@@ -51,9 +50,8 @@ def resume_after_unconfirmed_events(follower):
         (Follower, "connect", resume_after_unconfirmed_events, "differs"),
         (JobStatus, "log_lag", lambda _: None, "not logged"),
         (space, "_RESERVE_BYTES", 0, "no space"),
-        (prepared_backup, "_try_upload", lambda _: None, "disagrees with its dry run"),
     ],
-    ids=["unconfirmed events are dropped", "a silent lag", "no reserve", "a dry run that only reads"],
+    ids=["unconfirmed events are dropped", "a silent lag", "no reserve"],
 )
 def test_the_campaign_finds_a_planted_bug(monkeypatch, owner, name, bug, finding):
     monkeypatch.setattr(owner, name, bug)
@@ -256,12 +254,3 @@ def test_a_lowered_reserve_applies_to_the_encrypted_backup_and_the_changes():
         assert scenario.job.status == "backups are up to date"
 
     play(DIRECTORY_SEED, script)
-
-
-def test_a_dry_run_whose_upload_breaks_off_leaves_nothing():
-    def script(scenario, world):
-        scenario.sleep(10)
-        world.store.cuts_uploads = True
-        assert not scenario.checks.prepare(2, has_key=True)
-
-    play(BUCKET_SEED, script)

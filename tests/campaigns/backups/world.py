@@ -78,8 +78,6 @@ class World:
         self.steps, self.stepped = Counter(), Condition(self.scheduler)
         #: "", "refusing", "losing responses" or "hanging".
         self.location_fault = ""
-        #: Whether the operator's credentials for the bucket may only read.
-        self.is_read_only = False
         #: How much of the disk other files leave to the backups and the member, or None for plenty.
         self.capacity_bytes = None
         #: What has reached the location: the segments with writes, and the last revision of each life.
@@ -88,7 +86,7 @@ class World:
         self._chain_times, self.late_chains = {}, set()
         #: Whether the location may hold writes that no recovery has given up, so that an operator must choose.
         self.may_be_ambiguous = False
-        #: The life of each backup that has been stored, or None for a prepared one.
+        #: The life of each backup that has been stored.
         self.backed_up = []
         #: The writes (see `Life.writes`) in each backup by its name, and up to each segment by its path.
         self.contents = {}
@@ -219,8 +217,6 @@ class World:
 
         def call(location, *arguments):
             if self.scheduler.process is None:
-                if self.is_read_only and operation.__name__ in _CHANGING_OPERATIONS:
-                    raise LocationError("access denied")
                 return operation(location, *arguments)
             self._step("file", 0.02)
             while self.location_fault == "hanging":

@@ -96,7 +96,7 @@ class Campaign:
             cause, _, commands = commands.partition("\n")
             self._run_commands(cause + "\nsleep 1")
             ended_at = self.ledger.now()
-            if "backup restore" in commands:
+            if "dualmode restore" in commands:
                 backup_revision = max(
                     int(revision) for revision in re.findall(r"-r(\d+)\.db", " ".join(self._backups()))
                 )

@@ -33,7 +33,6 @@ def versions_of(site):
 def restore_own_backup(site, backups, *flags):
     with site.running(DUALMODE, *flags):
         run("backup", "take", backups, f"--endpoints=127.0.0.1:{site.port}")
-    run("backup", "prepare", backups)
     shutil.rmtree(site.root)
     run("backup", "restore", backups, site.flags[0])
 

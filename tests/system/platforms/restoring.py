@@ -1,44 +1,26 @@
-"""The restore procedure on a platform: its commands from the manual, and the three occasions for it."""
+"""A restore on a platform: its commands from the manual, and the three occasions for it."""
 
 import json
-import re
 from contextlib import contextmanager
 
-from tests.campaigns.runbooks.page import ROOT
+from tests.campaigns.runbooks.page import ROOT, STEP
 from tests.system.platforms.checks import etcdctl
 
 OCCASIONS = ("total-loss", "earlier-time", "snapshot-file")
-CONFIRMED = "The cluster was restored from"
+RESTORED = "The cluster continues at revision"
 
 
-def steps(page, is_running, continuation=None):
-    """Return the blocks of a page's section "Restoring", each as (the text that introduces it, its commands).
-
-    `continuation` is the page and the heading of a section that replaces steps 4 to 6.
-    """
-    section = _section(page, "## Restoring")
-    if continuation:
-        section = section.partition("\n**4. ")[0] + _section(*continuation)
-    assert re.findall(r"^\*\*(\d)\. ", section, re.MULTILINE) == list("123456")
-    blocks = re.findall(r"(.*?)^```sh\n(.*?)^```", section, re.MULTILINE | re.DOTALL)
-    blocks = [(" ".join(introduction.split()), commands) for introduction, commands in blocks]
-    return [block for block in blocks if is_running or "If the cluster still runs" not in block[0]]
-
-
-def _section(page, heading):
+def manual(page):
+    """Return the blocks of a page's section "Restoring": the previews, and then the start after a total loss."""
     text = (ROOT / "docs" / f"{page}.md").read_text(encoding="utf-8")
-    return re.split(rf"\n#{{2,{heading.count('#')}}} ", text.partition(f"\n{heading}\n")[2])[0]
+    section = text.partition("\n## Restoring\n")[2].partition("\n## ")[0]
+    return [block for _, block, _ in STEP.findall(section) if block]
 
 
-def paste_on_machines(cluster, choice, blocks):
-    """Paste each of the `blocks` of `steps` on the machines that it names."""
-    terminals = {machine.name: Terminal(machine, choice) for machine in cluster}
-    for introduction, commands in blocks:
-        where = introduction.rpartition(" On ")[2]
-        for name, terminal in terminals.items():
-            if name in where or where == "every machine:":
-                terminal.paste(commands)
-    assert CONFIRMED in terminals["m1"].transcript
+def restore(terminal, preview, choice=""):
+    """Paste a block that ends with a preview, and then again with --apply, as the manual says."""
+    assert "Nothing was changed" in terminal.paste(f"{preview.strip()} {choice}")
+    assert RESTORED in terminal.paste(f"{preview.strip()} {choice} --apply")
 
 
 class Terminal:
@@ -83,9 +65,10 @@ class Deployment:
 
     @contextmanager
     def restored(self, occasion):
-        """Provide the line that sets `choice`, and check that the block returns the cluster to that point.
+        """Provide the flags that choose a point, and check that the block returns the cluster to that point.
 
-        For a total loss, the block destroys the data. The other occasions are followed by a mistake.
+        For a total loss, the block destroys the data. The other occasions are followed by a mistake. For a snapshot
+        file, the block restores `snapshot.db`.
         """
         self.wait_until_stored(self.write(f"put wanted/{occasion} yes"))
         expected, choice = self.keys(self._addresses[0]), ""
@@ -94,11 +77,10 @@ class Deployment:
             choice = f"--to '{now}'"
         elif occasion == "snapshot-file":
             self._host.run(f"{etcdctl(self._addresses[0])} snapshot save snapshot.db")
-            choice = "--from snapshot.db"
-        if choice:
+        if occasion != "total-loss":
             self.write("del --prefix wanted/")
             self.wait_until_stored(self.write("put mistake made"))
-        yield f"choice=({choice})"
+        yield choice
         for address in self._addresses:
             assert self.keys(address) == expected, address
         assert "Status: true" in self.ctl("auth status")

@@ -10,7 +10,7 @@ from tests.system.platforms import machines
 from tests.system.platforms.checks import etcdctl, long_scenario
 from tests.system.platforms.enclosure import Enclosure
 from tests.system.platforms.machines import ADDRESSES
-from tests.system.platforms.restoring import Terminal, paste_on_machines, steps
+from tests.system.platforms.restoring import Terminal, manual, restore
 
 pytestmark = [long_scenario, pytest.mark.timeout(1800)]
 
@@ -184,7 +184,8 @@ def test_the_cluster_is_migrated_backed_up_upgraded_restored_and_taken_back_with
             machine.run("rm -r /etc/systemd/system/dualmode-backup.service.d; systemctl daemon-reload")
     check_members(enclosure, is_dualmode=True)
 
-    paste_on_machines(cluster, "choice=()", steps("systemd", True, ("migrating", "### Restoring under etcd's unit")))
+    terminals[0].paste(f"dualmode backup take {BACKUPS}")
+    restore(terminals[0], manual("systemd")[0])
     check_members(enclosure, is_dualmode=True)
 
     with writing(enclosure, "returning"):
