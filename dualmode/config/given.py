@@ -42,6 +42,8 @@ class ReadResult:
     notices: list[str] = field(default_factory=list)
     #: Those of the notices that describe a setting which was meant for this program, and has no effect.
     ineffective: list[str] = field(default_factory=list)
+    #: The SHA-256 of the file that was read, by its path.
+    digests: dict[str, str] = field(default_factory=dict)
 
 
 def hint(name: str, known: list[str], prefix: str = "") -> str:

@@ -55,6 +55,11 @@ class RevocationList:
     def __len__(self) -> int:
         return len(self._issuers)
 
+    @property
+    def serials(self) -> list[int]:
+        """The revoked serial numbers of all issuers."""
+        return list(self._issuers)
+
     def __contains__(self, certificate: CertificateId) -> bool:
         issuer, number = certificate
         issuers = self._issuers.get(number)
