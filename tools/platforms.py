@@ -19,7 +19,7 @@ from tools import debian
 ROOT = Path(__file__).parents[1]
 OUTPUT = ROOT / "build" / "platforms"
 PACKAGES = (
-    *("curl", "iproute2", "procps", "etcd-client", "age", "openssh-server", "rsync"),
+    *("curl", "iproute2", "procps", "etcd-client", "age", "openssh-server", "rsync", "ansible-core"),
     *("gcc", "python3-dev"),
     *("systemd", "systemd-sysv", "systemd-container", "dbus"),
     *("podman", "podman-compose", "runc", "netavark", "aardvark-dns", "nftables", "catatonit"),

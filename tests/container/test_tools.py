@@ -23,6 +23,7 @@ needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root to change 
         ("backup take s3://bucket/etcd --every 1h --cert /tls/root.pem", ["/tls/root.pem"]),
         ("certs create --dir /tls --hosts m1", ["/tls"]),
         ("certs create", ["certs"]),
+        ("setup build", ["deployment"]),
         ("backup restore /backups", ["/backups", "default.etcd"]),
         ("snapshot restore /a.db --name m1", ["/a.db", "m1.etcd"]),
         ("backup accept /backups 20270105T093000Z-r8.db", ["/backups"]),

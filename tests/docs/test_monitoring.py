@@ -12,7 +12,7 @@ import shutil
 import pytest
 
 from dualmode.embed.member import wait_until
-from tests.campaigns.runbooks.page import ROOT, runbooks
+from tests.campaigns.runbooks.page import ROOT, ROTATE_CA, runbooks
 from tests.conf.chart import needs
 from tests.docs.alert_replay import ALERTS, METRICS, RULES, changed, check_alerts, state_of, without
 from tests.docs.incidents import FILL_QUOTA, FUNCTIONS
@@ -86,7 +86,7 @@ def follow_routine_procedures(site):
     for name in ("m1", "m2", "m3"):
         site.run(f"stop {name}; dualmode ctl put restarting {name}; start {name}; healthy")
     site.run("stop m2; rm -r m2.etcd; start m2; healthy")
-    site.run(runbooks(["tls"])["Rotating certificates"])
+    site.run(ROTATE_CA)
     site.run("dualmode ctl compaction 3; dualmode ctl defrag; dualmode backup take backups")
     site.run("end TERM $proxy; start_proxy; end TERM $job; start_job")
 

@@ -13,6 +13,8 @@ import pytest
 from tests.campaigns.runbooks.page import (
     FAILURES,
     FUNCTIONS,
+    ROTATE_CA,
+    ROTATION,
     SET_UP,
     blocks,
     moved,
@@ -22,7 +24,6 @@ from tests.campaigns.runbooks.page import (
     with_lost_responses,
 )
 
-ROTATION = "Rotating certificates"
 #: Repeats the rotation, which must replace everything again, keep a copy, and leave a CA that can issue certificates.
 AFTER_ROTATION = """
 cp -r certs before
@@ -86,7 +87,7 @@ def test_the_manuals_runbooks_run_in_order_and_recover_from_each_injected_failur
     """
     environment = operators_environment(tmp_path)
     checks = dict.fromkeys(FAILURES, "dualmode ctl get hello\n")
-    checks[ROTATION] = AFTER_ROTATION.format(rotation=runbooks()[ROTATION])
+    checks[ROTATION] = AFTER_ROTATION.format(rotation=ROTATE_CA)
     checks[SET_UP] = AFTER_SET_UP
     checks[RESTORE] += "dualmode ctl put old/key value\n"  # for the runbook that frees space
     scripts = blocks()

@@ -10,7 +10,7 @@ from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import Flag, boolean, number, text
 from dualmode.ctl.invocation.local_tools import run_tool
 from dualmode.ctl.tls.certificates import DEFAULT_DAYS, MAX_DAYS
-from dualmode.ctl.tls.creating import LOCAL_HOSTS, create
+from dualmode.ctl.tls.creating import LOCAL_HOSTS, create, revoke
 from dualmode.ctl.tls.showing import show
 
 
@@ -43,6 +43,14 @@ CERTS: Final = Command(
                 ),
                 boolean("force", "Begin again with a new CA, which trusts none of the earlier certificates."),
             ],
+        ),
+        Command(
+            "revoke",
+            revoke,
+            "[FILE...]",
+            roles=["input"],
+            help="Add certificates to the revocation list crl.pem. Without any, create an empty list.",
+            flags=[Flag("dir", Path, Path("certs"), "Directory with the CA and the list.", role="output")],
         ),
         Command(
             "show",

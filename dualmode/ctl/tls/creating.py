@@ -1,6 +1,6 @@
-"""`dualmode certs create`, which brings a directory of certificates up to date.
+"""`dualmode certs create` and `certs revoke`, which maintain a directory of certificates.
 
-Each run issues what is missing, due or revoked, and keeps the rest. A file that it replaces is first copied to
+`create` issues what is missing, due or revoked, and keeps the rest. A file that it replaces is first copied to
 `replaced/`, so no key is ever lost, and the next run repairs what an interrupted one has left.
 """
 
@@ -11,8 +11,8 @@ import fcntl
 import hashlib
 import os
 import sys
-from collections.abc import Sequence
-from contextlib import ExitStack, suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -22,6 +22,7 @@ from dualmode.ctl.command_line.flags import UsageError
 from dualmode.ctl.tls.certificates import CA_EXTRA_DAYS, CLIENT, SERVER, Pair, is_issued_by, issue, load_pair, make_ca
 from dualmode.ctl.tls.hosts import hosts_of, parse_host
 from dualmode.ctl.tls.renewal import MEMBER_NAMES, check_user, identity, reason_to_replace
+from dualmode.ctl.tls.revocations import with_revoked
 from dualmode.edge.tls.certificates import common_name, read_certificates
 from dualmode.edge.tls.revocation import RevocationList
 from dualmode.runtime.directories import make_private_directory, write_durably
@@ -41,16 +42,42 @@ def create(words: Sequence[str], dir: Path, hosts: str, client_cn: str, days: in
     except ValueError as error:
         raise UsageError(f"--client-cn: {error}") from None
     dir.mkdir(mode=0o700, parents=True, exist_ok=True)
-    with ExitStack() as stack:
-        stack.callback(os.close, descriptor := os.open(dir, os.O_RDONLY))
-        with suppress(OSError):  # Network file systems cannot lock a directory.
-            fcntl.flock(descriptor, fcntl.LOCK_EX)
+    with _locked(dir):
         issuer = _Issuer(_Files(dir), datetime.datetime.now(datetime.UTC), days, force)
         issuer.update_members(names, are_requested=hosts != LOCAL_HOSTS)
         # The proxy's certificate has no common name, or members would treat all its clients as that user.
         issuer.update("proxy", "")
         for user in dict.fromkeys([*users, *issuer.current_users()]):
             issuer.update(f"client-{user}", user)
+
+
+def revoke(words: Sequence[str], dir: Path) -> None:  # noqa: A002
+    """Add the certificates in some files to crl.pem. Raises OSError, ValueError or UsageError."""
+    with _locked(dir):
+        files, revoked = _Files(dir), []
+        for word in words:
+            chain = read_certificates(Path(word).read_bytes())
+            if not chain or not any(is_issued_by(ca, chain[0]) and ca != chain[0] for ca in files.certificates("ca")):
+                raise ValueError(f"{word} has no certificate that the CA in {dir} has issued")
+            revoked.append(chain[0])
+        file = dir / "crl.pem"
+        files.revoked()
+        now, earlier = datetime.datetime.now(datetime.UTC), file.read_bytes() if file.exists() else b""
+        write_durably(file, with_revoked(earlier, revoked, [files.pair("ca")], now), 0o644)
+        print(f"made {file}")
+
+
+@contextmanager
+def _locked(directory: Path) -> Iterator[None]:
+    if (directory / "cluster.yml").exists() and (directory / "authorities").exists():
+        raise ValueError(f"{directory} belongs to `dualmode setup`; copy ca.pem and ca-key.pem into a new directory")
+    descriptor = os.open(directory, os.O_RDONLY)
+    try:
+        with suppress(OSError):  # Network file systems cannot lock a directory.
+            fcntl.flock(descriptor, fcntl.LOCK_EX)
+        yield
+    finally:
+        os.close(descriptor)
 
 
 class _Files:

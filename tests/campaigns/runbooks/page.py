@@ -12,7 +12,7 @@ ROOT = Path(__file__).parents[3]
 #: A heading, or a block of commands with the block of output that may follow it.
 STEP = re.compile(r"^#+ ([^\n]*)|^```sh\n(.*?)^```\n(?:\n```text\n(.*?)^```)?", re.MULTILINE | re.DOTALL)
 #: The pages whose `sh` blocks run on the cluster, in this order.
-PAGES = ("recover/manual-clusters", "recover/quota", "tls")
+PAGES = ("recover/manual-clusters", "recover/quota")
 #: The key of the commands that start the cluster and its backup job.
 SET_UP = "Setting up the cluster"
 SNAPSHOTS = "Single snapshots"
@@ -35,6 +35,21 @@ join() {  # NAME PORT-PREFIX
     start $1 $2 --initial-cluster-state existing
     until dualmode ctl member promote $(id_of $1) || has_member "$url,.*false"; do sleep 1; done
 }
+"""
+ROTATION = "Rotating certificates"
+#: The three steps by which docs/tls.md replaces a CA by hand.
+ROTATE_CA = """
+HOSTS=127.0.0.1
+cp -p certs/*.pem "$(mktemp -d certs.old.XXXXXX)"    # a copy to go back to; it includes the old CA's key
+new=$(mktemp -d certs.new.XXXXXX)
+dualmode certs create --dir "$new" --hosts "$HOSTS" --client-cn root
+
+{ echo; cat "$new/ca.pem"; } >>certs/ca.pem          # the old file may lack its last newline
+dualmode ctl endpoint health --cluster --wait 5m &&
+    mv "$new"/{server,peer,proxy,client}*.pem certs/ &&
+    dualmode ctl endpoint health --cluster --wait 5m &&
+    mv "$new"/{ca,ca-key}.pem certs/ && rmdir "$new" &&
+    dualmode ctl endpoint health --cluster --wait 5m
 """
 #: The distance between the second bytes of the members' addresses.
 _ADDRESS_STEP = 60
@@ -74,7 +89,7 @@ def blocks() -> dict[str, str]:
     The set-up also defines `FUNCTIONS`, a repair starts with its line of `FAILURES`, and each background process
     leaves its ID in NAME.pid.
     """
-    found = {SET_UP: _set_up(), **runbooks(), SNAPSHOTS: runbooks(["backup"])[SNAPSHOTS]}
+    found = {SET_UP: _set_up(), **runbooks(), ROTATION: ROTATE_CA, SNAPSHOTS: runbooks(["backup"])[SNAPSHOTS]}
     found = {heading: _BACKGROUND_COMMAND.sub(r"\g<0> echo $! >\1.pid", text) for heading, text in found.items()}
     for heading, prelude in {SET_UP: FUNCTIONS, **FAILURES}.items():
         found[heading] = f"{prelude}\n{found[heading]}"

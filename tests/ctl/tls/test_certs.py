@@ -16,7 +16,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ed25519, padding, rsa
 
-from dualmode.ctl.tls.certificates import load_pair, make_ca, sign_revocations
+from dualmode.ctl.tls.certificates import load_pair, make_ca
 from dualmode.ctl.tls.certs import main
 from dualmode.ctl.tls.hosts import hosts_of
 from dualmode.edge.tls import ClientTls, ClientTlsOptions, ServerTls, TlsOptions
@@ -314,10 +314,10 @@ def test_a_certificate_is_renewed_when_it_is_due(directory, monkeypatch, age_day
 
 def test_a_revoked_user_gets_a_new_certificate_only_on_request(directory):
     _create(directory, "--client-cn", "anna")
-    ca, now = _pair(directory, "ca"), datetime.datetime.now(datetime.UTC)
     revoked = {name: _pair(directory, name).certificate for name in ("client-anna", "peer")}
-    entries = [x509.RevokedCertificateBuilder(one.serial_number, now).build() for one in revoked.values()]
-    (directory / "crl.pem").write_bytes(sign_revocations(ca.certificate.subject, ca.key, entries, now))
+    for files in ([], ["client-anna.pem"], ["peer.pem"]):
+        assert main(["revoke", f"--dir={directory}", *(str(directory / file) for file in files)]) == 0
+    assert main(["revoke", f"--dir={directory}", str(directory / "ca.pem")]) == 1
     _create(directory)
     assert [name for name, one in revoked.items() if _pair(directory, name).certificate == one] == ["client-anna"]
     _create(directory, "--client-cn", "anna")

@@ -100,15 +100,18 @@ class Enclosure(Shell):
     def __exit__(self, *_):
         self._cut_power()
 
-    def install_dualmode(self, is_compiled=False):
-        """Install the checkout as the manual does, but from the downloaded wheels and with this process's CFLAGS."""
-        manual = runbooks(["systemd"])
-        build = manual["Compiling the program"]
+    def build_wheels(self, is_compiled=False, checkout=CHECKOUT):
+        """Build a checkout as the manual does, but from the downloaded wheels and with this process's CFLAGS."""
+        build = runbooks(["systemd"])["Compiling the program"]
         if not is_compiled:
             build = build.replace("DUALMODE_COMPILED=1", "")
         variables = f"PIP_NO_INDEX=1 PIP_FIND_LINKS=/mnt/wheels CFLAGS={shlex.quote(os.environ.get('CFLAGS', ''))}"
-        self.run(f"export {variables}\n{build}", timeout_seconds=_COMPILE_TIMEOUT_SECONDS)
-        self.run(manual["Installing the program"])
+        self.run(f"cd {checkout}; export {variables}\n{build}", timeout_seconds=_COMPILE_TIMEOUT_SECONDS)
+
+    def install_dualmode(self, is_compiled=False):
+        """Build the checkout, and install it with its units."""
+        self.build_wheels(is_compiled)
+        self.run(runbooks(["own-units"])["Installing the program"])
 
     def connect(self, device, other, other_device):
         """Create a network device here, with a cable to a new device in the enclosure `other`."""

@@ -3,6 +3,7 @@
 from tests.system.platforms.enclosure import Shell
 
 ADDRESSES = {f"m{number}": f"10.77.0.{number}" for number in (1, 2, 3)}
+SPARE_ADDRESSES = {"m4": "10.77.0.4"}
 #: Units that would act on the host's kernel, or that have no place in these machines.
 _MASKED = (
     "systemd-binfmt systemd-sysctl systemd-modules-load timers.target console-getty nftables "
@@ -20,7 +21,7 @@ def prepare(enclosure):
         ip link add lan up type bridge
         ip address add 10.77.0.254/24 dev lan
     """)
-    for name, address in ADDRESSES.items():
+    for name, address in (ADDRESSES | SPARE_ADDRESSES).items():
         enclosure.run(f"""
             echo {address} {name} >>/etc/hosts
             ip netns add {name}

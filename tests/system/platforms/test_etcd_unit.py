@@ -14,7 +14,7 @@ from tests.system.platforms.restoring import Terminal, manual, restore
 
 pytestmark = [long_scenario, pytest.mark.timeout(1800)]
 
-MANUAL = runbooks(["migrating", "upgrading"], heading_levels=3)
+MANUAL = runbooks(["migrating", "own-units"], heading_levels=3)
 #: The name and the data directory come from the unit's own `Environment` lines.
 ENVIRONMENT_FILE = """
 ETCD_INITIAL_CLUSTER="{members}"

@@ -1,0 +1,59 @@
+"""Changes to users and roles that can be repeated, also by several hosts at once."""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from dualmode.commands.setup.host.members import CallError
+
+#: Calls a method of the JSON API, with the fields of its request as keyword arguments.
+Call = Callable[..., dict[str, Any]]
+#: A description, a method and its fields.
+Step = tuple[str, str, dict[str, Any]]
+
+
+def is_auth_enabled(call: Call) -> bool:
+    """Return whether the cluster checks permissions."""
+    return bool(call("auth/status").get("enabled"))
+
+
+def user_steps(call: Call, name: str, prefixes: Mapping[str, str]) -> list[Step]:
+    """Return what is missing for a user without a password, whose role of the same name has access to `prefixes`.
+
+    The values of `prefixes` are READ or READWRITE. An existing user keeps its roles and permissions.
+    """
+    steps: list[Step] = []
+    has_user = name in call("auth/user/list").get("users", ())
+    if not has_user:
+        steps.append((f"user {name}", "auth/user/add", {"name": name, "options": {"no_password": True}}))
+    if not prefixes and name != "root":
+        return steps
+    granted = []
+    if name in call("auth/role/list").get("roles", ()):
+        granted = [{"permType": "READ"} | one for one in call("auth/role/get", role=name).get("perm", ())]
+    else:
+        steps.append((f"role {name}", "auth/role/add", {"name": name}))
+    if not has_user or name not in call("auth/user/get", name=name).get("roles", ()):
+        steps.append((f"roles of {name}", "auth/user/grant", {"user": name, "role": name}))
+    for prefix, access in prefixes.items():
+        if (permission := _permission(prefix, access)) not in granted:
+            steps.append((f"{access.lower()} on {prefix}", "auth/role/grant", {"name": name, "perm": permission}))
+    return steps
+
+
+def run_steps(call: Call, steps: list[Step]) -> None:
+    """Make the changes. Raises CallError, unless another caller has made the same change."""
+    for _, method, fields in steps:
+        try:
+            call(method, **fields)
+        except CallError as error:
+            if "already exists" not in str(error):
+                raise
+
+
+def _permission(prefix: str, access: str) -> dict[str, str]:
+    key = prefix.encode()
+    end = key[:-1] + bytes([key[-1] + 1])  # UTF-8 has no byte 0xff.
+    return {"permType": access, "key": base64.b64encode(key).decode(), "range_end": base64.b64encode(end).decode()}

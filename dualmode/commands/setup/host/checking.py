@@ -1,0 +1,171 @@
+"""Everything that a host checks before its first change."""
+
+from __future__ import annotations
+
+import json
+import re
+import ssl
+import time
+from base64 import b64decode
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+from dualmode.commands.setup.host import file_texts, machine, rules
+from dualmode.commands.setup.host.manifest import CONFIGURATION, MEMBER_UNIT, PAIRS, TLS, Manifest
+from dualmode.commands.setup.host.members import DIAGNOSIS_PATH, LOADED_PATH, Port, Response, for_each
+from dualmode.commands.setup.host.turns import Cluster
+
+APPLIED: Final = CONFIGURATION / "applied.json"
+OPTIONS: Final = CONFIGURATION / "member.yml"
+VARIABLES: Final = CONFIGURATION / "client.env"
+_READER: Final = "dualmode/commands/setup/host/read_installed.py"
+#: A member that restarts closes connections too, so a refusal must last.
+_REFUSAL_SECONDS: Final = 3.0
+
+
+def check_identity(file: Manifest) -> None:
+    """Raise ValueError if the file is not the newest one for this machine."""
+    applied = Manifest.from_json(content) if (content := machine.read(APPLIED)) else None
+    rules.check_file(file, applied, _fingerprints(machine.read(TLS / "ca.pem")))
+    if (not applied or applied.host != file.host) and not machine.has_address(file.host):
+        raise ValueError(f"this file is for {file.host}, which resolves to no address of this machine")
+
+
+def connect(file: Manifest, directory: Path) -> Cluster:
+    """Return the cluster as seen with the TLS files in `directory`."""
+
+    def port(number: int, name: str) -> Port:
+        return Port(number, directory / "ca.pem", directory / f"{name}.pem", directory / f"{name}-key.pem")
+
+    return Cluster(file, port(file.client_port, "client-root"), port(file.peer_port, "peer"))
+
+
+class Checks:
+    """The checks that need the new program. They write only to the directory `scratch`."""
+
+    def __init__(self, file: Manifest, contents: Mapping[str, bytes], build: Path, scratch: Path) -> None:
+        """Read the machine's present settings. Raises ValueError."""
+        self._file, self._build, self._scratch = file, build, scratch
+        self._staged_options = scratch / "member.yml"
+        self._staged_options.write_bytes(contents["member.yml"])
+        command = (build / "bin/python", "-I", "-c", contents[_READER].decode(), OPTIONS, self._staged_options)
+        self._found = json.loads(machine.run(*command, failure=f"cannot read {OPTIONS} or its revocation list"))
+        self._is_running = machine.is_running(machine.unit_state(MEMBER_UNIT))
+        self._in_use = _files_in_use(self._found["installed"])
+        #: The TLS files to install. While the CA's key is lost, a host keeps its certificates.
+        self.tls = {name: machine.read(path) for name, path in self._in_use.items()}
+        self.tls |= {name.removeprefix("tls/"): one for name, one in contents.items() if name.startswith("tls/")}
+        self._has_new_pairs = "tls/peer.pem" in contents
+
+    def run(self) -> list[str]:
+        """Raise ValueError if the file would do harm. Return the running hosts that it shuts out."""
+        file = self._file
+        if not all(self.tls.values()):
+            raise ValueError("this file has no certificates yet; first run `dualmode setup new-ca --finish`")
+        if not TLS.exists():
+            rules.check_file(file, None, _fingerprints(machine.read(self._in_use["ca.pem"])))
+        self._check_options()
+        for name, content in self.tls.items():
+            (self._scratch / name).write_bytes(content)
+        if self._has_new_pairs:
+            _check_handshakes(self._scratch, file.host)
+        cluster = connect(file, self._scratch)
+        self._check_members(cluster)
+        if not self._is_running or all(
+            machine.read(self._in_use.get(name, TLS / name)) == one for name, one in self.tls.items()
+        ):
+            return []
+        try:
+            return self._check_connections(cluster)
+        except ValueError:
+            time.sleep(_REFUSAL_SECONDS)
+            return self._check_connections(cluster)
+
+    def _check_options(self) -> None:
+        installed, wanted = self._found["installed"], self._found["wanted"]
+        data_dir = Path(wanted.get("data-dir") or "/var/lib/dualmode/data")
+        wal_dir = Path(wanted.get("wal-dir") or data_dir / "member")
+        is_moved = not self._is_running and (data_dir / "member").is_dir() and any(wal_dir.glob("*"))
+        is_edited = file_texts.is_edited(machine.read(OPTIONS).decode(errors="replace"))
+        rules.check_options(installed, wanted, is_edited, is_moved)
+        command = (self._build / "bin/dualmode", "config", "member", "--config-file", self._staged_options)
+        machine.run(*command, failure=f"dualmode {self._file.release} refuses the options in cluster.yml")
+
+    def _check_members(self, cluster: Cluster) -> None:
+        def report(host: str) -> dict[str, Any]:
+            response = cluster.clients.request(host, LOADED_PATH)
+            return (
+                cluster.clients.request(host, DIAGNOSIS_PATH) if response.status else response
+            ).json() | response.json()
+
+        for host, response in cluster.peers.request_all(self._file.hosts, "/version").items():
+            if host == self._file.host and not (self._is_running or response.is_silent):
+                raise ValueError(f"port {self._file.peer_port} is in use by another program than {MEMBER_UNIT}")
+            if host != self._file.host and response.is_refused and "is revoked" in response.text:
+                raise ValueError(f"{host} has revoked the certificates in this file. {rules.USE_NEWEST}")
+        reports = {host: one for host, one in for_each(self._file.hosts, report).items() if one}
+        in_force = {host: one.get("revoked_serials", ()) for host, one in reports.items()}
+        rules.check_revocations(self._file, {"this machine": self._found["revoked"]} | in_force)
+        releases = {host: (one["release"].split()[-1], one.get("oldest_peer", "")) for host, one in reports.items()}
+        rules.check_release(self._file, releases)
+
+    def _check_connections(self, cluster: Cluster) -> list[str]:
+        file = self._file
+        try:
+            before = Port(file.peer_port, *(self._in_use[name] for name in ("ca.pem", "peer.pem", "peer-key.pem")))
+        except OSError:  # The installed files are damaged, so new ones can only help.
+            return []
+        voters = cluster.survey().voters or file.hosts
+        others = {*voters, *file.hosts} - {file.host}
+
+        def reach(host: str) -> Response:
+            peer, client = cluster.peers.request(host, "/version"), cluster.clients.request(host, "/version")
+            return client if client.is_refused and peer.is_ok else peer
+
+        working = [host for host, one in before.request_all(sorted(others), "/version").items() if one.is_ok]
+        return rules.hosts_cut_off(file, voters, for_each(working, reach))
+
+
+def _files_in_use(options: Mapping[str, Any]) -> dict[str, Path]:
+    """Return the paths of the installed certificates, by their names in `TLS`. They may have been set up by hand."""
+    client, peer = (options.get(f"{port}-transport-security") or {} for port in ("client", "peer"))
+    variables = dict(re.findall(r"^(\w+)=['\"]?([^'\"\n]*)", machine.read(VARIABLES).decode(), re.MULTILINE))
+    paths = {
+        "ca.pem": peer.get("trusted-ca-file"),
+        "server.pem": client.get("cert-file"),
+        "server-key.pem": client.get("key-file"),
+        "peer.pem": peer.get("cert-file"),
+        "peer-key.pem": peer.get("key-file"),
+        "client-root.pem": variables.get("ETCDCTL_CERT"),
+        "client-root-key.pem": variables.get("ETCDCTL_KEY"),
+    }
+    return {name: Path(path or TLS / name) for name, path in paths.items()}
+
+
+def _fingerprints(bundle: bytes) -> list[str]:
+    blocks = re.findall(rb"^-----BEGIN CERTIFICATE-----([^-]+)-----END", bundle, re.MULTILINE)
+    return [machine.digest(b64decode(block)) for block in blocks]
+
+
+def _check_handshakes(directory: Path, host: str) -> None:
+    """Raise ValueError unless a member with these files accepts each of them, by this machine's clock."""
+    for name in PAIRS:
+        contexts = [ssl.SSLContext(protocol) for protocol in (ssl.PROTOCOL_TLS_CLIENT, ssl.PROTOCOL_TLS_SERVER)]
+        for context, own in zip(contexts, (name, "server"), strict=True):
+            context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+            context.verify_mode = ssl.CERT_REQUIRED
+            context.load_verify_locations(directory / "ca.pem")
+            context.load_cert_chain(directory / f"{own}.pem", directory / f"{own}-key.pem")
+        up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
+        ends = [contexts[0].wrap_bio(down, up, server_hostname=host), contexts[1].wrap_bio(up, down, server_side=True)]
+        try:
+            for end in ends * 3:
+                with suppress(ssl.SSLWantReadError):
+                    end.do_handshake()
+        except ssl.SSLError as error:
+            raise ValueError(
+                f"the certificates in this file are not valid at {time.strftime('%F %R UTC', time.gmtime())}: "
+                f"{getattr(error, 'verify_message', error)}. Correct the clock, or run `dualmode setup build` again"
+            ) from None

@@ -1,0 +1,270 @@
+"""The subcommands of `dualmode setup`. They raise OSError, ValueError or UsageError."""
+
+from __future__ import annotations
+
+import datetime
+import sys
+import tempfile
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from importlib import resources
+from pathlib import Path
+
+from dualmode.commands.setup import cluster_file, comparison, directory, founding, outputs
+from dualmode.commands.setup.cluster import RunningCluster
+from dualmode.commands.setup.deployment import Deployment
+from dualmode.commands.setup.host import accounts
+from dualmode.commands.setup.host.members import CallError
+from dualmode.commands.setup.host.program import archive, unpack
+from dualmode.commands.setup.wheels import Wheels
+from dualmode.config.load import load
+from dualmode.config.option import Mode
+from dualmode.ctl.command_line.flags import UsageError
+from dualmode.ctl.tls.hosts import parse_host
+from dualmode.ctl.tls.renewal import check_user
+from dualmode.errors import ConfigError
+
+_POLL_SECONDS = 1.0
+
+
+def _now() -> datetime.datetime:
+    return datetime.datetime.now(datetime.UTC)
+
+
+class _Job:
+    """One command's changes to a directory, which stay in memory until `finish`."""
+
+    def __init__(self, path: Path, deployment: Deployment, wheels: Path | None = None) -> None:
+        self.path, self.deployment = path, deployment
+        if wheels is not None:
+            self.wheels = Wheels({file.name: file.read_bytes() for file in wheels.glob("*.whl")})
+            deployment.files[directory.PROGRAM] = archive(self.wheels.files)
+        else:
+            self.wheels = Wheels(unpack(deployment.files.get(directory.PROGRAM) or archive({})))
+
+    def changes(self) -> dict[str, bytes | None]:
+        """Return what differs from the disk."""
+        modules = sorted(resources.files("dualmode.commands.setup.host").iterdir(), key=lambda one: one.name)
+        sources = {one.name: one.read_bytes() for one in modules if one.name.endswith(".py")}
+        derived = outputs.derive(self.deployment, self.wheels, sources, str(self.path.resolve()))
+        return directory.differing(self.path, self.deployment.files | derived)
+
+    def finish(self, is_dry_run: bool, changed: Sequence[str] = ()) -> None:
+        """Write the changes, and print them after those that are already `changed`."""
+        changes = self.changes()
+        if not is_dry_run:
+            (directory.store if (self.path / cluster_file.NAME).exists() else directory.create)(self.path, changes)
+        outputs = [name.split("/")[:2] for name in changes if name.startswith(("hosts/", "users/"))]
+        names = [*changed, *dict.fromkeys(str(self.path.joinpath(*parts)) for parts in outputs)]
+        summary = ", ".join(names) or str(self.path)
+        print(f"{'would change' if is_dry_run else 'changed'}: {summary}" if changes or changed else "unchanged")
+
+
+@contextmanager
+def _job(path: Path, wheels: Path | None = None, remove: Sequence[str] = ()) -> Iterator[_Job]:
+    with directory.locked(path):
+        job = _Job(path, Deployment(directory.load(path), _now()), wheels)
+        job.deployment.update_hosts(remove)
+        _check_options(job.deployment)
+        yield job
+
+
+def _check_options(deployment: Deployment) -> None:
+    """Raise ValueError if a member would refuse its options. Each host checks again, with its own release."""
+    with tempfile.TemporaryDirectory() as temporary:
+        file = Path(temporary, "member.yml")
+        file.write_bytes(deployment.settings.member_text(deployment.settings.hosts[0]))
+        try:
+            load("member", [f"--config-file={file}"], {}).settings(Mode.MEMBER)
+        except ConfigError as error:
+            raise ValueError(
+                f"cluster.yml has invalid options: {str(error).replace(str(file), 'member.yml')}"
+            ) from None
+
+
+def _arguments(words: Sequence[str], count: int) -> Sequence[str]:
+    if len(words) != count:
+        raise UsageError("expected one name" if count else f"this command accepts only flags, got {words[0]}")
+    return words
+
+
+def _items(text: str) -> list[str]:
+    return [item.strip() for item in text.split(",") if item.strip()]
+
+
+def init(
+    words: Sequence[str],
+    dir: Path,  # noqa: A002
+    dry_run: bool,
+    hosts: str,
+    wheels: Path,
+    adopt: Path | None,
+    new_ca: bool,
+) -> None:
+    """Create the directory and the hosts' files."""
+    _arguments(words, 0)
+    if bool(hosts) == bool(adopt) or (new_ca and not adopt):
+        raise UsageError("pass either --hosts, or --adopt with an optional --new-ca")
+    deployment = (
+        founding.adopt(directory.files_to_adopt(adopt), new_ca, _now())
+        if adopt
+        else founding.found(_items(hosts), _now())
+    )
+    if (dir / cluster_file.NAME).exists():
+        with _job(dir) as job:
+            is_same = job.deployment.settings.hosts == deployment.settings.hosts
+            is_same &= job.wheels.digest == _Job(dir, deployment, wheels).wheels.digest
+            if not is_same or (adopt and job.deployment.bundle([0]) != deployment.bundle([0])):
+                raise ValueError(
+                    f"{dir} has another set-up; change it with `dualmode setup build`, or pass another --dir"
+                )
+            job.finish(dry_run)
+        return
+    if dir.exists() and any(dir.iterdir()):
+        raise ValueError(f"{dir} is not empty; pass another --dir")
+    deployment.update_hosts(())
+    _check_options(deployment)
+    _Job(dir, deployment, wheels).finish(dry_run)
+
+
+def build(words: Sequence[str], dir: Path, dry_run: bool, wheels: Path | None, renew: bool, remove: str) -> None:  # noqa: A002
+    """Bring the hosts' and the users' files up to date."""
+    _arguments(words, 0)
+    with _job(dir, wheels, [parse_host(host) for host in _items(remove)]) as job:
+        deployment = job.deployment
+        for host in deployment.settings.hosts:
+            deployment.host_certificates(host, renew)
+        for name in deployment.users:
+            deployment.user_certificate(name, renew)
+        job.finish(dry_run)
+
+
+def user(words: Sequence[str], dir: Path, dry_run: bool, read: str, readwrite: str) -> None:  # noqa: A002
+    """Create a user, its role and its files."""
+    name = check_user(_arguments(words, 1)[0])
+    prefixes = dict.fromkeys(_items(read), "READ") | dict.fromkeys(_items(readwrite), "READWRITE")
+    with _job(dir) as job:
+        job.deployment.user_certificate(name)
+        job.changes()  # Nothing may fail in the directory after the cluster has changed.
+        call = RunningCluster(job.deployment).call
+        if not accounts.is_auth_enabled(call):
+            raise ValueError(
+                "authentication is off, so this certificate would have full access. Apply the hosts' files, or for "
+                "an adopted cluster see `dualmode help authentication`"
+            )
+        steps = accounts.user_steps(call, name, prefixes)
+        if not prefixes and any(method == "auth/user/add" for _, method, _ in steps):
+            raise UsageError(f"the new user {name} needs --read or --readwrite")
+        if not dry_run:
+            accounts.run_steps(call, steps)
+        job.finish(dry_run, [description for description, _, _ in steps])
+
+
+def revoke(words: Sequence[str], dir: Path, dry_run: bool, host: bool) -> None:  # noqa: A002
+    """Revoke all certificates of a user or a host."""
+    name = parse_host(_arguments(words, 1)[0]) if host else _arguments(words, 1)[0]
+    with _job(dir) as job:
+        deployment = job.deployment
+        found = deployment.issued(f"{'hosts' if host else 'users'}/{name}")
+        if not host and deployment.state.is_adopted and not deployment.state.first_trusted:
+            reports = RunningCluster(deployment).reports()
+            found += [
+                use.certificate
+                for use in comparison.seen_certificates(deployment, reports.values())
+                if use.name == name
+            ]
+            remedy = (
+                "`dualmode setup new-ca` ends all"
+                if name == "root"
+                else f"`dualmode ctl user delete {name}` covers all"
+            )
+            print(
+                f"warning: certificates that neither --adopt nor a member has seen stay valid; {remedy}",
+                file=sys.stderr,
+            )
+        if not found:
+            hint = "; for a host, pass --host" if name in deployment.settings.hosts and not host else ""
+            raise ValueError(f"{dir} knows no certificate of {name}{hint}")
+        count = deployment.revoke(found)
+        job.finish(dry_run)
+        print(f"Certificates to revoke: {count}. Each member accepts them until its host has applied its file.")
+
+
+def new_ca(words: Sequence[str], dir: Path, dry_run: bool, finish: bool, force: bool) -> None:  # noqa: A002
+    """Begin a new CA, or take its next step."""
+    _arguments(words, 0)
+    if force and not finish:
+        raise UsageError("--force requires --finish")
+    with _job(dir) as job:
+        deployment = job.deployment
+        if not finish:
+            deployment.begin_new_ca()
+        elif deployment.is_replacing_ca:
+            if not force:
+                _check_new_ca(job)
+            deployment.advance_new_ca()
+        job.finish(dry_run)
+        print(_next_step(deployment) or "The old CA is gone once all hosts have applied their files.")
+
+
+def _check_new_ca(job: _Job) -> None:
+    cluster = RunningCluster(job.deployment)
+    reports = cluster.reports()
+    users = cluster.call("auth/user/list").get("users", ()) if any(one.loaded for one in reports.values()) else ()
+    if obstacles := list(comparison.new_ca_obstacles(job.deployment, job.wheels, reports, users)):
+        raise ValueError(
+            "\n  ".join(["the old CA is still needed:", *obstacles])
+            + "\nConnect as each with its directory from `dualmode setup user NAME`. Revoke or delete a user "
+            "that is no longer needed. --force locks out those that remain."
+        )
+
+
+def _next_step(deployment: Deployment) -> str:
+    if not deployment.is_replacing_ca:
+        return ""
+    has_users = deployment.state.hosts_issuer == deployment.newest
+    users = "" if has_users else "restart the applications with their new directories, "
+    return f"A new CA is unfinished. Apply the hosts' files, {users}and then run `dualmode setup new-ca --finish`."
+
+
+def status(words: Sequence[str], dir: Path, wait: float) -> None:  # noqa: A002
+    """Print how the running members differ from the directory."""
+    _arguments(words, 0)
+    deadline = time.monotonic() + wait
+    with _job(dir) as job:
+        is_built = not job.changes()
+    while True:
+        lines, is_well = _status(job)
+        if is_well or not is_built or time.monotonic() >= deadline:
+            break
+        time.sleep(_POLL_SECONDS)
+    print("\n".join(lines))
+    if not is_built:
+        raise ValueError("cluster.yml has changed or a certificate is due; run `dualmode setup build`")
+    if not is_well:
+        raise ValueError("the cluster does not match the directory, or has a problem")
+
+
+def _status(job: _Job) -> tuple[list[str], bool]:
+    deployment, cluster = job.deployment, RunningCluster(job.deployment)
+    reports, lines, is_well = cluster.reports(), [], True
+    for host, report in reports.items():
+        problems = comparison.member_problems(deployment, job.wheels, host, report)
+        is_well &= not problems
+        facts = [report.diagnosis[name] for name in ("state", "release") if name in report.diagnosis]
+        result = "up to date" if report.loaded else "this release does not report its options and revocations"
+        lines.append(f"{host}: {', '.join([*facts, '; '.join(problems) or result])}")
+    state = "not checked"
+    with suppress(CallError):
+        if any(report.diagnosis for report in reports.values()):
+            state = "on" if accounts.is_auth_enabled(cluster.call) else "off"
+    is_well &= state == "on" or (state == "off" and deployment.state.is_adopted)
+    uses = comparison.seen_certificates(deployment, reports.values())
+    expiry, what = comparison.expiries(deployment, uses)[0]
+    lines += [f"Authentication: {state}", f"Next expiry: {expiry:%F}, {what}"]
+    lines += [
+        f"{name} has connected with an earlier certificate than that in users/{name}"
+        for name in comparison.outdated_users(deployment, uses)
+    ]
+    return [*lines, *filter(None, [_next_step(deployment)])], is_well

@@ -1,0 +1,386 @@
+"""What the jobs do to the directory."""
+
+import datetime
+import itertools
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+import yaml
+
+from dualmode.commands.setup import directory, jobs
+from dualmode.ctl.tls import certs
+from dualmode.ctl.tls.hosts import hosts_of
+from dualmode.edge.tls.revocation import RevocationList
+from tests.commands.setup.deployments import (
+    HOSTS,
+    certificate,
+    contents,
+    edit,
+    host_file,
+    manifest,
+    setup,
+    user_certificate,
+    write_wheels,
+)
+
+
+def travel(monkeypatch, days):
+    moment = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days)
+    monkeypatch.setattr(jobs, "_now", lambda: moment)
+
+
+def serial(host, name="peer"):
+    return certificate(host_file(host)[f"tls/{name}.pem"]).serial_number
+
+
+def revoked(host="m1"):
+    serials = RevocationList(host_file(host)["tls/crl.pem"]).serials
+    assert sorted(serials) == manifest(host).revoked_serials
+    return set(serials)
+
+
+def test_each_host_has_its_own_keys_and_not_the_cas(cluster):
+    keys = [one for host in HOSTS for one in host_file(host).values() if one.startswith(b"-----BEGIN PRIVATE")]
+    assert len(set(keys)) == len(keys) == 9
+    assert not any(Path("deployment/ca-key.pem").read_bytes() in one for one in host_file("m1").values())
+    assert {file.stat().st_mode & 0o077 for file in (Path("deployment"), *Path("deployment").rglob("*"))} == {0}
+
+
+def test_a_host_file_needs_only_the_standard_library(cluster):
+    command = [sys.executable, "-I", "-S", "deployment/hosts/m1.pyz", "--help"]
+    assert "--dry-run" in subprocess.run(command, capture_output=True, text=True, timeout=60, check=True).stdout
+
+
+JOBS = {
+    "build --renew": None,
+    "build": ("m3]", "m3, m4]"),
+    "build --remove m3": ("m3]", "m4]"),
+    "build --wheels previous": None,
+    "user bob --readwrite b/": None,
+    "revoke anna": None,
+    "revoke --host m2": None,
+    "new-ca": None,
+}
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("job", JOBS)
+def test_a_job_can_be_previewed_and_interrupted_after_any_file(cluster, job, capsys, monkeypatch):
+    write_wheels("previous", "0.12.0")
+    if JOBS[job]:
+        edit(*JOBS[job])
+    shutil.copytree("deployment", "before")
+    before, store, old_serials = contents(), directory.store, {"anna": user_certificate("anna").serial_number}
+    old_serials |= {host: serial(host) for host in HOSTS}
+    assert (setup(f"{job} --dry-run"), contents()) == (0, before)
+    assert capsys.readouterr().out.startswith("would change: ")
+    for count in itertools.count():
+        left = []
+
+        def interrupted(path, changes, count=count, left=left):
+            store(path, dict(list(changes.items())[:count]))
+            left += list(changes)[count:]
+
+        with monkeypatch.context() as patch:
+            patch.setattr(directory, "store", interrupted)
+            assert setup(job) == 0
+        assert setup(job) == 0
+        capsys.readouterr()
+        assert (setup("build"), capsys.readouterr().out) == (0, "unchanged\n")
+        assert {
+            name: one for name, one in before.items() if "/issued/" in name or "/authorities/" in name
+        }.items() <= contents().items()
+        assert {name for name, one in old_serials.items() if one in revoked()} == set(job.split()) & old_serials.keys()
+        assert len(list(Path("deployment/authorities").iterdir())) == 1 + (job == "new-ca")
+        if not any(name.startswith(("issued", "authorities", "hosts", "state", "crl", "program")) for name in left):
+            break
+        shutil.rmtree("deployment")
+        shutil.copytree("before", "deployment")
+
+
+def test_init_can_be_repeated_but_replaces_no_directory(members, capsys):
+    Path(".deployment.unfinished/hosts").mkdir(parents=True)
+    Path(".deployment.unfinished/hosts/m9.pyz").touch()
+    assert (setup("init --hosts m1,m2,m3 --wheels wheels --dry-run"), Path("deployment").exists()) == (0, False)
+    assert setup("init --hosts m1,m2 --hosts m3 --wheels wheels") == 0
+    before = contents()
+    write_wheels("previous", "0.12.0")
+    assert setup("init --hosts m1,m2,m3 --wheels wheels") == 0
+    assert capsys.readouterr().out.endswith("\nunchanged\n")
+    assert setup("init --hosts m1,m2,m4 --wheels wheels") == setup("init --hosts m1,m2,m3 --wheels previous") == 1
+    assert setup("init --hosts m1,m2,m3 --wheels wheels --dir previous") == 1
+    assert certs.main(["create", "--dir=deployment", "--force"]) == 1
+    assert contents() == before
+    assert "deployment/hosts/m9.pyz" not in before
+
+
+@pytest.mark.parametrize(
+    ("job", "change", "error"),
+    [
+        ("build", ("m3]", "n3]"), "no longer lists m3"),
+        ("build --remove m3", None, "deleted from cluster.yml"),
+        ("build --remove m9", None, "deleted from cluster.yml"),
+        ("build --remove m2,m3", ("m2, m3]", "m4, m5]"), "fewer than half"),
+        ("build", ("auto-compaction-retention", "auto-compaction"), "invalid options"),
+        ("build --wheels deployment", None, "one wheel each"),
+        ("user peer --read a", None, "members' own"),
+        ("user .. --read a", None, "letters, digits"),
+        ("user Anna --read a", None, "cannot tell Anna"),
+        ("user bob", None, "needs --read"),
+        ("revoke bob", None, "knows no certificate"),
+        ("revoke m1", None, "pass --host"),
+        ("new-ca --force", None, "requires --finish"),
+        ("build --dir wheels", None, "begin with"),
+    ],
+)
+def test_a_mistake_changes_nothing(cluster, capsys, job, change, error):
+    if change:
+        edit(*change)
+    before = contents()
+    assert setup(job) != 0
+    assert (error in capsys.readouterr().err, contents(), cluster.users) == (True, before, ["root", "anna"])
+
+
+@pytest.mark.parametrize("file", ["crl.pem", "state.json", "authorities/00001.pem", "issued/users/anna/00001.pem"])
+def test_a_damaged_directory_is_named(cluster, capsys, file):
+    Path("deployment", file).write_text("damaged")
+    assert setup("build") == 1
+    assert f"{file} in the directory is missing or damaged" in capsys.readouterr().err
+
+
+def test_no_user_is_issued_while_authentication_is_off(cluster):
+    cluster.is_auth_enabled = False
+    assert (setup("user bob --read b"), Path("deployment/users/bob").exists()) == (1, False)
+
+
+@pytest.mark.parametrize(("days", "is_renewed"), [(240, False), (246, True), (400, True)])
+def test_a_renewal_keeps_the_revocations(cluster, monkeypatch, days, is_renewed):
+    setup("user bob --read b/")
+    first = user_certificate("bob").serial_number
+    setup("build --renew")
+    both = {first, user_certificate("bob").serial_number}
+    setup("revoke bob")
+    before, earlier = (serial("m1"), user_certificate("anna")), manifest("m1")
+    travel(monkeypatch, days)
+    assert setup("build") == 0
+    assert (serial("m1") != before[0], user_certificate("anna") != before[1]) == (is_renewed, is_renewed)
+    assert (manifest("m1").built_at > earlier.built_at) == is_renewed
+    assert (revoked(), len(both), Path("deployment/users/bob").exists()) == (both, 2, False)
+
+
+def test_a_later_file_is_newer_even_if_the_clock_goes_back(cluster, monkeypatch):
+    earlier = manifest("m1").built_at
+    travel(monkeypatch, -0.001)
+    edit("1h", "2h")
+    setup("build")
+    assert manifest("m1").built_at > earlier
+
+
+def test_a_list_that_is_appended_to_the_directorys_counts(cluster):
+    shutil.copytree("deployment", "backup")
+    setup("revoke anna")
+    serials, newer = revoked(), host_file("m1")["tls/crl.pem"]
+    shutil.rmtree("deployment")
+    shutil.copytree("backup", "deployment")
+    with Path("deployment/crl.pem").open("ab") as file:
+        file.write(newer)
+    assert (setup("build"), revoked()) == (0, serials)
+
+
+def test_aliases_change_only_the_server_certificates(cluster):
+    peer = serial("m1")
+    for old, new, names in (
+        ("aliases: []", "aliases: [etcd, 10.0.0.9]", ["etcd", "10.0.0.9"]),
+        ("etcd, ", "", ["10.0.0.9"]),
+    ):
+        edit(old, new)
+        setup("build")
+        assert (hosts_of(certificate(host_file("m1")["tls/server.pem"])), serial("m1")) == (["m1", *names], peer)
+
+
+def test_a_removed_host_gets_a_file_without_keys_and_can_return(cluster):
+    old = serial("m3")
+    edit("m3]", "m4]")
+    setup("build --remove m3")
+    assert (manifest("m3").is_leaving, manifest("m1").removed, "tls/peer-key.pem" in host_file("m3")) == (
+        True,
+        ["m3"],
+        False,
+    )
+    edit("m4]", "m4, m3]")
+    setup("build")
+    assert (manifest("m1").removed, old in revoked(), serial("m3") in revoked()) == ([], True, False)
+
+
+def test_status_names_what_differs_and_what_was_not_checked(cluster, capsys):
+    def lines(status):
+        capsys.readouterr()
+        assert setup("status") == status
+        return capsys.readouterr().out.splitlines()
+
+    assert lines(0)[0] == "m1: follower, dualmode 0.13.0, up to date"
+    edit("1h", "2h")
+    assert setup("status") == 1
+    setup("revoke anna")
+    cluster.apply("m2")
+    assert "differs in its options, revocations;" in lines(1)[0]
+    cluster.apply()
+    del cluster.applied["m3"]
+    assert (lines(1)[2], "its voters are m1, m2" in lines(1)[0]) == ("m3: not checked: down", True)
+    cluster.apply()
+    for severity, status in (("warning", 1), ("note", 0)):
+        cluster.findings = [{"summary": "slow", "severity": severity}]
+        assert ("slow" in lines(status)[0]) == status
+    cluster.is_auth_enabled = False
+    assert "Authentication: off" in lines(1)
+    cluster.is_auth_enabled = True
+    write_wheels("previous", "0.12.0")
+    for wheels, result in (("previous", "does not report"), ("wheels", "up to date")):
+        setup(f"build --wheels {wheels}")
+        assert "differs in its program" in lines(1)[0]
+        cluster.apply()
+        assert result in lines(0)[0]
+
+
+def test_status_names_the_expiry_of_the_certificate_that_an_application_uses(cluster, capsys, monkeypatch):
+    old = user_certificate("anna")
+    cluster.connect(old)
+    travel(monkeypatch, 300)
+    setup("build")
+    cluster.apply()
+    setup("status")
+    printed = capsys.readouterr().out
+    assert f"Next expiry: {old.not_valid_after_utc:%F}, the certificate that anna connects with" in printed
+    assert "anna has connected with an earlier" in printed
+    cluster.connect(user_certificate("anna"))
+    setup("status")
+    assert "earlier" not in capsys.readouterr().out
+
+
+def trusted_count():
+    return host_file("m1")["tls/ca.pem"].count(b"BEGIN")
+
+
+def test_the_old_ca_stays_until_members_and_users_have_left_it(cluster, capsys):
+    def obstacles():
+        capsys.readouterr()
+        assert (setup("new-ca --finish"), trusted_count()) == (1, 2)
+        return capsys.readouterr().err
+
+    old = user_certificate("anna")
+    setup("user bob --read b/")
+    setup("new-ca")
+    cluster.apply("m1")
+    del cluster.applied["m3"]
+    assert all(text in obstacles() for text in ("m2 has not applied", "m3 is not checked", "bob has not connected"))
+    setup("revoke bob")
+    cluster.apply()
+    cluster.connect(old, is_connected=True)
+    cluster.connect(user_certificate("anna"))
+    assert obstacles().splitlines()[1:-1] == ["  anna is connected, or was last, with a certificate from the old CA"]
+    cluster.clients[0]["is_connected"] = False
+    presented = serial("m1")
+    assert (setup("new-ca --finish"), trusted_count(), serial("m1"), len(revoked())) == (0, 1, presented, 2)
+    capsys.readouterr()
+    assert (setup("new-ca --finish"), capsys.readouterr().out.split()[0]) == (0, "unchanged")
+
+
+def test_an_expired_ca_is_replaced_in_one_step(cluster, capsys, monkeypatch):
+    travel(monkeypatch, 5000)
+    assert setup("build") == 1
+    assert "the CA expired" in capsys.readouterr().err
+    assert (setup("new-ca"), trusted_count(), len(manifest("m1").authorities)) == (0, 1, 2)
+
+
+def copy_host(host="m1"):
+    for name, content in host_file(host).items():
+        Path("recovered", name).parent.mkdir(parents=True, exist_ok=True)
+        Path("recovered", name).write_bytes(content)
+
+
+def test_a_lost_directory_is_replaced_with_its_settings_and_revocations(cluster, capsys):
+    edit("1h", "2h")
+    setup("revoke anna")
+    serials, settings = revoked(), Path("deployment/cluster.yml").read_bytes()
+    copy_host()
+    shutil.rmtree("deployment")
+    assert setup("init --adopt recovered --wheels wheels") == 1
+    assert "pass --new-ca" in capsys.readouterr().err
+    assert setup("init --adopt recovered --new-ca --wheels wheels") == 0
+    assert (revoked(), Path("deployment/cluster.yml").read_bytes()) == (serials, settings)
+    assert ("tls/peer.pem" in host_file("m1"), trusted_count()) == (False, 2)
+    for count in (2, 1):
+        assert (setup("new-ca --finish --force"), trusted_count(), revoked()) == (0, count, serials)
+        assert "tls/peer.pem" in host_file("m1")
+
+
+@pytest.fixture
+def by_hand(members):
+    certs.main(["create", "--dir=tls", "--hosts=m1,m2,m3,etcd", "--client-cn=root,anna,bob"])
+    certs.main(["revoke", "--dir=tls", "tls/client-bob.pem"])
+    security = {"trusted-ca-file": "/etc/dualmode/ca.pem", "crl-file": "/etc/dualmode/crl.pem"}
+    return {
+        "name": "m1",
+        "cluster-hosts": "m1,m2,m3",
+        "cluster-size": 3,
+        "cluster-forbid-empty": True,
+        "snapshot-count": 20000,
+        "listen-client-urls": "https://0.0.0.0:4001",
+        "advertise-client-urls": "https://m1:4001",
+        "initial-advertise-peer-urls": "https://m1:2380",
+        "client-transport-security": security,
+        "peer-transport-security": dict(security),
+    }
+
+
+def test_an_adoption_keeps_the_ca_the_users_and_the_options(by_hand):
+    Path("tls/member.yml").write_text(yaml.safe_dump(by_hand))
+    old = {
+        name: certificate(Path(f"tls/{name}.pem").read_bytes()) for name in ("ca", "peer", "client-anna", "client-bob")
+    }
+    assert setup("init --adopt tls --wheels wheels") == 0
+    settings = yaml.safe_load(Path("deployment/cluster.yml").read_text())
+    assert settings == {
+        "hosts": HOSTS,
+        "aliases": ["etcd"],
+        "options": {"snapshot-count": 20000},
+        "backup": None,
+        "client-port": 4001,
+    }
+    assert (certificate(host_file("m2")["tls/ca.pem"]), user_certificate("anna")) == (old["ca"], old["client-anna"])
+    assert (revoked(), Path("deployment/users/bob").exists()) == ({old["client-bob"].serial_number}, False)
+    assert not manifest("m1").enables_auth
+    setup("revoke --host m3")
+    assert old["peer"].serial_number in revoked()
+
+
+def test_revoking_an_adopted_user_covers_the_certificates_that_members_have_seen(by_hand, members):
+    members.connect(earlier := certificate(Path("tls/client-anna.pem").read_bytes()))
+    Path("tls/client-anna.pem").unlink()
+    Path("tls/member.yml").write_text(yaml.safe_dump(by_hand))
+    setup("init --adopt tls --wheels wheels")
+    members.apply()
+    assert (setup("revoke anna"), earlier.serial_number in revoked()) == (0, True)
+
+
+@pytest.mark.parametrize(
+    ("change", "missing", "error"),
+    [
+        ({}, "crl.pem", "copy it into the directory as crl.pem"),
+        ({}, "peer.pem", "needs the members' peer.pem"),
+        ({}, "member.yml", "has no member.yml"),
+        ({"name": "first"}, "", "its host as its name"),
+        ({"cluster-size": 5}, "", "its host as its name"),
+        ({"peer-transport-security": None}, "", "TLS on both ports"),
+        ({"peer-transport-security": {"trusted-ca-file": "other.pem"}}, "", "the same trusted-ca-file"),
+    ],
+)
+def test_a_cluster_that_would_lose_something_is_not_adopted(by_hand, capsys, change, missing, error):
+    Path("tls/member.yml").write_text(yaml.safe_dump(by_hand | change))
+    if missing:
+        Path("tls", missing).unlink()
+    assert (setup("init --adopt tls --wheels wheels"), Path("deployment").exists()) == (1, False)
+    assert error in capsys.readouterr().err

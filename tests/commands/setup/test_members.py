@@ -1,0 +1,83 @@
+"""What `setup` asks of a real member."""
+
+import base64
+import hashlib
+import ssl
+import sys
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+import dualmode
+from dualmode.commands.setup.host import accounts
+from dualmode.commands.setup.host.members import LOADED_PATH, CallError, Port
+from dualmode.ctl.tls import certs
+from dualmode.embed.member import wait_until
+from dualmode.member.diagnosis import loaded
+from tests.harness.processes import free_port
+from tests.system.operations.test_certificate_notices import running
+
+pytestmark = pytest.mark.slow
+HOST = "127.0.0.1"
+
+
+def test_accounts_are_created_once_and_only_root_reads_what_is_loaded(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    certs.main(["create", "--dir=.", "--client-cn=root,anna,bob"])
+    certs.main(["revoke", "--dir=.", "client-bob.pem"])
+    number = free_port()
+    url = f"https://{HOST}:{number}"
+    Path("member.yml").write_text(
+        f"listen-client-urls: {url}\nadvertise-client-urls: {url}\nlisten-peer-urls: http://{HOST}:{free_port()}\n"
+        "client-transport-security: {cert-file: server.pem, key-file: server-key.pem, trusted-ca-file: ca.pem, "
+        "crl-file: crl.pem, client-cert-auth: true}"
+    )
+    digests = {
+        name: hashlib.sha256(Path(name).read_bytes()).hexdigest() for name in ("member.yml", "crl.pem", "ca.pem")
+    }
+    root, anna, bob = (
+        Port(number, "ca.pem", f"client-{one}.pem", f"client-{one}-key.pem") for one in ("root", "anna", "bob")
+    )
+    call = partial(root.call, [HOST])
+    assert root.request(HOST, "/readyz").is_silent
+
+    def client(name):
+        return dualmode.Client(
+            url, ca_file="ca.pem", cert_file=f"client-{name}.pem", key_file=f"client-{name}-key.pem", timeout=3
+        )
+
+    def is_connected():
+        der = ssl.PEM_cert_to_DER_cert(Path("client-anna.pem").read_text())
+        clients = root.request(HOST, LOADED_PATH).json()["clients"]
+        return {base64.b64decode(one["certificate"]): one["is_connected"] for one in clients}[der]
+
+    with running("member", "--config-file=member.yml"):
+        wait_until(lambda: root.request(HOST, "/readyz").is_ok, 60, "the member is ready")
+        for name, prefixes in (("root", {}), ("anna", {"é/": "READWRITE", "shared/": "READ"})):
+            steps = accounts.user_steps(call, name, prefixes)
+            accounts.run_steps(call, steps[:1])  # It is interrupted, and then runs on two hosts at once.
+            accounts.run_steps(call, 2 * accounts.user_steps(call, name, prefixes))
+            assert accounts.user_steps(call, name, prefixes) == accounts.user_steps(call, name, {}) == []
+        assert not accounts.is_auth_enabled(call)
+        call("auth/enable")
+        with client("anna") as application:
+            application.put("é/key", "value")
+            for key in ("é0", "shared/key"):
+                with pytest.raises(dualmode.EtcdError, match="permission denied"):
+                    application.put(key, "value")
+            assert is_connected()
+        wait_until(lambda: not is_connected(), 60, "the connection is closed")
+
+        Path("member.yml").write_text("name: edited")
+        report = root.request(HOST, loaded.LOADED_PATH).json()
+        assert (digests.items() <= report["files"].items(), len(report["revoked_serials"]), report["prefix"]) == (
+            True,
+            1,
+            sys.prefix,
+        )
+        assert (anna.request(HOST, LOADED_PATH).status, bob.request(HOST, LOADED_PATH).is_refused) == (403, True)
+        with pytest.raises(CallError, match="permission denied"):
+            anna.call([HOST], "auth/user/list")
+        with client("bob") as application, pytest.raises(dualmode.EtcdError, match="may be revoked"):
+            application.get("key")
