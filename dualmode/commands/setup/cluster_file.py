@@ -104,7 +104,15 @@ def new_text(hosts: Sequence[str], **settings: Any) -> bytes:
 
 
 class _Loader(yaml.SafeLoader):
-    """A loader that refuses repeated keys, of which PyYAML would silently keep the last."""
+    """A loader that changes no value and drops none.
+
+    PyYAML would keep only the last of two equal keys, and would read `0123` as 83 and `off` as false.
+    """
+
+    def resolve(self, kind: Any, value: Any, implicit: Any) -> Any:
+        if kind is yaml.ScalarNode and not re.fullmatch(r"|~|null|[Tt]rue|[Ff]alse|0|-?[1-9][0-9]*", value):
+            return self.DEFAULT_SCALAR_TAG
+        return super().resolve(kind, value, implicit)  # type: ignore[no-untyped-call]
 
     def construct_mapping(self, node: yaml.MappingNode, deep: bool = False) -> dict[Any, Any]:
         keys = [str(key.value) for key, _ in node.value]
@@ -113,10 +121,15 @@ class _Loader(yaml.SafeLoader):
         return super().construct_mapping(node, deep)
 
 
+def load_yaml(content: bytes) -> Any:
+    """Return the contents of a YAML file. Raises YAMLError."""
+    return yaml.load(content, _Loader)  # noqa: S506 - a SafeLoader
+
+
 def parse(content: bytes) -> ClusterFile:
     """Read a cluster.yml. Raises ValueError."""
     try:
-        settings = _mapping(yaml.load(content, _Loader), "the file")  # noqa: S506 - a SafeLoader
+        settings = _mapping(load_yaml(content), "the file")
         if unknown := settings.keys() - {*_COMMENTS, *_NUMBERS}:
             raise ValueError(f"unknown key {min(unknown)}; a member's option belongs under `options`")
         hosts, options = _hosts(settings.get("hosts"), "hosts"), _mapping(settings.get("options"), "options")

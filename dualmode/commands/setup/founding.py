@@ -73,7 +73,7 @@ def adopt(old: Mapping[str, bytes], has_lost_key: bool, now: datetime.datetime) 
 
 def _options(content: bytes) -> dict[str, Any]:
     try:
-        options = yaml.safe_load(content)
+        options = cluster_file.load_yaml(content)
     except yaml.YAMLError as error:
         raise ValueError(f"--adopt: member.yml: {error}") from None
     needed = ("cluster-hosts", "advertise-client-urls", "initial-advertise-peer-urls")

@@ -51,6 +51,12 @@ def test_addresses_and_ports_reach_the_members_options():
     )
 
 
+@pytest.mark.parametrize("value", ["0123", "off", "1:30", "1.10", "2027-01-01", "1_000", "12", "true"])
+def test_an_option_reaches_the_member_as_it_was_written(value):
+    text = parse(f"{HOSTS}options:\n  initial-cluster-token: {value}".encode()).member_text("m1").decode()
+    assert f"\ninitial-cluster-token: {value}\n" in text.replace("'", "")
+
+
 def test_a_variable_stays_text_in_a_shell():
     value = '--flag "a b" $(false) `false` \\'
     assert subprocess.check_output(["sh", "-c", variables_text({"A": value}) + b'printf %s "$A"'], text=True) == value

@@ -14,7 +14,8 @@ from cryptography import x509
 
 
 def _options(file: str) -> dict[str, Any]:
-    return dict(yaml.safe_load(Path(file).read_bytes()) or {}) if Path(file).exists() else {}
+    content = Path(file).read_bytes() if Path(file).exists() else b""
+    return dict(yaml.load(content, yaml.BaseLoader) or {})  # noqa: S506 - every value stays text
 
 
 def _serials(file: Path) -> list[int]:
@@ -29,7 +30,7 @@ def main() -> None:
     installed, wanted = map(_options, sys.argv[1:])
     files = [(installed.get(f"{port}-transport-security") or {}).get("crl-file") for port in ("client", "peer")]
     revoked = [serial for file in files if file and Path(file).exists() for serial in _serials(Path(file))]
-    print(json.dumps({"installed": installed, "wanted": wanted, "revoked": revoked}, default=str))
+    print(json.dumps({"installed": installed, "wanted": wanted, "revoked": revoked}))
 
 
 if __name__ == "__main__":
