@@ -18,6 +18,7 @@ class Simulation(Port):
     def __init__(self):
         self.now, self.lease_until, self.is_full = 1000.0, 0.0, False
         self.members, self.health, self.revoked = list(HOSTS), {}, {}
+        self.leader = "m3"
         self.after_grant = lambda: None
 
     def monotonic(self):
@@ -36,6 +37,10 @@ class Simulation(Port):
             self.after_grant()
         elif path == "/v3/lease/revoke":
             self.lease_until = 0.0
+        elif path == "/v3/maintenance/transfer-leadership":
+            if host != self.leader:
+                return Response(400, "not leader")
+            self.leader = body["targetID"]
         elif path == "/v3/cluster/member/remove":
             self.members.remove(body["ID"])
         members = [{"ID": one, "peerURLs": [f"https://{one}:2380"]} for one in self.members]
@@ -86,6 +91,13 @@ def test_a_member_restarts_without_a_quorum_only_if_it_has_seen_none_for_a_while
         assert m1.take_turn(is_starting)
         world.now += seconds
     assert (m1.take_turn(is_starting) is None) == may_restart
+
+
+@pytest.mark.parametrize(("cut_off", "leader"), [(["m2"], "m3"), (["m2", "m3"], "m1")])
+def test_a_leader_hands_over_before_it_is_shut_out(world, cut_off, leader):
+    m1 = world.host("m1")
+    m1.move_leader_from(cut_off, m1.survey())
+    assert world.leader == leader
 
 
 def test_a_full_cluster_takes_turns_by_the_clock(world):
