@@ -3,7 +3,9 @@
 import base64
 import hashlib
 import ssl
+import subprocess
 import sys
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
@@ -16,10 +18,19 @@ from dualmode.ctl.tls import certs
 from dualmode.embed.member import wait_until
 from dualmode.member.diagnosis import loaded
 from tests.harness.processes import free_port
-from tests.system.operations.test_certificate_notices import running
+from tests.harness.servers import DUALMODE
 
 pytestmark = pytest.mark.slow
 HOST = "127.0.0.1"
+
+
+@contextmanager
+def running_member():
+    with subprocess.Popen([*DUALMODE, "member", "--config-file=member.yml"]) as process:
+        try:
+            yield
+        finally:
+            process.kill()
 
 
 def test_accounts_are_created_once_and_only_root_reads_what_is_loaded(tmp_path, monkeypatch):
@@ -52,7 +63,7 @@ def test_accounts_are_created_once_and_only_root_reads_what_is_loaded(tmp_path, 
         clients = root.request(HOST, LOADED_PATH).json()["clients"]
         return {base64.b64decode(one["certificate"]): one["is_connected"] for one in clients}[der]
 
-    with running("member", "--config-file=member.yml"):
+    with running_member():
         wait_until(lambda: root.request(HOST, "/readyz").is_ok, 60, "the member is ready")
         for name, prefixes in (("root", {}), ("anna", {"é/": "READWRITE", "shared/": "READ"})):
             steps = accounts.user_steps(call, name, prefixes)

@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 
 from tests.releases import LAST_RELEASE, V0_12_0, git_archive
-from tests.system.platforms import administrator, machines
+from tests.system.platforms import administrator, machines, restoring
 from tests.system.platforms.administrator import MANUAL, PREFIX, Administrator
 from tests.system.platforms.enclosure import Enclosure
 
@@ -198,6 +198,29 @@ def lose_the_directory(admin):
             admin.run(FINISH_CA)
             admin.apply()
     assert "5000000000" in admin.hosts["m2"].run("cat /etc/dualmode/member.yml")
+
+
+def test_a_total_loss_is_restored_with_one_option(admin):
+    admin.run(MANUAL["Setting up"])
+    admin.apply(killed="")
+    admin.run(MANUAL["Adding a user"])
+    m1 = admin.hosts["m1"]
+    m1.run("systemctl stop dualmode-backup")
+    m1.run("set -a; . /etc/dualmode/client.env; dualmode backup take /var/lib/dualmode-backup")
+    for machine in admin.hosts.values():
+        machine.run("systemctl stop dualmode; rm -r /var/lib/dualmode/data")
+    for machine in admin.hosts.values():
+        machine.run("systemctl start --no-block dualmode")
+    m1.wait_for("systemctl show -P StatusText dualmode | grep -e --cluster-forbid-empty")
+
+    admin.boot("m3")
+    admin.edit("s/^options:/&\\n  await-restore: true/")
+    admin.run(BUILD + "\n".join(admin.on(host, f"python3 {host}.pyz") for host in ("m1", "m2", "m3")))
+    assert "dualmode restore" in admin.attempt(STATUS).stdout
+    restoring.restore(restoring.Terminal(m1, ""), restoring.manual("systemd")[0])
+    assert "Authentication: on" in admin.run(f"{STATUS} --wait 3m")
+    assert admin.run(admin.as_user("deployment/users/root", "get hello")) == "hello\nworld\n"
+    admin.run(admin.as_user("deployment/users/billing", "put billing/after restore"))
 
 
 def blocks_of_the_old_manual(enclosure, page):

@@ -12,6 +12,7 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Callable, Mapping
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -25,6 +26,9 @@ from dualmode.commands.setup.host.turns import Cluster
 _POLL_SECONDS: Final = 0.5
 #: A member compares its TLS files with the loaded ones at most this often.
 _RELOAD_SECONDS: Final = 1.0
+
+#: Running members form a quorum in less time, unless something keeps them from it.
+_QUORUM_SECONDS: Final = 30.0
 
 #: The contents and the mode of each file.
 _Files = dict[Path, tuple[bytes, int]]
@@ -100,7 +104,7 @@ class Application:
         if self._restart_reasons(BACKUP_UNITS[0], self._backup_files()):
             self._restart(BACKUP_UNITS[0], self._backup_files())
             self.changes.append("backup job")
-        self._wait(lambda: self._finish(cluster))
+        self._wait(partial(self._finish, cluster, time.monotonic()))
 
     def _has_new_tls(self) -> bool:
         return any(machine.read(TLS / name) != content for name, content in self._tls.items())
@@ -166,7 +170,7 @@ class Application:
         machine.run("systemctl", "restart", "--no-block", unit)  # systemd finishes this even if this process is killed.
         _restart_due(unit).unlink()
 
-    def _finish(self, cluster: Cluster) -> Wait | None:
+    def _finish(self, cluster: Cluster, began_at: float) -> Wait | None:
         file, state = self.file, machine.unit_state(MEMBER_UNIT)
         if not machine.is_running(state) and not state["Job"]:
             raise ValueError("the member does not run; `journalctl -u dualmode` has the reason")
@@ -181,6 +185,8 @@ class Application:
             if any(one["problem"] == "awaiting-restore" for one in findings):
                 self._report("the cluster is empty, and waits for `dualmode restore`")
                 return None
+            if time.monotonic() - began_at > _QUORUM_SECONDS:  # The other members may need their new options too.
+                return Wait(f"a quorum ({state['StatusText']})", needs_other_file=True)
         if state["ActiveState"] != "active" or state["Job"] or file.host not in survey.voters:
             has_status = state["ActiveState"] != "deactivating" and state["StatusText"]
             return Wait("the member to serve" + (f" ({state['StatusText']})" if has_status else ""))
