@@ -13,7 +13,7 @@ BY_CLOCK = new_revision([], NOW)
 STARTS = {
     "never recovered": 5,
     "recovered a second ago": new_revision([], NOW - 1),
-    "recovered with a clock that was a minute fast": new_revision([], NOW + 60),
+    "recovered with a clock that was an hour fast": new_revision([], NOW + 3600),
     "restored by 0.12.0": new_revision([], NOW + DAY) + 10**9,
     "restored with --bump-revision": NOW * 100_000,
 }
@@ -32,7 +32,7 @@ def test_each_recovery_passes_all_earlier_writes_whichever_of_them_it_knows(revi
     for _ in range(20):
         recovered = new_revision([rng.choice(seen)], now)
         assert recovered > seen[-1]
-        seconds = rng.uniform(0.1, 2)
+        seconds = rng.uniform(2, 10)
         seen += [recovered, recovered + int(seconds * WRITES_PER_SECOND)]
         now += seconds
 
@@ -46,13 +46,16 @@ def test_a_much_later_restore_of_the_same_backup_passes_all_writes_since_the_fir
 @each_start
 def test_repeated_recoveries_do_not_run_away_from_the_clock(revision):
     first = last = new_revision([revision], NOW)
-    for second in range(1, 101):
+    for second in range(2, 201, 2):
         last = new_revision([last + 10], NOW + second)
-    assert last == first + 100 * 100_000
+    assert last == first + 200 * 100_000
 
 
-def test_a_slow_clock_leaves_room_for_the_writes_after_the_known_revision():
-    assert new_revision([BY_CLOCK, 5], NOW - 60) > BY_CLOCK + 10**9
+@pytest.mark.parametrize("slow_seconds", [0, 2, 45, 3600])
+def test_a_slow_clock_disturbs_later_recoveries_only_for_about_as_long_as_its_error(slow_seconds):
+    first = new_revision([BY_CLOCK, 5], NOW - slow_seconds)
+    assert first > BY_CLOCK + 100_000
+    assert new_revision([BY_CLOCK], NOW + slow_seconds + 3) > first
 
 
 def test_a_revision_has_at_most_14_digits_for_decades():
