@@ -406,6 +406,16 @@ def test_forcing_a_wiped_member_supersedes_no_backup(tmp_path, is_copied):
         assert take(wiped, tmp_path / "b") == 1
 
 
+def test_a_restore_of_another_clusters_backup_at_an_equal_revision_supersedes_nothing(tmp_path):
+    with dualmode.Member() as real, dualmode.Member() as other:
+        assert take(real, tmp_path / "real", "--keep", "") == take(other, tmp_path / "other") == 0
+        put(real, a="1")
+        assert take(real, tmp_path / "real", "--keep", "") == 0
+    assert run_backup("restore", tmp_path / "other", "--data-dir", tmp_path / "data") == 0
+    with dualmode.Member(data_dir=tmp_path / "data") as restored:
+        assert take(restored, tmp_path / "real", "--keep", "") == 1
+
+
 def test_the_backups_of_a_wiped_member_stay_apart_when_they_are_copied_beside_the_real_ones(tmp_path):
     for name, pairs in (("real", {"a": "1"}), ("wiped", {"b": "2", "c": "3"})):
         with dualmode.Member(initial_advertise_peer_urls="http://localhost:2380") as member:
