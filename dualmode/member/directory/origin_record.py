@@ -7,7 +7,6 @@ of a block device or of a file system keeps the time, and some network file syst
 
 from __future__ import annotations
 
-from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -31,12 +30,6 @@ def is_copy(member_dir: Path) -> bool:
 def is_confirmed(member_dir: Path) -> bool:
     """Return whether the member has confirmed these very files."""
     return (member_dir / NAME).exists() and not is_copy(member_dir)
-
-
-def withdraw(member_dir: Path) -> None:
-    """Take the confirmation back, if the disk allows that."""
-    with suppress(OSError):
-        (member_dir / NAME).unlink()
 
 
 def confirm(member_dir: Path) -> None:

@@ -1,4 +1,4 @@
-"""What a manual member asks other members before it starts on data that may not be its cluster's current data."""
+"""What a manual member asks other members before it serves data that may not be its cluster's current data."""
 
 from __future__ import annotations
 
@@ -26,39 +26,65 @@ from dualmode.runtime import log
 from dualmode.runtime.log_limiter import LogLimiter
 
 _SURVEY_SECONDS: Final = 0.5
+#: The election timeouts without a leader after which the witnesses are asked again.
+_ELECTIONS: Final = 4
 _LOG_INTERVAL_SECONDS: Final = 60.0
 
 _log = log.get("member")
 
 
-async def await_witnesses(
-    settings: MemberSettings, own: Report, client: PeerClient, explain: Callable[[Explanation], None]
-) -> VoteFloor:
-    """Wait until the members that may have what a copy has forgotten respond, or the operator ends the wait.
+class Witnesses:
+    """The wait of a copy for the members that may have what it has forgotten, and the vote floor that they set."""
 
-    Raises `StartError` if they have formed another cluster.
-    """
-    Override.START.discard(settings.data_dir, "it was created before this wait")
-    warnings = LogLimiter(1, _LOG_INTERVAL_SECONDS)
-    while True:
-        survey = await live_peers.survey_once(own, client)
-        peers = survey.peers_of(own)
-        if not any(report.has_leader for report in peers):
-            _refuse_if_rival(own, survey.reports)
-        witnesses, newest = witnesses_among(peers, own), max((own, *peers), key=lambda report: report.applied_index)
-        missing, is_waived = missing_witnesses(own, newest, survey, witnesses), Override.START.take(settings.data_dir)
-        if is_waived or not missing:
-            return vote_floor(own, witnesses, set(newest.voter_ids), is_waived)
-        advice = (
-            f"this member's files have been copied or restored, and there is no response from {', '.join(missing)}, "
-            "which may have writes that the copy lacks. Start them, or repair the network. If the files were only "
-            "moved after this member last ran, or to continue without such writes, run "
-            f"`touch {shlex.quote(str(settings.data_dir.absolute() / Override.START))}`"
-        )
-        explain(Explanation(advice, remedy_kind=RemedyKind.START_MEMBERS, wait_kind=WaitKind.WITNESSES))
-        if warnings.take(trio.current_time()) is not None:
-            _log.warning("waiting to start", reason=advice)
-        await trio.sleep(_SURVEY_SECONDS)
+    def __init__(self, settings: MemberSettings) -> None:
+        self._settings = settings
+        #: It applies from the end of `wait` until the member has caught up.
+        self.floor: VoteFloor | None = None
+        #: Why the member waits, while it does.
+        self.explanation: Explanation | None = None
+        self._following = trio.CancelScope()
+
+    async def wait(self, own: Report, client: PeerClient) -> None:
+        """Wait until the witnesses respond, or the operator ends the wait.
+
+        Raises `StartError` if they have formed another cluster.
+        """
+        data_dir, warnings = self._settings.data_dir, LogLimiter(1, _LOG_INTERVAL_SECONDS)
+        Override.START.discard(data_dir, "it was created before this wait")
+        while True:
+            survey = await live_peers.survey_once(own, client)
+            peers = survey.peers_of(own)
+            if not any(report.has_leader for report in peers):
+                _refuse_if_rival(own, survey.reports)
+            witnesses, newest = witnesses_among(peers, own), max((own, *peers), key=lambda one: one.applied_index)
+            missing, is_waived = missing_witnesses(own, newest, survey, witnesses), Override.START.take(data_dir)
+            if is_waived or not missing:
+                floor = vote_floor(own, witnesses, set(newest.voter_ids), is_waived)
+                self.floor, self.explanation = self.floor.lowered_to(floor) if self.floor else floor, None
+                return
+            advice = (
+                "this member's files have been copied or restored, and there is no response from "
+                f"{', '.join(missing)}, which may have writes that the copy lacks. Start them, or repair the network. "
+                "If the files were only moved after this member last ran, or to continue without such writes, run "
+                f"`touch {shlex.quote(str(data_dir.absolute() / Override.START))}`"
+            )
+            self.explanation = Explanation(advice, remedy_kind=RemedyKind.START_MEMBERS, wait_kind=WaitKind.WITNESSES)
+            if warnings.take(trio.current_time()) is not None:
+                _log.warning("waiting to start", reason=advice)
+            await trio.sleep(_SURVEY_SECONDS)
+
+    async def follow(self, report: Callable[[], Report], client: PeerClient) -> None:
+        """Wait again while there is no leader, because the only witness that reaches the floor may have stopped."""
+        with self._following:
+            while self.floor is not None:
+                await trio.sleep(_ELECTIONS * self._settings.core.election_seconds)
+                if not (own := report()).has_leader:
+                    await self.wait(own, client)
+
+    def finish(self) -> None:
+        """Drop the floor, because the member has caught up."""
+        self._following.cancel()
+        self.floor = self.explanation = None
 
 
 async def refuse_beside_second_cluster(settings: MemberSettings, own: Report, client: PeerClient) -> None:

@@ -8,10 +8,11 @@ from typing import Final
 import trio
 
 from dualmode.config.settings import MemberSettings
-from dualmode.errors import LostDataError, PeerError
+from dualmode.errors import PeerError
 from dualmode.http.interface import RequestHead
 from dualmode.member.directory import origin_record
-from dualmode.member.directory.vote_floor import VoteFloor
+from dualmode.member.manual.lost_data import Callers
+from dualmode.member.manual.peer_checks import Witnesses, refuse_beside_second_cluster
 from dualmode.member.peering import Peering
 from dualmode.member.server import MemberServer
 from dualmode.member.startup.opening import Opened
@@ -19,18 +20,18 @@ from dualmode.member.startup.relations import Relation, has_admitted, relation, 
 from dualmode.member.startup.reporter import empty_report, fetch_report, running_report
 from dualmode.member.startup.reports import Report
 from dualmode.member.startup.survey import Survey
-from dualmode.peer.data_dir_identity import HEADER, Conflict
+from dualmode.peer.client import PeerClient
+from dualmode.peer.data_dir_identity import Conflict
 from dualmode.peer.failures import Failure, FailureKind
-from dualmode.peer.identity_headers import addressee_of, sender_of
 from dualmode.peer.remote_peer import RemotePeer
 from dualmode.raft import Message
-from dualmode.runtime import log, log_text
+from dualmode.runtime import log
 from dualmode.status.metrics import Bindings
 from dualmode.urls import is_loopback
 
 _COMPARISON_PAUSE_SECONDS: Final = 1.0
-#: How long an unconfirmed sole member listens for members that still list it. They call ten times per second.
-_CALLERS_SECONDS: Final = 0.5
+#: How long a start waits for members that it does not list. Those that list it call ten times per second.
+_OBJECTION_SECONDS: Final = 0.5
 _REJOIN: Final = "move the data directory aside, run `dualmode ctl member add`, and start with the printed options"
 
 _log = log.get("member")
@@ -39,13 +40,11 @@ _log = log.get("member")
 class Unsupervised:
     """The `Supervision` of a manual member, which reports to its peers and keeps track of the epoch."""
 
-    def __init__(self, settings: MemberSettings, member: MemberServer, data: Opened, floor: VoteFloor | None) -> None:
-        """`floor` applies until the member has caught up."""
-        self._floor = floor
-        #: Whether a member on another machine could call this one.
-        self._is_reachable = not all(url.is_unix or is_loopback(url.host) for url in settings.cluster.peer_urls)
-        self._called = trio.Event()
-        self._caller_urls: tuple[str, ...] = ()
+    def __init__(self, settings: MemberSettings, member: MemberServer, data: Opened, witnesses: Witnesses) -> None:
+        self._settings = settings
+        self._witnesses = witnesses
+        self._callers = Callers(settings.member_dir, member, data.data_dirs)
+        self._has_no_rival = trio.Event()
         self._replaces_lost_member = settings.cluster.replace_lost_member
         self._member_dir = settings.member_dir
         self._empty = empty_report(settings)
@@ -54,41 +53,11 @@ class Unsupervised:
         self._tracker = data.tracker
 
     def admits(self, message: Message) -> bool:
-        return self._floor is None or self._floor.admits(message, self._member.replica.node)
+        floor = self._witnesses.floor
+        return floor is None or floor.admits(message, self._member.replica.node)
 
     def note_caller(self, head: RequestHead) -> None:
-        """Stop a sole member if a request for its stream shows that it belongs to a larger cluster.
-
-        The IDs follow from the options, so the first member of a grown cluster has the same ones on an empty disk.
-        Members of a cluster that this one has replaced, by forcing or a restore, are in another epoch.
-        """
-        if addressee_of(head) != b"%x" % self._member.opened.member_id or not self._is_alone:
-            return
-        (sender, urls), header, data_dirs = sender_of(head), head.get(HEADER), self._data_dirs
-        conflict, began_empty = data_dirs.conflict(sender, header), data_dirs.own.begun_at == 0
-        # etcd names no epoch, so it counts only if this data has never been forced or restored.
-        is_same_epoch = conflict is None and (header is not None or (began_empty and data_dirs.epoch is None))
-        is_forgotten = is_same_epoch and not self._member.state.membership.is_removed(sender)
-        if is_forgotten or (began_empty and conflict is Conflict.SELF_REPLACED):
-            self._caller_urls = urls
-            self._called.set()
-
-    @property
-    def _is_alone(self) -> bool:
-        """Whether the whole log names no other member. After a crash, the store may have yet to list them."""
-        member = self._member
-        is_applied = member.store.applied_index == member.replica.node.last_index
-        return is_applied and [one.id for one in member.state.membership.members()] == [member.opened.member_id]
-
-    async def _exit_when_called(self) -> None:
-        await self._called.wait()
-        origin_record.withdraw(self._member_dir)  # The next start then listens before it serves.
-        raise LostDataError(
-            f"the member at {log_text.escaped(','.join(self._caller_urls[:1]))} counts this one in its cluster, which "
-            "this data directory does not know: the member's data is lost or an older copy. If its disk is not "
-            f"mounted, mount it. Otherwise run `dualmode ctl member remove` there, {_REJOIN}. To keep this data as a "
-            "new cluster instead, stop the old members"
-        )
+        self._callers.note(head)
 
     def report(self) -> Report:
         return running_report(self._empty, self._member, self._data_dirs)
@@ -98,13 +67,20 @@ class Unsupervised:
 
     async def run(self, peering: Peering) -> None:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._exit_when_called)
+            nursery.start_soon(self._callers.run, peering.client)
+            nursery.start_soon(self._witnesses.follow, self.report, peering.client)
+            nursery.start_soon(self._look_for_rival, peering.client)
             if self._replaces_lost_member:
                 nursery.start_soon(peering.become_voter)
             while not peering.removed.is_set():
                 await peering.met_stranger.wait()
                 await self._compare_epochs(peering)
                 await trio.sleep(_COMPARISON_PAUSE_SECONDS)
+
+    async def _look_for_rival(self, client: PeerClient) -> None:
+        if self._data_dirs.epoch is not None:
+            await refuse_beside_second_cluster(self._settings, self.report(), client)
+        self._has_no_rival.set()
 
     async def _compare_epochs(self, peering: Peering) -> None:
         """Adopt the epoch in which this member was added, or stop if a new cluster was forced without it."""
@@ -140,8 +116,13 @@ class Unsupervised:
                 peer.warn(Failure(Conflict.EPOCH.value, FailureKind.REJECTED))
 
     async def until_ready(self) -> None:
-        """Record that the member's files are current, now that it has caught up."""
-        self._floor = None
-        if self._is_reachable and self._is_alone and not origin_record.is_confirmed(self._member_dir):
-            await trio.sleep(_CALLERS_SECONDS)
+        """Give other members a moment to show that this data is not current, and otherwise record that it is."""
+        self._witnesses.finish()
+        with trio.move_on_after(_OBJECTION_SECONDS):  # Lost hosts often drop packets. A later response still counts.
+            await self._has_no_rival.wait()
+        is_reachable = not all(url.is_unix or is_loopback(url.host) for url in self._settings.cluster.peer_urls)
+        if is_reachable and self._callers.is_alone and not origin_record.is_confirmed(self._member_dir):
+            await trio.sleep(_OBJECTION_SECONDS)
+        async with self._callers.asking:
+            pass
         await trio.to_thread.run_sync(origin_record.confirm, self._member_dir)

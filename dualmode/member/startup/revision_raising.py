@@ -14,7 +14,7 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -86,8 +86,9 @@ def complete(settings: MemberSettings, opened: OpenMember) -> None:
     path, replayed = settings.member_dir / NAME, preview_replay(opened, settings.core.max_learners)
     # Otherwise the forcing was interrupted and then withdrawn, so the store must stay equal to those of the others.
     if [member.id for member in replayed.membership.members()] == [opened.member_id] and not replayed.uncommitted:
-        with systemd.long_work(), _advising("cannot finish forcing a new cluster"):
+        with suppress(OSError):  # The flush may fit even so.
             path.write_bytes(b"")
+        with systemd.long_work(), _advising("cannot finish forcing a new cluster"):
             _raise_revision(settings, opened)
     try:
         path.unlink()

@@ -25,6 +25,9 @@ class Supervision(Protocol):
     def admits(self, message: Message) -> bool:
         """Return whether the member may receive a Raft message."""
 
+    def note_caller(self, head: RequestHead) -> None:
+        """Take note of a request for a stream, even if its sender's certificate is not admitted."""
+
     def report(self) -> Report:
         """Return the member's current report to its peers."""
 

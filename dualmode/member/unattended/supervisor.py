@@ -14,6 +14,7 @@ from dualmode.client.allowed_addresses import dialable
 from dualmode.config.settings import MemberSettings
 from dualmode.diagnosis.waits import WaitKind
 from dualmode.errors import OtherHistoryError, RpcError
+from dualmode.http.interface import RequestHead
 from dualmode.member.cluster.absence_clock import AbsenceClock
 from dualmode.member.directory import origin_record
 from dualmode.member.directory.vote_floor import is_election, unused_term
@@ -109,6 +110,9 @@ class Supervisor:
         if is_election(message):
             self._skip_used_terms()
         return self._floor.admits(message, self._member.replica.node)
+
+    def note_caller(self, head: RequestHead) -> None:
+        """Do nothing, because the member asks its hosts instead."""
 
     def _follow(self, start: Start) -> None:
         self._floor = self._floor and self._floor.lowered_to(start.floor)

@@ -7,7 +7,7 @@ from dualmode.config.load import load
 from dualmode.config.option import Mode
 from dualmode.errors import StartError
 from dualmode.member.directory.vote_floor import VoteFloor
-from dualmode.member.manual.peer_checks import await_witnesses, refuse_beside_second_cluster
+from dualmode.member.manual.peer_checks import Witnesses, refuse_beside_second_cluster
 from dualmode.peer.epoch import Epoch
 from dualmode.raft.log_end import LogEnd
 from tests.member.startup.fake_peers import Peers, etcd
@@ -23,11 +23,11 @@ def settings_of(data_dir):
     return load("member", flags, {}).settings(Mode.MEMBER)
 
 
-async def floor_within_an_hour(data_dir, reports, voters=3, explain=lambda explanation: None):
+async def floor_within_an_hour(data_dir, reports, voters=3):
+    witnesses = Witnesses(settings_of(data_dir))
     with trio.move_on_after(3600):
-        own = restarting_report(0, voters, size=0)
-        return await await_witnesses(settings_of(data_dir), own, Peers(reports), explain)
-    return None
+        await witnesses.wait(restarting_report(0, voters, size=0), Peers(reports))
+    return witnesses.floor
 
 
 @pytest.mark.parametrize(
@@ -51,14 +51,29 @@ async def test_a_copy_waits_for_its_witnesses(tmp_path, autojump_clock, voters, 
 async def test_the_printed_command_ends_the_wait_but_an_earlier_file_does_not(tmp_path, autojump_clock):
     (tmp_path / "start-anyway").touch()
     assert await floor_within_an_hour(tmp_path, [running_report(1)]) is None
-
-    def follow(explanation):
-        assert "no response from m2," in explanation.advice
-        assert explanation.advice.endswith(f"`touch {tmp_path}/start-anyway`")
+    witnesses = Witnesses(settings_of(tmp_path))
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(witnesses.wait, restarting_report(0, size=0), Peers([running_report(1)]))
+        await trio.sleep(60)
+        assert "no response from m2," in witnesses.explanation.advice
+        assert witnesses.explanation.advice.endswith(f"`touch {tmp_path}/start-anyway`")
         (tmp_path / "start-anyway").touch()
+    assert (witnesses.floor, witnesses.explanation, list(tmp_path.iterdir())) == (OWN_FLOOR, None, [])
 
-    assert await floor_within_an_hour(tmp_path, [running_report(1)], explain=follow) == OWN_FLOOR
-    assert not list(tmp_path.iterdir())
+
+async def test_the_wait_resumes_if_the_witness_with_the_longest_log_stops_before_an_election(tmp_path, autojump_clock):
+    witnesses, own = Witnesses(settings_of(tmp_path)), running_report(0, size=0)
+    await witnesses.wait(own, Peers([running_report(1), running_report(2, **LONGER)]))
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(witnesses.follow, lambda: own, Peers([running_report(1)]))
+        await trio.sleep(60)
+        assert "no response from m2," in witnesses.explanation.advice
+        assert witnesses.floor == VoteFloor(3, LogEnd(3, 51))
+        (tmp_path / "start-anyway").touch()
+        await trio.sleep(60)
+        assert witnesses.floor == VoteFloor(3, LogEnd(2, 50))
+        witnesses.finish()
+    assert witnesses.floor is witnesses.explanation is None
 
 
 async def test_a_copy_does_not_revive_its_cluster_beside_a_restored_one(tmp_path, autojump_clock):

@@ -2,6 +2,7 @@
 
 import re
 import shutil
+import socket
 import subprocess
 
 import pytest
@@ -11,6 +12,7 @@ from tests.harness.grpc_client import try_put
 from tests.harness.servers import DUALMODE
 from tests.harness.waiting import eventually
 from tests.member.directory.creation_times import needs_creation_times
+from tests.system.interop.certificate_layouts import LAYOUTS, LayoutCluster
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
 FAST = ("--heartbeat-interval=50", "--election-timeout=500", "--strict-reconfig-check=false")
@@ -37,14 +39,23 @@ def wait_for_log(member, pattern):
     return eventually(lambda: re.search(pattern, member.running.log_since_launch()), f"{member.name} logs {pattern}")
 
 
-def grow(cluster, others="dualmode"):
+def grow(cluster, others="dualmode", names="bc"):
     cluster.start_new({"a": "dualmode"}, ["--highest-cluster-version=3.5"])
     put(cluster, "a", "kept")
-    for name in "bc":
+    for name in names:
         cluster.add(name, others, learner=True, wait=False)
         cluster.learn_ids()
         cluster.promote(name)
         cluster.members[name].running.wait_ready()
+
+
+def expect_refusal(cluster, member):
+    """Start the member with its usual options, wait until it exits, and return its log."""
+    cluster.launch(member, state="new")
+    assert member.running.wait_for_exit() == 1
+    log, member.process = member.running.log_since_launch(), None
+    assert "other members count it in a cluster" in log
+    return log
 
 
 def move_to_new_disk(member):
@@ -52,19 +63,17 @@ def move_to_new_disk(member):
     shutil.rmtree(old)
 
 
-@pytest.mark.parametrize("others", ["dualmode", pytest.param("etcd", marks=pytest.mark.full)])
+@pytest.mark.parametrize("others", ["dualmode", "etcd"])
+@pytest.mark.full
 def test_the_emptied_first_member_of_a_grown_cluster_exits_until_it_is_added_again(cluster, others):
     grow(cluster, others)
     cluster.kill("a")
     shutil.rmtree((member := cluster.members["a"]).directory)
     member.flags += (EVERYWHERE.format(member.listen_port),)
-    for _ in range(2):  # A supervisor restarts it.
-        cluster.launch(member, state="new")
-        wait_for_log(member, "counts this one in its cluster")
-        assert "ready to serve" not in member.running.log_since_launch()
-        assert member.running.wait_for_exit() == 1
-    member.process = None
+    expect_refusal(cluster, member)
+    cluster.wait_for_leader_without("a")
     cluster.remove("a")
+    assert "ready to serve" not in expect_refusal(cluster, member), "a supervisor restarts it while no member calls"
     shutil.rmtree(member.directory)
     cluster.add("a", "dualmode", flags=("--highest-cluster-version=3.5",))
     assert has(cluster, "a", "kept")
@@ -83,6 +92,50 @@ def test_it_exits_later_if_it_starts_before_the_others_even_after_it_was_forced(
         cluster.launch(cluster.members["b"])
         assert member.running.wait_for_exit() == 1
         cluster.kill("b")
+        subprocess.run(wait_for_log(member, "`(rm [^`]+)`")[1], shell=True, check=True)
+
+
+@pytest.mark.full
+def test_so_it_does_if_its_peer_port_no_longer_admits_the_others_certificates(tmp_path):
+    with LayoutCluster(tmp_path, LAYOUTS["cfssl"]) as cluster:
+        cluster.start_new({"m1": "dualmode"})
+        cluster.add("m2", "dualmode", learner=True)
+        cluster.kill("m1")
+        shutil.rmtree(cluster.members["m1"].directory)
+        expect_refusal(cluster, cluster.members["m1"])
+
+
+@pytest.mark.full
+def test_the_other_of_two_voters_keeps_its_data_and_can_be_forced(cluster):
+    grow(cluster, names="b")
+    cluster.kill("a")
+    shutil.rmtree(cluster.members["a"].directory)
+    expect_refusal(cluster, cluster.members["a"])
+    assert cluster.members["b"].running.is_alive
+    cluster.stop("b")
+    cluster.members["b"].flags += ("--force-new-cluster",)
+    cluster.restart("b")
+    assert has(cluster, "b", "kept")
+
+
+def test_a_request_that_no_member_confirms_does_not_stop_a_sole_member(cluster):
+    cluster.start_new({"a": "dualmode"})
+    member, asked = cluster.members["a"], socket.create_server(("127.0.0.1", 0))
+    with asked:
+        headers = {
+            "X-Etcd-Cluster-ID": cluster.http.get(f"{member.peer_url}/members").headers["X-Etcd-Cluster-ID"],
+            "X-Server-Version": "3.6.0",
+            "X-Min-Cluster-Version": "3.0.0",
+            "X-Raft-To": f"{member.id:x}",
+            "X-Server-From": "7",
+            "X-PeerURLs": f"http://127.0.0.1:{asked.getsockname()[1]}",
+        }
+        asked.settimeout(30)
+        cluster.http.get(f"{member.peer_url}/raft/stream/message/7", headers=headers)
+        asked.accept()[0].close()
+    put(cluster, "a", "later")
+    cluster.stop("a")
+    cluster.restart("a")
 
 
 @pytest.mark.full

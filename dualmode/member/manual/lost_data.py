@@ -1,0 +1,92 @@
+"""Notice that a sole member belongs to a larger cluster, because it runs on an empty disk or an early copy.
+
+The IDs follow from the options, so the first member of a grown cluster founds it again under the same ID. Its options
+name no other host, so only the calls of the other members show that. The finding is stored in `member/lost-data`,
+because those members may be silent at the next start, as they are once the operator has removed this one.
+"""
+
+from __future__ import annotations
+
+import shlex
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, NoReturn
+
+import trio
+
+from dualmode.errors import LostDataError, PeerError
+from dualmode.http.interface import RequestHead
+from dualmode.member.server import MemberServer
+from dualmode.peer.client import PeerClient
+from dualmode.peer.data_dir_identity import HEADER, Conflict, KnownDataDirs
+from dualmode.peer.identity_headers import CLUSTER, addressee_of, sender_of
+from dualmode.runtime.directories import write_durably
+from dualmode.runtime.waking import WakeUp
+
+_NAME: Final = "lost-data"
+#: The pause after a call that was not confirmed.
+_PAUSE_SECONDS: Final = 1.0
+
+
+def refuse_if_lost(member_dir: Path) -> None:
+    """Raise `LostDataError` if an earlier run has found that this data is not that of its cluster."""
+    if (member_dir / _NAME).exists():
+        raise _error(member_dir)
+
+
+def _error(member_dir: Path) -> LostDataError:
+    return LostDataError(
+        "this member is alone, but other members count it in a cluster with the same ID, so its data is lost or an "
+        "older copy. If its disk is not mounted, mount it. Otherwise replace the member, or force a new cluster on "
+        "another if they have no quorum; see `dualmode help manual-clusters`. To keep this data as a new cluster "
+        f"instead, stop the old members and run `rm {shlex.quote(str(member_dir.absolute() / _NAME))}`"
+    )
+
+
+class Callers:
+    """The check of the members that call a sole member."""
+
+    def __init__(self, member_dir: Path, member: MemberServer, data_dirs: KnownDataDirs) -> None:
+        self._member_dir = member_dir
+        self._member = member
+        self._data_dirs = data_dirs
+        self._called = WakeUp()
+        self._suspect: tuple[int, tuple[str, ...]] = (0, ())
+        #: Held while a caller is being asked.
+        self.asking = trio.Lock()
+
+    @property
+    def is_alone(self) -> bool:
+        """Whether the whole log names no other member. After a crash, the store may have yet to list them."""
+        member = self._member
+        is_applied = member.store.applied_index == member.replica.node.last_index
+        return is_applied and [one.id for one in member.state.membership.members()] == [member.opened.member_id]
+
+    def note(self, head: RequestHead) -> None:
+        """Take note of a request for a stream, unless its sender was removed, or replaced by forcing or a restore."""
+        if head.get(CLUSTER) != b"%x" % self._member.opened.cluster_id or not addressee_of(head) or not self.is_alone:
+            return
+        (sender, urls), header, data_dirs = sender_of(head), head.get(HEADER), self._data_dirs
+        conflict, began_empty = data_dirs.conflict(sender, header), data_dirs.own.begun_at == 0
+        has_replaced_nothing = began_empty and data_dirs.epoch is None
+        is_same_epoch = header is not None and conflict is None  # etcd names no epoch.
+        is_forgotten = (has_replaced_nothing or is_same_epoch) and not self._member.state.membership.is_removed(sender)
+        if is_forgotten or (began_empty and conflict is Conflict.SELF_REPLACED):
+            self._suspect = sender, urls
+            self._called.set()
+
+    async def run(self, client: PeerClient) -> NoReturn:
+        """Raise `LostDataError` once a caller's own member list confirms its call."""
+        while True:
+            await self._called.wait()
+            sender, urls = self._suspect
+            async with self.asking:
+                for url in urls[:4]:
+                    with suppress(PeerError):
+                        cluster_id, members = await client.members(url)
+                        # Evidence: a server that the peer CA vouches for. Without TLS, any process could pose as one.
+                        if cluster_id == self._member.opened.cluster_id and any(one.id == sender for one in members):
+                            with suppress(OSError):
+                                write_durably(self._member_dir / _NAME, "")
+                            raise _error(self._member_dir)
+            await trio.sleep(_PAUSE_SECONDS)
