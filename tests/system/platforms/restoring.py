@@ -26,10 +26,10 @@ def restore(terminal, preview, choice=""):
 class Terminal:
     """An operator's terminal on a machine, which keeps its variables from one block of commands to the next."""
 
-    def __init__(self, shell, preparation):
+    def __init__(self, shell, preparation=""):
         self._shell, self._variables = shell, shell.run("mktemp")
         self.transcript = ""
-        self.paste(preparation)
+        self.paste(f"terminal=open\n{preparation}")  # Without any variable, `declare` would print all.
 
     def paste(self, commands):
         names = "$(compgen -v | grep -E '^([a-z]|ETCDCTL_|AWS_|BACKUP_|COMPOSE_|IMAGE)')"
