@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import time
+from collections import deque
 from collections.abc import Callable, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from typing import IO, Final
 
 from dualmode.api import dualmodepb
 from dualmode.client.core.cluster import Cluster
+from dualmode.client.core.link import finish
 from dualmode.client.status import CallError
 from dualmode.ctl.errors import CommandError
 from dualmode.ctl.invocation.session import BLOCKING_LINK, Session
@@ -18,6 +21,8 @@ from dualmode.errors import Code
 
 #: A member accepts a request of this size whatever its --max-request-bytes.
 _CHUNK_BYTES: Final = 500 * 1024
+#: The chunks that are in flight at once, so that the command and all members work at the same time.
+_WINDOW_CHUNKS: Final = 6
 _POLL_SECONDS: Final = 0.1
 _CALL_SECONDS: Final = 20.0
 _UNCHANGED: Final = "The cluster's data is unchanged"
@@ -82,6 +87,7 @@ class Transfer:
         self._file = file
         self._switch = switch
         self._patiently = partial(step_patiently, cluster, wait_seconds=wait_seconds)
+        self._progress = ProgressPrinter()
         self._may_have_switched = False
 
     async def run(self, report: Callable[[Completed], None]) -> None:
@@ -133,20 +139,43 @@ class Transfer:
         return (session.cluster(BLOCKING_LINK, endpoint) for endpoint in session.endpoints)
 
     async def _until_switched(self) -> Completed:
-        switch, progress = self._switch, ProgressPrinter()
-        # A message keeps every value that it was ever given, so each chunk needs a new one.
-        upload = partial(Request, action=Request.UPLOAD, id=switch.id, sha256=switch.sha256)
-        request = upload()
+        switch, request = self._switch, self._chunk_at(self._switch.size)
         while not (response := await self._patiently(request)).completed.id:
             # A member that has restarted or joined may have less than the others.
-            offset = self._file.seek(min(one.received_bytes for one in response.members))
-            data = self._file.read(min(_CHUNK_BYTES, switch.size - offset))
+            offset = min(one.received_bytes for one in response.members)
             loaded_bytes = [one.loaded_bytes for one in response.members if not one.is_staged]
-            if data:
-                progress(f"bytes uploaded, of {switch.size}", offset)
-            elif loaded_bytes:
-                progress("bytes loaded by the slowest member", min(loaded_bytes))
+            if switch.size - offset > _WINDOW_CHUNKS * _CHUNK_BYTES:
+                offset = self._stream_from(offset)
+            elif offset == switch.size and loaded_bytes:
+                self._progress("bytes loaded by the slowest member", min(loaded_bytes))
                 await BLOCKING_LINK.pause(_POLL_SECONDS)
-            request = upload(offset=offset, data=data) if loaded_bytes else switch
+            request = self._chunk_at(offset) if loaded_bytes else switch
             self._may_have_switched |= request is switch
         return response.completed
+
+    def _chunk_at(self, offset: int) -> Request:
+        """Return the request that uploads a chunk. At the end of the file, it only asks for the members' progress."""
+        switch = self._switch
+        self._file.seek(offset)
+        data = self._file.read(min(_CHUNK_BYTES, switch.size - offset))
+        return Request(action=Request.UPLOAD, id=switch.id, sha256=switch.sha256, offset=offset, data=data)
+
+    def _stream_from(self, offset: int) -> int:
+        """Upload several chunks at a time until one fails, and return the offset at which to continue."""
+
+        def send(chunk: Request) -> bool:
+            with suppress(CallError):  # The caller repeats that chunk, and then meets the error itself.
+                members = finish(step(self._cluster, chunk)).members
+                return all(one.received_bytes > chunk.offset for one in members)
+            return False
+
+        sent: deque[tuple[int, Future[bool]]] = deque()
+        with ThreadPoolExecutor(_WINDOW_CHUNKS, "upload") as pool:
+            for start in range(offset, self._switch.size, _CHUNK_BYTES):
+                sent.append((start, pool.submit(send, self._chunk_at(start))))
+                if len(sent) == _WINDOW_CHUNKS:
+                    offset, has_arrived = sent.popleft()
+                    if not has_arrived.result():
+                        break
+                    self._progress(f"bytes uploaded, of {self._switch.size}", offset)
+        return offset

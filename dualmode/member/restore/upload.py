@@ -47,7 +47,7 @@ class Upload:
         self._member_dir = member_dir
         self._file = store_directories.uploaded(member_dir, restore.id)
         self._digest = hashlib.sha256()
-        self._synced_bytes = 0
+        self._flushed_bytes = 0
 
     def is_staged(self) -> bool:
         """Return whether the store is complete and durable. Raises `OSError`."""
@@ -66,10 +66,10 @@ class Upload:
             with open(os.open(self._file, flags, 0o600), "ab") as file:
                 file.write(new)
                 # A large amount of unwritten data would delay the syncs of the log.
-                if self.received_bytes - self._synced_bytes >= limits.SNAPSHOT_SYNC_BYTES:
+                if (dirty_bytes := self.received_bytes - self._flushed_bytes) >= limits.SNAPSHOT_SYNC_BYTES:
                     file.flush()
-                    platform.sync_file(file.fileno())
-                    self._synced_bytes = self.received_bytes
+                    platform.start_write_back(file.fileno(), self._flushed_bytes, dirty_bytes)
+                    self._flushed_bytes = self.received_bytes
         except OSError as error:
             self.fail(f"cannot write to {self._file}: {error.strerror}")
             return

@@ -4,13 +4,16 @@ import json
 import shutil
 import threading
 import time
+from itertools import count
 
 import grpc
 import httpx
 import pytest
 
 import dualmode
+from dualmode.client.status import CallError
 from dualmode.ctl.backup import restore_steps
+from dualmode.errors import Code
 from tests.harness.grpc_client import Client, error_of
 from tests.harness.servers import DUALMODE, ETCD
 from tests.harness.waiting import eventually
@@ -211,7 +214,10 @@ def test_chunks_may_be_repeated_or_early_and_a_restart_begins_the_file_again(sit
         response = site.client(STEP, action=Request.UPLOAD, offset=offset, data=database[offset:end], **restore)
         return response.members[0].received_bytes
 
-    assert [send(0, 100), send(200, 300), send(0, 50), send(50, 150)] == [100, 100, 100, 150]
+    assert [send(50, 100), send(0, 100), send(0, 50), send(50, 150)] == [0, 100, 100, 150]
+    early = site.client.begin(STEP, Request(action=Request.UPLOAD, offset=200, data=database[200:300], **restore))
+    send(150, 200)
+    assert early.result().members[0].received_bytes == 300
     site.restart()
     assert begin(site.client, database) == restore
     assert send(150, 200) == 0
@@ -313,3 +319,20 @@ def test_a_member_that_keeps_a_replaced_state_returns_to_etcd(tmp_path):
     assert site.put((str(ETCD),), "b") == ["a", "b"]
     with dualmode.Member(await_restore=True) as founded:
         assert "--highest-cluster-version 3.5" in run("restore", file, "--endpoints", founded.url)
+
+
+@pytest.mark.full
+def test_a_file_of_many_chunks_arrives_although_calls_fail(site, monkeypatch):
+    real_step, calls = restore_steps.step, count()
+
+    async def failing_sometimes(cluster, request):
+        if request.data and next(calls) in (3, 20):
+            raise CallError(Code.UNAVAILABLE, "a lost connection")
+        return await real_step(cluster, request)
+
+    monkeypatch.setattr(restore_steps, "step", failing_sometimes)
+    monkeypatch.setattr(restore_steps, "_CHUNK_BYTES", 300)
+    monkeypatch.setattr(restore_steps, "_WINDOW_CHUNKS", 2)
+    site.restore("--apply")
+    assert next(calls) > 30
+    assert keys_of(site.client) == GOOD

@@ -85,6 +85,7 @@ class Restores:
             patch.object(StoreSwitch, "run", observe),
             patch("dualmode.member.restore.staging.ABANDONED_SECONDS", _ABANDONED_SECONDS),
             patch("dualmode.ctl.backup.restore_steps._CHUNK_BYTES", 8000),
+            patch("dualmode.ctl.backup.restore_steps._WINDOW_CHUNKS", 1000),  # Thread pools are not simulated.
         ):
             yield
 
