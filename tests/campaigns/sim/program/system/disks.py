@@ -102,4 +102,6 @@ def install() -> None:
 
     os.open, builtins.open, os.write, mmap.mmap = open_unless_of_real_kernel, open_any, write_any, map_any
     os.lseek = lambda descriptor, *where: seek(descriptor, *where) if descriptor < _FIRST_FILE else 0
+    # The only link is that to a temporary file without a name, for which an ordinary file can stand in.
+    os.symlink = lambda _, path, *__: open_path(path, "wb").close()
     tempfile.gettempdir()  # It probes the real directory once, with random names.
