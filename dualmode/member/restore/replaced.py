@@ -15,6 +15,7 @@ import trio
 from dualmode.errors import Code, NoSpaceError, RpcError, StorageError
 from dualmode.member.directory import store_directories
 from dualmode.member.replica.environment import RunBlocking
+from dualmode.member.restore.awaiting import FIRST_REVISION
 from dualmode.runtime import log
 from dualmode.runtime.conditions import Condition, Problem
 from dualmode.runtime.waking import WakeUp
@@ -108,8 +109,8 @@ class ReplacedStores:
             yield backend
 
     def conditions(self, now: float) -> Iterator[Condition]:
-        """Yield the kept store, which is harmless while the disk has space."""
-        if (kept := self._kept) and kept.directory.exists():
+        """Yield the kept store, unless it is empty. It is harmless while the disk has space."""
+        if (kept := self._kept) and kept.revision > FIRST_REVISION and kept.directory.exists():
             yield Condition(
                 Problem.REPLACED_STATE,
                 f"The state from before the last restore takes {kept.size_bytes:,} bytes in {kept.directory}.",

@@ -190,6 +190,7 @@ def test_an_empty_cluster_is_live_but_serves_nothing_until_it_is_restored(site):
     assert "fills the empty cluster" in printed
     assert "undo" not in printed
     assert (statuses(), keys_of(site.client)) == ([200] * 4, GOOD)
+    assert not site.findings().keys() & {"awaiting-restore", "replaced-state"}
     eventually(lambda: site.client.Range(key=b"a").header.raft_term > 10**12, "the term passes the lost cluster's")
 
 
