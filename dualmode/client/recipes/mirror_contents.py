@@ -6,7 +6,7 @@ import copy
 import logging
 import typing
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final, Generic, Self, cast
+from typing import TYPE_CHECKING, Generic, Self, cast
 
 from dualmode.client.core.interruptions import reraise_from_signal_handler
 from dualmode.client.core.logger import log_visibly
@@ -19,23 +19,6 @@ if TYPE_CHECKING:  # The default keeps a plain `Mirror` valid as an annotation, 
     Value = TypeVar("Value", default=KeyValue)
 else:
     Value = typing.TypeVar("Value")
-
-
-def _find_untrack() -> Callable[[KeyValue], object]:
-    """Return a function that hides a KeyValue, which can be in no cycle, from the garbage collector.
-
-    CPython does that by itself for a plain tuple of bytes and integers, but not for a NamedTuple. Loading a large
-    mirror would therefore start full collections, each of which stops the program for as long as its whole heap takes.
-    """
-    try:
-        import ctypes
-
-        return ctypes.PYFUNCTYPE(None, ctypes.py_object)(("PyObject_GC_UnTrack", ctypes.pythonapi))
-    except (ImportError, AttributeError):  # PyPy, or a build without ctypes
-        return id
-
-
-_untrack: Final = _find_untrack()
 
 
 class Contents(Generic[Value]):
@@ -58,7 +41,6 @@ class Contents(Generic[Value]):
     def put(self, kv: KeyValue) -> None:
         """Store a key with its decoded value, or else report that it has none."""
         key = kv.key
-        _untrack(kv)
         self.stored.put(key, kv)
         if self._decode is None:
             return

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import gc
 import json
 import os
 import threading
@@ -251,11 +250,3 @@ def test_other_tasks_run_during_a_load_and_a_large_revision_and_see_neither_in_p
     assert sizes == {0, 5, 10}
     # trio shuffles the tasks of an iteration, so the observer is sure to run only after every second key.
     assert all(decoded_in[index] < decoded_in[index + 2] for index in range(8))
-
-
-def test_the_keys_of_a_mirror_give_the_garbage_collector_no_work(url: str, prefix: str) -> None:
-    with dualmode.Client(url) as client:
-        client.put(prefix + "loaded", "1")
-        with client.mirror(prefix) as mirror:
-            assert mirror.wait_for(client.put(prefix + "watched", "2").revision, 60)
-            assert [gc.is_tracked(kv) for kv in mirror.values()] == [False, False]
