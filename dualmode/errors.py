@@ -197,6 +197,10 @@ class RpcError(DualmodeError):
         return hash((self.code, self.message))
 
 
+#: The start of the names of the options that limit a response. A client recognises their refusals by it.
+RANGE_LIMITS: Final = "max-range-"
+
+
 class LimitReached(RpcError):  # noqa: N818  # The name matches the message that clients see.
     """A request exceeded a limit that the operator has configured.
 

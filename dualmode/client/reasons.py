@@ -11,6 +11,8 @@ class Cause(Enum):
     OTHER = auto()
     #: The server has not responded at all.
     SILENCE = auto()
+    #: No server listens at the address.
+    REFUSED = auto()
     #: The endpoint belongs to another cluster.
     OTHER_CLUSTER = auto()
 

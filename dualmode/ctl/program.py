@@ -78,9 +78,7 @@ def _run(invocation: Invocation, program: str, load_data_dirs: LoadDataDirs) -> 
     try:
         return command.run(call, tuple(parsed.words), **flags) or Exit.OK
     except RpcError as error:
-        from dualmode.client.status import CONNECTION_REFUSED  # most commands have imported it, but help does not
-
-        is_down = CONNECTION_REFUSED in error.message and "," not in options.endpoints
+        is_down = getattr(error, "is_refused", False) and "," not in options.endpoints
         if not getattr(error, "may_have_left", True) and not is_down:
             from dualmode.ctl.diagnosis.queries import explain_waiting  # slow to import
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from enum import Enum, auto
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -12,9 +13,20 @@ from dualmode.backups.errors import CutOffError
 from dualmode.client.core.cluster import Cluster
 from dualmode.client.core.link import finish
 from dualmode.client.drivers.blocking import BlockingLink
-from dualmode.client.status import CONNECTION_REFUSED, CallError
+from dualmode.client.status import CallError
 from dualmode.errors import Code, StartError
 from dualmode.raft.quorum import quorum_of
+
+
+class Currency(Enum):
+    """What is known about the acknowledged writes that a member may lack."""
+
+    #: It has them all.
+    CONFIRMED = auto()
+    #: So many voters are stopped or without a quorum that no member can be acknowledging writes.
+    NO_QUORUM = auto()
+    #: Other members may have a quorum.
+    UNKNOWN = auto()
 
 
 class CurrencyCheck:
@@ -23,44 +35,44 @@ class CurrencyCheck:
     def __init__(self, cluster: Callable[..., Cluster], url: str) -> None:
         self._cluster = cluster
         self._url = url
-        #: Why the member did not confirm in the last `wait` that it has every acknowledged write.
-        self.error: CallError | None = None
 
-    def wait(self) -> None:
-        """Wait until the member has applied every acknowledged write, or else set `error`."""
-        self.error = None
+    def wait(self) -> CallError | None:
+        """Wait until the member has applied every acknowledged write. Return the error if it does not confirm that."""
         try:
             self._read(self._url)
         except CallError as error:
-            self.error = error
+            return error
+        return None
 
-    def rules_out_quorum(self) -> bool:
-        """Return whether so many voters are stopped or without a quorum that no member can be acknowledging writes.
+    def ask_others(self) -> Currency:
+        """Examine the other voters, after the member has failed to confirm. Raises CutOffError if one has a quorum.
 
-        Raises CutOffError if another member has a quorum. A voter that is silent may be beyond a partition. One that
-        refuses connections counts as stopped, which is wrong if a firewall or a wrong client URL is the cause.
+        A voter that is silent may be beyond a partition. One that refuses connections counts as stopped, which is wrong
+        if a firewall or a wrong client URL is the cause.
         """
         try:
             listed = self._call(self._url, "Cluster/MemberList", pb.MemberListRequest(), pb.MemberListResponse)
         except CallError:
-            return False
+            return Currency.UNKNOWN
         voters = [member for member in listed.members if not member.isLearner]
         others = [member for member in voters if listed.header.member_id != member.ID]
         with ThreadPoolExecutor(max(1, len(others))) as threads:
             found = list(threads.map(lambda member: self._examine(member, listed.header.cluster_id), others))
-        if url := next(filter(None, found), None):
-            self.wait()  # An election may have ended meanwhile.
-            if self.error and self.error.is_outage:
-                raise CutOffError(
-                    f"{self._url} is cut off from the other members, so it may lack their latest writes: "
-                    f"use --endpoints {url}"
-                )
-            return False
-        return found.count(None) < quorum_of(len(voters))
+        if current_urls := [url for currency, url in found if currency is Currency.CONFIRMED]:
+            if (error := self.wait()) is None:  # An election has ended meanwhile.
+                return Currency.CONFIRMED
+            if not error.is_outage:
+                return Currency.UNKNOWN
+            raise CutOffError(
+                f"{self._url} is cut off from the other members, so it may lack their latest writes: "
+                f"use --endpoints {current_urls[0]}"
+            )
+        unknown_count = sum(currency is Currency.UNKNOWN for currency, _ in found)
+        return Currency.NO_QUORUM if unknown_count < quorum_of(len(voters)) else Currency.UNKNOWN
 
-    def _examine(self, member: pb.Member, cluster_id: int) -> str | None:
-        """Return a URL at which `member` has a quorum, or "" if it has none, or None if that is unknown."""
-        result: str | None = None
+    def _examine(self, member: pb.Member, cluster_id: int) -> tuple[Currency, str]:
+        """Return whether another member has a quorum, and the URL at which it has confirmed that."""
+        currency = Currency.UNKNOWN
         for url in member.clientURLs:
             if _uses_tls(self._url) and not _uses_tls(url):  # The call can carry a password.
                 continue
@@ -69,13 +81,13 @@ class CurrencyCheck:
                 header = self._call(url, "Maintenance/Status", pb.StatusRequest(), pb.StatusResponse).header
                 if has_responded := (header.cluster_id, header.member_id) == (cluster_id, member.ID):
                     self._read(url)
-                    return str(url)
+                    return Currency.CONFIRMED, url
             except CallError as error:
-                if (has_responded and error.is_outage) or CONNECTION_REFUSED in error.message:
-                    result = ""
+                if (has_responded and error.is_outage) or error.is_refused:
+                    currency = Currency.NO_QUORUM
             except StartError:  # This machine cannot use such a URL.
                 continue
-        return result
+        return currency, ""
 
     def _read(self, url: str) -> None:
         try:

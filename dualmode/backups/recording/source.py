@@ -79,7 +79,7 @@ class Source:
         for endpoint, origin in self._healthiest_first():
             try:
                 if origin.health is SourceHealth.ISOLATED and origin.cluster_id:
-                    CurrencyCheck(self._cluster, endpoint).rules_out_quorum()  # Its record reports any other doubt.
+                    CurrencyCheck(self._cluster, endpoint).ask_others()  # Its record reports any other doubt.
                 return self._save_from(endpoint, origin, path)
             except (CutOffError, DiskFullError):
                 raise

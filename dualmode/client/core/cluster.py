@@ -30,6 +30,7 @@ from dualmode.runtime.backoff import Backoff
 if TYPE_CHECKING:
     from google.protobuf.message import Message
 
+    from dualmode.api import etcdserverpb as pb
     from dualmode.client.core.endpoints import ServerEndpoint
     from dualmode.client.core.link import CallStream, DriverLink, OneTimeEvent
     from dualmode.client.core.tracing import Trace
@@ -127,6 +128,8 @@ class Cluster:
         self.servers = list(servers)
         #: Why the latest attempt that was retried had failed, for a caller that stops waiting before its call ends.
         self.last_retried: CallError | None = None
+        #: What the recipes of this client share (`recipes/client_state.py`).
+        self.recipe_state: Any = None
         self._configured = list(servers)
         self._guard = servers[0].guard
         self._user = user
@@ -164,6 +167,26 @@ class Cluster:
         )
         if self.namespace:
             strip_prefix(response, self.namespace)
+        return response
+
+    async def read(self, request: pb.RangeRequest, timeout: float | None = None) -> pb.RangeResponse:
+        """Read a range at a member that has a leader. Raises CallError."""
+        from dualmode.api import etcdserverpb as pb
+
+        response: pb.RangeResponse = await self.call(
+            "/etcdserverpb.KV/Range", request, pb.RangeResponse, repeatable=True, timeout=timeout, needs_leader=True
+        )
+        return response
+
+    async def transact(
+        self, request: pb.TxnRequest, timeout: float | None = None, *, repeatable: bool
+    ) -> pb.TxnResponse:
+        """Run a transaction at a member that has a leader. Raises CallError."""
+        from dualmode.api import etcdserverpb as pb
+
+        response: pb.TxnResponse = await self.call(
+            "/etcdserverpb.KV/Txn", request, pb.TxnResponse, repeatable=repeatable, timeout=timeout, needs_leader=True
+        )
         return response
 
     async def call_raw(

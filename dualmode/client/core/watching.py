@@ -413,15 +413,7 @@ class Responses:
 
     async def _cluster_revision(self, timeout: float) -> int:
         """Return the revision of a linearizable read."""
-        response = await self._cluster.call(
-            "/etcdserverpb.KV/Range",
-            pb.RangeRequest(key=self._key, count_only=True),
-            pb.RangeResponse,
-            repeatable=True,
-            timeout=timeout,
-            needs_leader=True,
-        )
-        return int(response.header.revision)
+        return (await self._cluster.read(pb.RangeRequest(key=self._key, count_only=True), timeout)).header.revision
 
     async def _check_for_rollback(self, timeout: float) -> None:
         """Tell a lagging member from a restored cluster with a linearizable read."""

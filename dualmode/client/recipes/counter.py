@@ -39,10 +39,7 @@ class AsyncCounter:
 
     async def get(self, *, timeout: float | None = None) -> int:
         """Return the current value. Raises ValueError if the key holds no integer."""
-        request = pb.RangeRequest(key=self._key)
-        response: pb.RangeResponse = await self._get_cluster().call(
-            "/etcdserverpb.KV/Range", request, pb.RangeResponse, repeatable=True, timeout=timeout, needs_leader=True
-        )
+        response = await self._get_cluster().read(pb.RangeRequest(key=self._key), timeout)
         return self._value_of(KeyValue.of(response.kvs[0]) if response.kvs else None)
 
     def _value_of(self, found: KeyValue | None) -> int:

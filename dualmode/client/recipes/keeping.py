@@ -30,16 +30,15 @@ _FORMER_LEASES: Final = 8
 _REFUSALS: Final = frozenset(
     {Code.INVALID_ARGUMENT, Code.PERMISSION_DENIED, Code.FAILED_PRECONDITION, Code.OUT_OF_RANGE, Code.UNIMPLEMENTED}
 )
-#: Messages that mean the opposite of their code. gRPC reports a message that is too large as it does an overload.
+#: Messages that mean the opposite of their code.
 _PASSING: Final = (errors.NOT_SUPPORTED_FOR_LEARNER.message, errors.AUTH_OLD_REVISION.message)
-_LASTING: Final = ("larger than max", errors.NO_PASSWORD_USER.message)
 
 
 def may_pass(error: CallError, cluster: Cluster) -> bool:
     """Return whether an error can end without a change to the program or its permissions, as an outage or an alarm."""
     if error.is_outage or isinstance(error, CompactedError) or cluster.needs_login(error) or error.message in _PASSING:
         return True
-    return error.code not in _REFUSALS and not any(text in error.message for text in _LASTING)
+    return not (error.code in _REFUSALS or error.is_too_large or error.message == errors.NO_PASSWORD_USER.message)
 
 
 def attempt_seconds(cluster: Cluster, ttl_seconds: float) -> float:

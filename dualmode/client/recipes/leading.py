@@ -178,14 +178,7 @@ class _Campaigner(Keeper):
         if self.cluster.link.is_closed or all(may_pass(error, self.cluster) for error in errors):
             return True
         try:
-            response: pb.RangeResponse = await self.cluster.call(
-                "/etcdserverpb.KV/Range",
-                pb.RangeRequest(key=tenure.key, keys_only=True),
-                pb.RangeResponse,
-                repeatable=True,
-                timeout=self._call_seconds,
-                needs_leader=True,
-            )
+            response = await self.cluster.read(pb.RangeRequest(key=tenure.key, keys_only=True), self._call_seconds)
         except CallError as error:
             return may_pass(error, self.cluster)
         return not (response.kvs and tenure._acquisition.is_held)

@@ -224,9 +224,7 @@ class AsyncMirror(Mapping[Any, Value]):
         request = pb.RangeRequest(
             key=first, range_end=end, limit=1, keys_only=True, sort_order="DESCEND", sort_target="MOD"
         )
-        page: pb.RangeResponse = await cluster.call(
-            "/etcdserverpb.KV/Range", request, pb.RangeResponse, repeatable=True, needs_leader=True
-        )
+        page = await cluster.read(request)
         newest = page.kvs[0].mod_revision if page.kvs else 0
         # Only deletions can follow the newest put, so the number of keys shows when the last one has arrived.
         self._has_caught_up = lambda: (

@@ -8,17 +8,9 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.client.core.cluster import Cluster
 from dualmode.client.status import CallError
 from dualmode.client.values import prefix_interval
-from dualmode.errors import Code
 
 #: A few large values must not slow down the rest, so a page grows again after this many were accepted in a row.
 _PAGES_BEFORE_GROWTH: Final = 32
-
-
-def is_too_large(error: CallError) -> bool:
-    """Return whether a member's range limits, or gRPC's limit on a message, have refused a response."""
-    return error.code == Code.RESOURCE_EXHAUSTED and any(
-        text in error.message for text in ("--max-range-", "larger than max")
-    )
 
 
 class Pages:
@@ -65,16 +57,9 @@ class Pages:
             request.limit, self._accepted = min(2 * request.limit, self._page_keys), 0
         while True:
             try:
-                page: pb.RangeResponse = await self._cluster.call(
-                    "/etcdserverpb.KV/Range",
-                    request,
-                    pb.RangeResponse,
-                    repeatable=True,
-                    timeout=timeout,
-                    needs_leader=True,
-                )
+                page = await self._cluster.read(request, timeout)
             except CallError as error:
-                if request.limit == 1 or not is_too_large(error):
+                if request.limit == 1 or not error.is_too_large:
                     raise
                 request.limit, self._accepted = request.limit // 2, 0
             else:

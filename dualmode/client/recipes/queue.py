@@ -26,7 +26,7 @@ def is_in_queue(key: bytes, prefix: bytes) -> bool:
 async def join(cluster: Cluster, key: bytes, value: bytes, lease_id: int, timeout: float) -> int:
     """Create a contender's key and return its create revision. Repeating this has no further effect."""
     request = concurrency.enter(key, value, lease_id)
-    return concurrency.create_revision_of(await _transact(cluster, request, timeout))
+    return concurrency.create_revision_of(await cluster.transact(request, timeout, repeatable=True))
 
 
 async def ahead(
@@ -57,7 +57,7 @@ async def ahead(
         request = pb.TxnRequest(
             compare=[concurrency.has_create_revision(key, joined_at)], success=[pb.RequestOp(request_range=earlier)]
         )
-        response = await _transact(cluster, request, timeout)
+        response = await cluster.transact(request, timeout, repeatable=True)
         if not response.succeeded:
             raise left_queue()
         page = response.responses[0].response_range
@@ -74,9 +74,7 @@ async def first(
     request = concurrency.oldest(prefix)
     request.revision = revision
     while True:
-        response: pb.RangeResponse = await cluster.call(
-            "/etcdserverpb.KV/Range", request, pb.RangeResponse, repeatable=True, timeout=timeout, needs_leader=True
-        )
+        response = await cluster.read(request, timeout)
         found = next((KeyValue.of(kv) for kv in response.kvs if is_in_queue(kv.key, prefix)), None)
         if found is not None or not response.more:
             return found, response.header.revision
@@ -86,10 +84,3 @@ async def first(
 def left_queue() -> CallError:
     """Return the error of a contender whose key disappeared while it was waiting."""
     return CallError(Code.NOT_FOUND, "the lease expired or the key was deleted while waiting in the queue")
-
-
-async def _transact(cluster: Cluster, request: pb.TxnRequest, timeout: float) -> pb.TxnResponse:
-    response: pb.TxnResponse = await cluster.call(
-        "/etcdserverpb.KV/Txn", request, pb.TxnResponse, repeatable=True, timeout=timeout, needs_leader=True
-    )
-    return response

@@ -19,7 +19,7 @@ import math
 import threading
 from collections import deque
 from time import monotonic
-from typing import Any, Final
+from typing import Final
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.api import mvccpb
@@ -88,7 +88,7 @@ class _Registrar(Keeper):
         if self.stopping.is_set():  # the line above may have erased the interruption of another thread's `stop`
             return
         (number, value), sent_at = self._wanted, now()
-        read: pb.RangeResponse = await self._call("Range", pb.RangeRequest(key=self._key), pb.RangeResponse)
+        read = await self.cluster.read(pb.RangeRequest(key=self._key), self._call_seconds)
         found, revision = read.kvs[0] if read.kvs else None, read.header.revision
         if found is not None and self._stored_number and found.lease not in self._lease_ids:
             self._note_taken_over()
@@ -116,7 +116,7 @@ class _Registrar(Keeper):
         is_unchanged = Key(self._key).mod_revision == (0 if found is None else found.mod_revision)
         request = request_of(is_unchanged, [Put(self._key, value, lease=await self._live_lease())], [])
         try:
-            response: pb.TxnResponse = await self._call("Txn", request, pb.TxnResponse)
+            response = await self.cluster.transact(request, self._call_seconds, repeatable=True)
         except CallError as error:
             if error.code == Code.NOT_FOUND:
                 self._drop_lease()
@@ -130,12 +130,6 @@ class _Registrar(Keeper):
             await lease.grant(timeout=self._call_seconds)
             self._lease_ids.append(lease.id)
         return self._lease
-
-    async def _call(self, method: str, request: Any, response_class: Any) -> Any:
-        path, timeout = f"/etcdserverpb.KV/{method}", self._call_seconds
-        return await self.cluster.call(
-            path, request, response_class, repeatable=True, timeout=timeout, needs_leader=True
-        )
 
     async def _wait_for_change(self, revision: int) -> None:
         """Wait until the key may have changed since `revision`, or the next confirmation is due."""

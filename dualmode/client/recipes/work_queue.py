@@ -25,7 +25,7 @@ from dualmode.client.core.watching import RevisionFeed
 from dualmode.client.recipes.commits import SHORTEST_ATTEMPT_SECONDS, commit
 from dualmode.client.recipes.keeping import attempt_seconds, check_tls, may_pass
 from dualmode.client.recipes.leases import AsyncLease, GetCluster
-from dualmode.client.recipes.paging import Pages, is_too_large
+from dualmode.client.recipes.paging import Pages
 from dualmode.client.recipes.queue import left_queue
 from dualmode.client.recipes.spare_leases import SpareLeases
 from dualmode.client.recipes.work_items import AsyncQueueItem, QueueKeys, Taken
@@ -106,10 +106,7 @@ class AsyncQueue:
         """Return the number of items that are not finished, including those that workers hold."""
         first = self._keys.line + ITEMS
         request = pb.RangeRequest(key=first, range_end=prefix_end(first), count_only=True)
-        response: pb.RangeResponse = await self._get_cluster().call(
-            "/etcdserverpb.KV/Range", request, pb.RangeResponse, repeatable=True, timeout=timeout, needs_leader=True
-        )
-        return response.count
+        return (await self._get_cluster().read(request, timeout)).count
 
     async def take(self, timeout: float | None = None) -> AsyncQueueItem | None:
         """Wait for an item and return it, or return None after `timeout` seconds. 0 does not wait.
@@ -197,7 +194,7 @@ class _Worker:
         try:
             response = await commit(self._cluster, request, self._call_seconds)
         except CallError as error:
-            if not is_too_large(error):
+            if not error.was_applied:
                 raise
             return pages  # The put was applied nevertheless.
         page = response.responses[1].response_range

@@ -9,7 +9,6 @@ from typing import Final, TypeVar
 
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb
-from dualmode.client.recipes import paging
 from dualmode.client.status import CallError
 
 Item = TypeVar("Item")
@@ -42,7 +41,7 @@ def batches(operations: Iterable[pb.RequestOp], max_count: int, max_bytes: int) 
 def is_too_large(error: CallError) -> bool:
     """Return whether a member or a proxy has refused a transaction for its operations, its size or its response's."""
     refusals = (errors.REQUEST_TOO_LARGE.message, errors.TOO_MANY_OPERATIONS.message)
-    return error.message in refusals or paging.is_too_large(error)
+    return error.message in refusals or error.is_too_large
 
 
 async def in_accepted_batches(

@@ -11,7 +11,6 @@ from dualmode import errors
 from dualmode.api import mvccpb
 from dualmode.client.core.cluster import Cluster
 from dualmode.client.core.watching import IGNORED_SECONDS, Responses
-from dualmode.client.recipes.paging import is_too_large
 from dualmode.client.status import CallError
 from dualmode.ctl.commands.keys import range_of
 from dualmode.ctl.errors import CommandError, as_command_error
@@ -68,7 +67,7 @@ class RangeHistory:
             except CallError as error:
                 if limit > _FIRST_PAGE_KEYS and error.code in (Code.DEADLINE_EXCEEDED, Code.RESOURCE_EXHAUSTED):
                     limit = _FIRST_PAGE_KEYS  # The values may be much larger than those of the previous page.
-                elif limit > 1 and is_too_large(error):
+                elif limit > 1 and error.is_too_large:
                     limit //= 2
                 else:
                     raise

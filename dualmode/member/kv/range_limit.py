@@ -5,7 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from dualmode.errors import LimitReached
+from dualmode.errors import RANGE_LIMITS, LimitReached
+
+_KEYS: Final = RANGE_LIMITS + "keys"
+_BYTES: Final = RANGE_LIMITS + "bytes"
 
 
 class RangeLimit:
@@ -22,7 +25,7 @@ class RangeLimit:
         #: Whether any limit is set. Otherwise readers need not count.
         self.is_on = bool(max_keys or max_bytes)
         #: The number of refused requests, by option.
-        self.refusals = {"max-range-keys": 0, "max-range-bytes": 0}
+        self.refusals = {_KEYS: 0, _BYTES: 0}
 
     def allows(self, keys: int, size_bytes: int) -> bool:
         """Return whether a range of this size is within the limits."""
@@ -34,9 +37,9 @@ class RangeLimit:
         `other_keys` and `other_bytes` describe the earlier ranges of the same transaction.
         """
         if 0 < self._max_keys < keys:
-            raise self._refusal("max-range-keys", f"a range may return {self._max_keys} keys")
+            raise self._refusal(_KEYS, f"a range may return {self._max_keys} keys")
         if keys + other_keys > 1 and 0 < self._max_bytes < size_bytes + other_bytes:
-            raise self._refusal("max-range-bytes", f"the ranges of a request may return {self._max_bytes} bytes")
+            raise self._refusal(_BYTES, f"the ranges of a request may return {self._max_bytes} bytes")
 
     def _refusal(self, option: str, allowed: str) -> LimitReached:
         self.refusals[option] += 1

@@ -20,7 +20,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.backups.format.names import SourceHealth, backup_name
 from dualmode.backups.locations.directory import Directory
 from dualmode.backups.planning.relations import Origin
-from dualmode.backups.recording.currency import CurrencyCheck
+from dualmode.backups.recording.currency import Currency, CurrencyCheck
 from dualmode.backups.recording.source import Source
 from dualmode.ctl.backup.snapshot_save import save
 from tests.backups.commands import run_backup
@@ -231,7 +231,7 @@ def test_the_healthiest_endpoint_supplies_the_backup(member, tmp_path, monkeypat
         return save(options, path, member.url)
 
     monkeypatch.setattr(Source, "examine", lambda source, endpoint, **_: origins[endpoint.removeprefix("http://")])
-    monkeypatch.setattr(CurrencyCheck, "rules_out_quorum", lambda check: True)
+    monkeypatch.setattr(CurrencyCheck, "ask_others", lambda check: Currency.NO_QUORUM)
     monkeypatch.setattr("dualmode.ctl.backup.take.save", save_from)
     assert run_backup("take", tmp_path, "--endpoints", "a,b,c") == status
     assert tried == [expected]

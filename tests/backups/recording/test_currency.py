@@ -11,9 +11,9 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.backups.errors import CutOffError
 from dualmode.backups.format.names import SourceHealth
 from dualmode.backups.planning.relations import Origin
-from dualmode.backups.recording.currency import CurrencyCheck
+from dualmode.backups.recording.currency import Currency, CurrencyCheck
 from dualmode.backups.recording.source import Source
-from dualmode.client.status import CONNECTION_REFUSED, NO_RESPONSE, CallError
+from dualmode.client.status import NO_RESPONSE, CallError
 from dualmode.errors import Code
 from dualmode.main import main
 
@@ -31,7 +31,7 @@ def check_of(*states, scheme="https", learners=()):
                 state = "current" if path.endswith("Range") and url in called else "cut off"
             called.append(url)
             if state in ("stopped", "silent") or (state == "cut off" and path.endswith("Range")):
-                raise CallError(Code.UNAVAILABLE, CONNECTION_REFUSED if state == "stopped" else NO_RESPONSE)
+                raise CallError(Code.UNAVAILABLE, "Connection refused", is_refused=state == "stopped")
             if state == "corrupt":
                 raise CallError(Code.DATA_LOSS, "etcdserver: corrupt cluster")
             header = pb.ResponseHeader(cluster_id=8 if state == "foreign" else 7, member_id=urls.index(url) + 1)
@@ -57,36 +57,34 @@ def check_of(*states, scheme="https", learners=()):
     ],
 )
 def test_only_members_that_respond_or_refuse_are_known_to_have_no_quorum(others, is_ruled_out):
-    assert check_of("cut off", *others)[0].rules_out_quorum() == is_ruled_out
+    assert check_of("cut off", *others)[0].ask_others() is (Currency.NO_QUORUM if is_ruled_out else Currency.UNKNOWN)
 
 
 def test_a_corrupt_cluster_can_be_saved():
-    assert check_of("corrupt", "corrupt", "corrupt")[0].error is None
+    assert check_of("corrupt", "corrupt", "corrupt")[0].wait() is None
 
 
 def test_learners_cannot_form_a_quorum():
-    assert check_of("cut off", "silent", "silent", "silent", learners=(3, 4))[0].rules_out_quorum()
+    assert check_of("cut off", "silent", "silent", "silent", learners=(3, 4))[0].ask_others() is Currency.NO_QUORUM
 
 
 def test_a_member_that_lists_no_members_rules_out_nothing():
-    assert not check_of("silent", "stopped", "stopped")[0].rules_out_quorum()
+    assert check_of("silent", "stopped", "stopped")[0].ask_others() is Currency.UNKNOWN
 
 
 def test_the_error_names_the_member_with_a_quorum():
     with pytest.raises(CutOffError, match=r"https://m1 is cut off.*--endpoints https://m3$"):
-        check_of("cut off", "silent", "current")[0].rules_out_quorum()
+        check_of("cut off", "silent", "current")[0].ask_others()
 
 
 def test_a_member_whose_election_has_ended_is_not_refused():
     check, _ = check_of("recovering", "current", "current")
-    assert check.error
-    check.rules_out_quorum()
-    assert check.error is None
+    assert check.ask_others() is Currency.CONFIRMED
 
 
 def test_credentials_for_tls_are_not_sent_to_a_listed_url_without_it():
     check, called = check_of("cut off", "current", "current", scheme="http")
-    assert not check.rules_out_quorum()
+    assert check.ask_others() is Currency.UNKNOWN
     assert set(called) == {"https://m1"}
 
 
