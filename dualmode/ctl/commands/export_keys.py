@@ -19,7 +19,7 @@ from dualmode.ctl.terminal.termination import clean_up_on_signal
 
 
 class _Exported(NamedTuple):
-    """The numbers of keys, of those with a lease, and of bytes in an export."""
+    """The numbers of keys, of those left out for their lease, and of bytes in an export."""
 
     keys: int
     leased_keys: int
@@ -47,7 +47,7 @@ async def export_keys(session: Session, words: tuple[str, ...], output: str, rev
                     exported = await _write(history, revision, file.write)
             except OSError as error:
                 raise CommandError(f"cannot write {output}: {error.strerror}", Exit.IO) from None
-    leases = f" {counted(exported.leased_keys, 'key')} had a lease, which is not exported."
+    leases = f" Left out {counted(exported.leased_keys, 'key')} with a lease."
     print_status(
         f"Exported {counted(exported.keys, 'key')} at revision {revision}.{leases * bool(exported.leased_keys)}"
     )
@@ -59,12 +59,10 @@ async def _write(history: RangeHistory, revision: int, write: Callable[[bytes], 
     """Pass the file to `write`, one page of keys at a time."""
     progress, keys, leased_keys, size_bytes = ProgressPrinter(), 0, 0, 0
     async for page in history.pages(revision):
-        lines = []
-        for kv in page:
-            lines.append(key_files.entry(kv.key, kv.value))
-            leased_keys += kv.lease != 0
-        if lines or not keys:
-            start = key_files.SEPARATOR if keys else key_files.header(revision)
+        lines = [key_files.entry(kv.key, kv.value) for kv in page if not kv.lease]
+        leased_keys += len(page) - len(lines)
+        if lines or not size_bytes:
+            start = key_files.SEPARATOR if keys else b"" if size_bytes else key_files.header(revision)
             for chunk in (start, key_files.SEPARATOR.join(lines)):
                 write(chunk)
                 size_bytes += len(chunk)
@@ -80,7 +78,8 @@ EXPORT: Final = Command(
     "[PREFIX]",
     help="""Print the keys that start with PREFIX, or all keys, as JSON that `dualmode ctl import` reads.
 
-The keys are of one revision, sorted, and one to a line. Binary data is in base64. Leases are not exported.""",
+The keys are of one revision, sorted, and one to a line. Binary data is in base64. Keys with a lease are left out,
+because an import would make them permanent.""",
     flags=[
         text(
             "output",

@@ -44,16 +44,34 @@ async def import_keys(
     cluster = session.cluster(BLOCKING_LINK)  # A password on standard input precedes the file.
     with collector_paused():  # It would scan the growing list of entries again and again.
         new_prefix = prefix if dest_prefix is None else dest_prefix
-        writes = _creations(_read(words[0]), as_bytes(prefix), as_bytes(new_prefix))
+        pairs, leased_keys, may_lack_values = _read(words[0])
+        if left_out := sum(key.startswith(as_bytes(prefix)) for key in leased_keys):
+            print_status(f"Leaving out {counted(left_out, 'key')} with a lease.")
+        writes = _creations(pairs, as_bytes(prefix), as_bytes(new_prefix), may_be_empty=left_out > 0)
+        del pairs
     progress = ProgressPrinter()
     with with_remedies("read the current keys", "readwrite", ""):
         await plan(cluster, writes, overwrite, partial(progress, f"keys compared, of {len(writes)}"))
+    if may_lack_values:
+        _check_empty_values(writes)
     await _execute(cluster, writes, dry_run, progress)
     _report(session, writes, dry_run)
 
 
-def _read(name: str) -> dict[bytes, bytes]:
-    """Return the keys and values of the file `name`. Raises CommandError."""
+def _check_empty_values(writes: Sequence[Write]) -> None:
+    """Warn that the file may be from --keys-only, or raise CommandError if it would erase a value."""
+    doubt = "every value in the file is empty, as it would be after `etcdctl get --keys-only`"
+    if erasing := next((it for it in writes if it.outcome is WriteOutcome.PLANNED and it.action == "change"), None):
+        raise CommandError(
+            f"cannot overwrite {key_text(erasing.key)}: {doubt}; create the file with `dualmode ctl export`. "
+            "Nothing was written.",
+            Exit.INVALID_INPUT,
+        )
+    print_status(f"warning: {doubt}")
+
+
+def _read(name: str) -> key_files.KeyFile:
+    """Return the contents of the file `name`. Raises CommandError."""
     shown = "standard input" if name == "-" else name
     try:
         with nullcontext(sys.stdin.buffer) if name == "-" else open(name, "rb") as file:
@@ -74,12 +92,12 @@ def _content(file: BinaryIO) -> bytearray:
     raise key_files.KeyFileError("it is larger than 1 GiB; export narrower prefixes, or use a backup")
 
 
-def _creations(pairs: dict[bytes, bytes], prefix: bytes, new_prefix: bytes) -> list[Write]:
+def _creations(pairs: dict[bytes, bytes], prefix: bytes, new_prefix: bytes, may_be_empty: bool) -> list[Write]:
     """Return a write for each key that starts with `prefix`, under `new_prefix` and in order. Raises CommandError."""
     writes = [
         Write(new_prefix + key[len(prefix) :], pairs[key], 0, 0) for key in sorted(pairs) if key.startswith(prefix)
     ]
-    if pairs and not writes:
+    if pairs and not writes and not may_be_empty:
         raise bad_arguments(
             f"no key in the file starts with {key_text(prefix)}; --prefix selects keys, and --dest-prefix moves them"
         )
@@ -159,7 +177,7 @@ IMPORT: Final = Command(
 
 FILE is from `dualmode ctl export`, the status page or `etcdctl get --prefix -w json`; - is standard input. It may have
 up to 1 GiB, and is checked before anything is written. Keys are written in several transactions, and never if another
-client has changed them meanwhile. If the import stops, repeat it.""",
+client has changed them meanwhile. Keys that have a lease in FILE are left out. If the import stops, repeat it.""",
     roles=["input"],
     flags=[
         boolean("overwrite", "Also replace the values of existing keys, which keep their leases."),

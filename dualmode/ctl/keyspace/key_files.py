@@ -14,7 +14,7 @@ import json
 from base64 import b64decode
 from binascii import b2a_base64
 from json.encoder import encode_basestring
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from dualmode.ctl.output.report import key_text
 from dualmode.errors import DualmodeError
@@ -69,10 +69,21 @@ def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     return fields if len(fields) == len(pairs) else _Ambiguous(fields)
 
 
-def parse(content: bytes | bytearray) -> dict[bytes, bytes]:
-    """Return the keys and values of a file. Raises KeyFileError."""
+class KeyFile(NamedTuple):
+    """The contents of a file."""
+
+    #: The keys without a lease, and their values.
+    pairs: dict[bytes, bytes]
+    leased_keys: list[bytes]
+    #: Whether it is etcdctl's and has only empty values, so that it cannot be told from the output of --keys-only.
+    may_lack_values: bool
+
+
+def parse(content: bytes | bytearray) -> KeyFile:
+    """Return the contents of a file. Raises KeyFileError."""
     entries, is_base64 = _entries(content)
     pairs: dict[bytes, bytes] = {}
+    leased_keys = []
     for index, fields in enumerate(entries):
         entries[index] = None  # frees the text
         place = f"entry {index + 1}"
@@ -89,7 +100,12 @@ def parse(content: bytes | bytearray) -> dict[bytes, bytes]:
             pairs[key] = _bytes_of(fields, "value", is_base64, place)
         except KeyFileError as error:
             raise KeyFileError(f"{error} (its key is {key_text(key)})") from None
-    return pairs
+        if fields.get("lease") not in (None, 0, "0"):
+            leased_keys.append(key)
+    may_lack_values = is_base64 and not any(pairs.values())
+    for key in leased_keys:
+        del pairs[key]
+    return KeyFile(pairs, leased_keys, may_lack_values and bool(pairs))
 
 
 def _entries(content: bytes | bytearray) -> tuple[list[Any], bool]:
@@ -109,18 +125,10 @@ def _entries(content: bytes | bytearray) -> tuple[list[Any], bool]:
     entries = fields.get("keys", fields.get("kvs", [] if fields.keys() == {"header"} else None))
     if not isinstance(entries, list):
         raise KeyFileError('it has no list named "keys" or "kvs"')
-    if "kvs" in fields:
-        _check_complete(entries, has_more=bool(fields.get("more")))
+    if "kvs" in fields and fields.get("more"):
+        cause = "it has only some of the keys, because of `etcdctl get --limit`"
+        raise KeyFileError(f"{cause}; create the file with `dualmode ctl export`")
     return entries, "keys" not in fields
-
-
-def _check_complete(entries: list[Any], has_more: bool) -> None:
-    """Raise KeyFileError if etcdctl may have omitted keys or values. An omitted value looks like an empty one."""
-    remedy = "create the file with `dualmode ctl export`"
-    if has_more:
-        raise KeyFileError(f"it has only some of the keys, because of `etcdctl get --limit`; {remedy}")
-    if entries and all(isinstance(it, dict) and not {"value", "value_base64"} & it.keys() for it in entries):
-        raise KeyFileError(f"it has no values, as with `etcdctl get --keys-only`; {remedy}")
 
 
 def _bytes_of(fields: dict[str, Any], name: str, is_base64: bool, place: str) -> bytes:

@@ -28,27 +28,35 @@ def test_text_is_readable_and_each_key_has_a_line() -> None:
 @pytest.mark.slow
 @given(st.dictionaries(DATA.filter(bool), DATA))
 def test_any_keys_and_values_are_read_as_they_were_written(pairs: dict[bytes, bytes]) -> None:
-    assert parse(file_of(pairs)) == pairs
+    assert parse(file_of(pairs)).pairs == pairs
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_a_file_may_be_saved_in_another_layout(encoding: str) -> None:
     text = json.dumps(json.loads(file_of(PAIRS)), indent="\t", sort_keys=True, ensure_ascii=False)
-    assert parse(text.replace("\n", "\r\n").encode(encoding)) == PAIRS
+    assert parse(text.replace("\n", "\r\n").encode(encoding)).pairs == PAIRS
 
 
 def test_etcdctl_omits_empty_values_and_lists() -> None:
-    assert parse(b'{"header": {}, "kvs": [{"key": "YQ==", "lease": 5}, {"key": "Yg==", "value": "dg=="}]}') == {
-        b"a": b"",
-        b"b": b"v",
-    }
-    assert parse(b'{"header": {"revision": 1}}') == {}
+    file = parse(b'{"header": {}, "kvs": [{"key": "YQ=="}, {"key": "Yg==", "value": "dg=="}]}')
+    assert file == ({b"a": b"", b"b": b"v"}, [], False)
+    assert parse(b'{"header": {"revision": 1}}') == ({}, [], False)
 
 
-@pytest.mark.parametrize(("flag", "content"), INCOMPLETE_OUTPUTS.items(), ids=list(INCOMPLETE_OUTPUTS))
-def test_incomplete_output_of_etcdctl_is_refused(flag: str, content: bytes) -> None:
-    with pytest.raises(KeyFileError, match=flag):
-        parse(content)
+@pytest.mark.parametrize("lease", [b"7587869753155676421", b'"7587869753155676421"', b"-1"])
+def test_keys_with_a_lease_are_left_out(lease: bytes) -> None:
+    file = parse(b'{"kvs": [{"key": "YQ==", "value": "dg==", "lease": %b}, {"key": "Yg==", "lease": 0}]}' % lease)
+    assert file == ({b"b": b""}, [b"a"], False)
+
+
+def test_only_a_file_from_etcdctl_may_lack_its_values() -> None:
+    assert parse(INCOMPLETE_OUTPUTS["--keys-only"]) == ({b"a": b"", b"b": b""}, [], True)
+    assert not parse(file_of({b"a": b""})).may_lack_values
+
+
+def test_incomplete_output_of_etcdctl_is_refused() -> None:
+    with pytest.raises(KeyFileError, match="--limit"):
+        parse(INCOMPLETE_OUTPUTS["--limit"])
 
 
 def test_an_export_may_have_only_empty_values() -> None:

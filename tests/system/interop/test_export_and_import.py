@@ -92,13 +92,36 @@ def before_call(monkeypatch, number, action):
     monkeypatch.setattr(Cluster, "call", call)
 
 
+def test_the_leased_keys_of_etcdctls_output_are_left_out(client, ctl, file):
+    client.put("plain", "1")
+    client.put("lock", "2", ttl=600)
+    file.write_text(ctl("get", "--prefix", "", "-w", "json")[0])
+    client.delete_prefix("")
+    assert ctl("import", file, "--prefix", "lock")[1].startswith("Leaving out 1 key with a lease.\n")
+    assert ctl("import", file)[1] == "Leaving out 1 key with a lease.\n"
+    assert contents(client) == {b"plain": b"1"}
+
+
+def test_etcdctls_empty_values_are_imported_but_erase_nothing(client, ctl, file):
+    put_all(client, {b"a": b"", b"b": b""})
+    file.write_text(ctl("get", "--prefix", "", "-w", "json")[0])
+    client.delete("a")
+    client.put("b", "precious")
+    assert "cannot overwrite b: every value in the file is empty" in ctl("import", file, "--overwrite", status=3)[1]
+    assert contents(client) == {b"b": b"precious"}
+    assert "--keys-only" in ctl("import", file)[1]
+    assert contents(client) == {b"a": b"", b"b": b"precious"}
+
+
 @everywhere
 def test_a_prefix_is_exported_and_imported_elsewhere(client, ctl, file):
     put_all(client, PAIRS | {b"apple": b"outside"})
     with client.lease(600) as lease:
-        revision = client.put("app/000", "", lease=lease).revision
+        # They fill the first page and a later one.
+        leased = [Put(f"app/{start}-{number}", "", lease=lease) for start in ("", "005") for number in range(60)]
+        revision = client.transact(then=leased).revision
         output, errors = ctl("export", "app/")
-    assert errors == f"Exported 250 keys at revision {revision}. 1 key had a lease, which is not exported.\n"
+    assert errors == f"Exported 250 keys at revision {revision}. Left out 120 keys with a lease.\n"
     assert output.splitlines() == [f'{{"revision": "{revision}", "keys": [', *file.read_text().splitlines()[1:]]
     assert ctl("export", "app/", "--rev", revision)[0] == output
     client.delete_prefix("")
@@ -156,7 +179,7 @@ def test_an_import_adapts_to_the_limits_and_names_a_value_that_never_fits(client
 @pytest.mark.parametrize("url", [{"max_range_keys": 5}, {"max_range_bytes": 3000}], indirect=True)
 def test_an_export_and_an_import_adapt_to_the_range_limits(client, ctl, file):
     put_all(client, dict.fromkeys(PAIRS, b"v" * 1000))
-    assert key_files.parse(ctl("export")[0].encode()) == dict.fromkeys(PAIRS, b"v" * 1000)
+    assert key_files.parse(ctl("export")[0].encode()).pairs == dict.fromkeys(PAIRS, b"v" * 1000)
     ctl("import", file, "--overwrite")
     assert contents(client, page_size=5) == PAIRS
 
@@ -246,14 +269,14 @@ def test_an_export_is_of_one_revision_or_leaves_no_file(client, ctl, file, monke
     put_all(client, PAIRS)
     before_call(monkeypatch, 3, write)
     ctl("export", "--output", file)
-    assert key_files.parse(file.read_bytes()) == PAIRS
+    assert key_files.parse(file.read_bytes()).pairs == PAIRS
     for output in (file, file.with_name("new.json"), "-"):
         before_call(monkeypatch, 3, lambda: client.compact(write()))
         printed, errors = ctl("export", "-o", output, status=1)
         assert "has been compacted; run the command again" in errors
         assert "]}" not in printed
     assert list(file.parent.iterdir()) == [file]
-    assert key_files.parse(file.read_bytes()) == PAIRS
+    assert key_files.parse(file.read_bytes()).pairs == PAIRS
 
 
 def test_an_export_that_a_rate_limit_stops_names_the_timeout(ctl, monkeypatch):
