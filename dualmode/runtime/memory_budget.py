@@ -30,7 +30,8 @@ connection. Below 1 GiB, a member's range caches and the Raft log in its memory 
 A proxy keeps the events that its watchers have yet to read in *spare* memory, which is up to half of `standing`.
 Nothing waits for that pool, so those events delay no other client. Watches are paused or paced only beyond it. The
 calls that a proxy holds while it has no endpoint may take another half (`proxy/endpoints/waiting_calls.py`). Spare
-memory is at most 512 MiB, or 64 MiB without a memory limit. It is halved under a limit below 160 MiB.
+memory is at most 512 MiB, or 64 MiB without a memory limit. Under a limit, 8 MiB of it are set aside for the library
+that encrypts temporary files. A large response that cannot create a file uses those too.
 
 Work waits for memory in these places:
 
@@ -93,8 +94,8 @@ _IDLE_MEMBER_BYTES: Final = 128 * 1024 * 1024
 _MAX_POOL_BYTES: Final = 256 * 1024 * 1024
 #: The spare memory of an idle server, as a multiple of the limit of `responses`.
 _SPARE_FACTOR: Final = 2
-#: An idle proxy takes up to 65 MiB with its libraries. Below this limit, the rest holds only half of the spare memory.
-_TIGHT_BYTES: Final = 160 * 1024 * 1024
+#: What loading `cryptography` adds to a process.
+_CIPHER_BYTES: Final = 8 * 1024 * 1024
 #: What one connection can take from a reserve. It holds a request or a value of the default size limit.
 _LIGHT_BYTES: Final = 2 * 1024 * 1024
 #: A response of this size normally fits into the kernel's socket buffer, and so is held only briefly.
@@ -502,11 +503,16 @@ class MemoryBudget:
                 pool.take_sizes_of(sized.pools()[name])
 
     @property
+    def cipher_bytes(self) -> int:
+        """The part of the spare memory, at most half, that is set aside for encrypting temporary files."""
+        return min(_CIPHER_BYTES, self.responses.limit_bytes) if self.limit_bytes else 0
+
+    @property
     def spare_bytes(self) -> int:
         """How much more unread output `standing` may take. Whatever `responses` holds beyond its limit is deducted."""
         pool = self.responses
         # Without a limit, nothing says that the machine has as much memory as the pools assume.
-        idle_bytes = _SPARE_FACTOR * pool.limit_bytes // (1 if self.limit_bytes >= _TIGHT_BYTES else 2)
+        idle_bytes = _SPARE_FACTOR * pool.limit_bytes // (1 if self.limit_bytes else 2) - self.cipher_bytes
         return idle_bytes - self.standing.used_bytes - max(pool.used_bytes - pool.limit_bytes, 0)
 
     @property

@@ -135,6 +135,6 @@ def test_slow_readers_leave_room_for_the_largest_value(limit_bytes, readers):
     assert Account(budget, "other:1").responses.has_room(1_500_000)
 
 
-@pytest.mark.parametrize(("limit_mib", "spare_mib"), [(0, 64), (128, 8), (160, 20), (512, 64), (8192, 512)])
+@pytest.mark.parametrize(("limit_mib", "spare_mib"), [(0, 64), (128, 8), (160, 12), (512, 56), (8192, 504)])
 def test_the_spare_memory_follows_the_limit_and_leaves_room_for_the_program(limit_mib, spare_mib):
     assert MemoryBudget(limit_mib << 20).spare_bytes == spare_mib << 20

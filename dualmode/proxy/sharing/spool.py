@@ -135,7 +135,9 @@ class Spool:
         self.size_bytes += len(data)
 
     def _widen(self, size_bytes: int) -> bool:
-        if len(self.window) + size_bytes > self._spare.size_bytes + max(self._budget.spare_bytes, 0):
+        has_file = self._file is not None and self._file.descriptor >= 0
+        spare_bytes = self._budget.spare_bytes + (0 if has_file else self._budget.cipher_bytes)
+        if len(self.window) + size_bytes > self._spare.size_bytes + max(spare_bytes, 0):
             self.is_paced = True
             return False
         self._spare.resize(len(self.window) + size_bytes)
