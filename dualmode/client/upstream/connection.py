@@ -272,10 +272,14 @@ class UpstreamConnection(FlusherMember):
         self._after_read.append(call)
 
     def close(self) -> None:
-        """Close the connection gracefully, letting open streams finish."""
+        """Close the connection gracefully. Open streams may finish, unless the `should_move` of their sink says so."""
         if self.is_open:
             self.is_retired = True
             self.leaving.set()
+            for stream_id, sink in list(self._sinks.items()):
+                if stream_id in self._sinks and getattr(sink, "should_move", bool)():
+                    self.reset_stream(stream_id)
+                    self._notify(sink.on_reset, ErrorCode.CANCEL, True, "the connection was retired")
             self._http.close()
             self._flusher.mark(self)
 

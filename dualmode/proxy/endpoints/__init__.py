@@ -38,7 +38,7 @@ For example, the current endpoint m1 freezes just after a probe, and its connect
 2. After 2.5 s, `CutOffDetector` finds m1 silent, and keeps asking. m2 and m3 pass again, so no stream is ended.
 3. After 5 s, the probe of m1 times out. `Upstreams` begins a round and asks once more, because m2 may have failed too.
 4. m2 passes, so `choose` returns its connection. `Upstreams` makes that current, without a dial, and aborts the
-   connection to m1. Had m1 only lost its leader, its calls could have finished.
+   connection to m1. Had m1 only lost its leader, its writes could have finished.
 5. `proxy/forwarding/` repeats the aborted reads, and fails the writes that may have arrived. `proxy/streams/` resumes
    the watches and keep-alives. The monitor of m1 dials it until it is back.
 
