@@ -7,6 +7,7 @@ widens access:
   proxy, a load balancer or a forwarded port, the listed addresses would bypass the configured path.
 - If any endpoint is configured with https, no discovered endpoint is used over http.
 - Every endpoint must belong to the same cluster, and must not lead back to the proxy that uses it.
+- Another cluster replaces that one only if its revision is not lower, as after a restore.
 
 An endpoint that is merely unhealthy (a learner, leaderless or unresponsive) is used only if there is no healthy one.
 """
@@ -50,6 +51,8 @@ class EndpointInfo(NamedTuple):
     #: The Raft term and the member's ID; 0 if the endpoint did not report them.
     term: int = 0
     member_id: int = 0
+    #: The member's revision; 0 if the endpoint did not report it.
+    revision: int = 0
 
 
 class EndpointRule:
@@ -61,10 +64,13 @@ class EndpointRule:
         """`owner` is "proxy" or "client", for messages."""
         self._owner = owner
         self._follows_new_cluster = follows_new_cluster
+        #: Whether a new cluster may have a lower revision than `revision`, the highest seen of the present one.
+        self.follows_any_cluster = False
+        self.revision = 0
         #: Whether this process has reached the cluster, rather than only read its ID from the cluster file.
         self._is_confirmed = False
         #: The other clusters that configured endpoints have reported since the last `adopt_new_cluster`.
-        self._other_clusters: dict[Url, int] = {}
+        self._other_clusters: dict[Url, EndpointInfo] = {}
         #: How many dials in a row have reached another cluster at each of those endpoints.
         self._other_dials: Counter[Url] = Counter()
         self.named = tuple(named)
@@ -106,19 +112,23 @@ class EndpointRule:
             return "" if target in self.named or not self.cluster_id else "it does not report its cluster ID"
         if self.cluster_id and info.cluster_id != self.cluster_id:
             if target in self.named:
-                self._other_clusters[target] = info.cluster_id
+                self._other_clusters[target] = info
                 self._other_dials[target] += 1
             verb = "serves" if self._owner == "proxy" else "uses"
             remedy = f"restart the {self._owner} with the new cluster's endpoints"
             if self._owner == "proxy" and self._follows_new_cluster and self.named:
                 remedy = "the proxy follows once the old one is unreachable and most configured endpoints agree"
-            return Reason(
-                f"it belongs to cluster {info.cluster_id:x}, and this {self._owner} {verb} {self.cluster_id:x}; "
-                f"if the cluster was restored or replaced, {remedy}",
-                Cause.OTHER_CLUSTER,
-            )
+            remedy = f"if the cluster was restored or replaced, {remedy}"
+            if self._follows_new_cluster and not self._may_follow(info):
+                switch = "set --follow-any-cluster" if self._owner == "proxy" else "pass follow_any_cluster=True"
+                remedy = f"its revision is lower, so it lacks earlier writes; to follow it anyway, {switch}"
+            cause = f"it belongs to cluster {info.cluster_id:x}, and this {self._owner} {verb} {self.cluster_id:x}"
+            return Reason(f"{cause}; {remedy}", Cause.OTHER_CLUSTER)
         self._other_dials.pop(target, None)
         return ""
+
+    def _may_follow(self, other: EndpointInfo) -> bool:
+        return self.follows_any_cluster or other.revision >= self.revision
 
     def is_undecided(self, target: Url) -> bool:
         """Return whether `target` has led to another cluster, but too few times to rule out a stray backend."""
@@ -128,7 +138,7 @@ class EndpointRule:
         """Record a permitted endpoint's cluster ID, and return whether it is the first and so selects the cluster."""
         if not info.cluster_id:
             return False
-        self._is_confirmed = True
+        self._is_confirmed, self.revision = True, max(self.revision, info.revision)
         self._other_clusters.clear()
         self._other_dials.clear()
         if self.cluster_id:
@@ -140,7 +150,7 @@ class EndpointRule:
         """Use a cluster that another process of this proxy has reached, and return whether it replaces another."""
         is_switch = self.cluster_id not in (0, cluster_id)
         if is_switch:
-            self.learned = ()
+            self.learned, self.revision = (), 0
         self.cluster_id = cluster_id
         self.accept(EndpointInfo(cluster_id))
         return is_switch
@@ -153,13 +163,15 @@ class EndpointRule:
         """
         reports, self._other_clusters = self._other_clusters, {}
         dials, self._other_dials = self._other_dials, Counter()
-        reported = Counter(reports[url] for url in reports if dials[url] >= OTHER_CLUSTER_DIALS)
+        reported = Counter(reports[url].cluster_id for url in reports if dials[url] >= OTHER_CLUSTER_DIALS)
         if not reported or (self._is_confirmed and not self._follows_new_cluster):
             return False
         ((cluster_id, count),) = reported.most_common(1)
-        if 2 * count <= len(self.named):
+        # One member is evidence enough, because others may lag. An unrelated cluster can have a higher revision too.
+        is_ahead = any(info.cluster_id == cluster_id and self._may_follow(info) for info in reports.values())
+        if 2 * count <= len(self.named) or not is_ahead:
             return False
-        self.cluster_id, self.learned = cluster_id, ()
+        self.cluster_id, self.learned, self.revision = cluster_id, (), 0
         return True
 
 

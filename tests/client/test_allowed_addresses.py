@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from dualmode.client.allowed_addresses import OTHER_CLUSTER_DIALS, EndpointInfo, EndpointRule, counts
 from dualmode.urls import Url, parse_url
 
@@ -91,3 +93,19 @@ def test_a_discovered_endpoint_never_changes_the_cluster() -> None:
     rule.learn([SECURE])
     assert all(rule.refuses(SECURE, EndpointInfo(6)) for _ in range(OTHER_CLUSTER_DIALS))
     assert not rule.adopt_new_cluster()
+
+
+@pytest.mark.parametrize(
+    ("revisions", "follows_any", "is_followed"),
+    [((9, 9), False, False), ((9, 10), False, True), ((0, 0), False, False), ((1, 1), True, True)],
+)
+def test_a_new_cluster_is_followed_only_if_a_member_has_reached_the_revision(revisions, follows_any, is_followed):
+    urls = [parse_url(f"http://{name}:1") for name in "ab"]
+    rule = EndpointRule(urls, follows_new_cluster=True)
+    rule.follows_any_cluster = follows_any
+    for revision in (10, 8):
+        rule.accept(EndpointInfo(1, revision=revision))
+    for url, revision in [*zip(urls, revisions, strict=True)] * OTHER_CLUSTER_DIALS:
+        reason = rule.refuses(url, EndpointInfo(2, revision=revision))
+    assert ("set --follow-any-cluster" in reason) != is_followed
+    assert (rule.adopt_new_cluster(), rule.revision) == (is_followed, 0 if is_followed else 10)

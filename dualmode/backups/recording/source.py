@@ -55,7 +55,7 @@ class Source:
 
     def upstream(self) -> ClusterUpstream:
         """Return new connections for one thread of a continuous backup."""
-        return ClusterUpstream(self._cluster(BlockingLink()))
+        return ClusterUpstream(lambda: self._cluster(BlockingLink()))
 
     def has_sound_member(self) -> bool:
         """Return whether an endpoint has a quorum and no CORRUPT alarm."""

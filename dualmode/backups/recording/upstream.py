@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
@@ -28,8 +28,9 @@ class ClusterUpstream:
     The client's own watch is not used, because it hides the reconnections after which the past must be compared.
     """
 
-    def __init__(self, cluster: Cluster) -> None:
-        self._cluster = cluster
+    def __init__(self, connect: Callable[[], Cluster]) -> None:
+        self._connect = connect
+        self._cluster = connect()
         self._stream: CallStream | None = None
         self._fragments: list[mvccpb.Event] = []
 
@@ -44,13 +45,16 @@ class ClusterUpstream:
             raise CallError(Code.UNAVAILABLE, "no member confirmed the watch in time") from None
 
     def stop_watching(self, error: CallError | None = None) -> None:
-        """Cancel the watch. After an `error`, the next one uses a new token or the next endpoint."""
+        """Cancel the watch. After an `error`, the next one uses a new token, and another endpoint or connection."""
         stream, self._stream, self._fragments = self._stream, None, []
         if stream is not None:
             stream.cancel()
             if error is not None:
                 self._cluster.forget_token(stream.metadata)
                 self._cluster.note_failure(stream.server, stream.metadata, error)
+                if len(self._cluster.servers) == 1:  # It may be a load balancer, or a name with several addresses.
+                    finish(self._cluster.link.close())
+                    self._cluster = self._connect()
 
     def receive(self, timeout_seconds: float) -> Sequence[mvccpb.Event]:
         with suppress(TimeoutError):
@@ -134,7 +138,7 @@ class ClusterUpstream:
 
     def _call(self, method: str, request: Any, response_class: Any) -> Any:
         path = f"/etcdserverpb.{method}"
-        return finish(self._cluster.call(path, request, response_class, repeatable=True, needs_leader=True))
+        return finish(self._cluster.call(path, request, response_class, repeatable=True))
 
     def _call_all(self, method: str, requests: Sequence[Any], response_class: Any) -> Iterator[Any]:
         """Yield the responses in order. Many calls share each round trip."""

@@ -17,7 +17,7 @@ from functools import partial
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from dualmode import errors, limits
+from dualmode import api, errors, limits
 from dualmode.api.probes import MARK
 from dualmode.client import status
 from dualmode.client.core.endpoints import call_seconds, synchronized
@@ -58,12 +58,20 @@ _TOKEN_ERRORS: Final = frozenset(
         "auth: user name is empty",
     }
 )
+_RANGE: Final = "/etcdserverpb.KV/Range"
+_TXN: Final = "/etcdserverpb.KV/Txn"
 _AUTHENTICATE: Final = "/etcdserverpb.Auth/Authenticate"
 _MEMBER_LIST: Final = "/etcdserverpb.Cluster/MemberList"
+#: The methods that ask one member about itself, or act on it alone.
+_LOCAL_PATHS: Final = (
+    *(f"/etcdserverpb.Maintenance/{name}" for name in ("Status", "Defragment", "Hash", "MoveLeader")),
+    "/dualmodepb.",
+    "/grpc.health.",
+)
 #: The time allowed for a new connection in the first round of the endpoints. Later rounds allow more.
 _FIRST_CONNECT_SECONDS: Final = 2.0
 #: With less time than this left, a retry would only replace the real error with a timeout.
-_SHORTEST_ATTEMPT_SECONDS: Final = 0.02
+SHORTEST_ATTEMPT_SECONDS: Final = 0.02
 #: Timeouts cause at most one login in this time, because its password hash would add to an overload.
 _REPLACE_TOKEN_SECONDS: Final = 10.0
 
@@ -132,6 +140,7 @@ class Cluster:
         self.recipe_state: Any = None
         self._configured = list(servers)
         self._guard = servers[0].guard
+        self.note_revision = self._guard.note_revision
         self._user = user
         self._password = password
         #: The metadata that authenticates a call, or None if the client must log in first.
@@ -155,38 +164,42 @@ class Cluster:
         *,
         repeatable: bool = False,
         timeout: float | None = None,
-        needs_leader: bool = False,
     ) -> Any:
         """Make a unary call with protobuf messages, as `call_raw` does, within the client's namespace."""
         if self.namespace:
             request = with_prefix(request, self.namespace)
+        message, is_local = request.SerializeToString(), len(self.servers) > 1 and is_serializable(path, request)
         response = response_class.FromString(
-            await self.call_raw(
-                path, request.SerializeToString(), repeatable=repeatable, timeout=timeout, needs_leader=needs_leader
-            )
+            await self.call_raw(path, message, repeatable=repeatable, timeout=timeout, is_serializable=is_local)
         )
+        self.note_revision(getattr(getattr(response, "header", None), "revision", 0))
         if self.namespace:
             strip_prefix(response, self.namespace)
         return response
 
-    async def read(self, request: pb.RangeRequest, timeout: float | None = None) -> pb.RangeResponse:
-        """Read a range at a member that has a leader. Raises CallError."""
-        from dualmode.api import etcdserverpb as pb
+    def deadline(self, timeout: float | None) -> float:
+        """Return the `time.monotonic` value at which `timeout`, by default the client's, passes."""
+        return monotonic() + (self.timeout if timeout is None else call_seconds(timeout))
 
+    async def read(self, request: pb.RangeRequest, timeout: float | None = None) -> pb.RangeResponse:
+        """Read a range. Raises CallError."""
         response: pb.RangeResponse = await self.call(
-            "/etcdserverpb.KV/Range", request, pb.RangeResponse, repeatable=True, timeout=timeout, needs_leader=True
+            _RANGE, request, api.etcdserverpb.RangeResponse, repeatable=True, timeout=timeout
         )
         return response
 
     async def transact(
-        self, request: pb.TxnRequest, timeout: float | None = None, *, repeatable: bool
+        self, request: pb.TxnRequest, timeout: float | None = None, *, repeatable: bool = False
     ) -> pb.TxnResponse:
-        """Run a transaction at a member that has a leader. Raises CallError."""
-        from dualmode.api import etcdserverpb as pb
-
-        response: pb.TxnResponse = await self.call(
-            "/etcdserverpb.KV/Txn", request, pb.TxnResponse, repeatable=repeatable, timeout=timeout, needs_leader=True
-        )
+        """Run a transaction. Raises CallError, which is UnknownOutcomeError if a repetition could apply it twice."""
+        try:
+            response: pb.TxnResponse = await self.call(
+                _TXN, request, api.etcdserverpb.TxnResponse, repeatable=repeatable, timeout=timeout
+            )
+        except CallError as error:
+            if repeatable or not status.may_be_applied(error):
+                raise
+            raise status.unknown_outcome(error) from None
         return response
 
     async def call_raw(
@@ -196,13 +209,13 @@ class Cluster:
         *,
         repeatable: bool = False,
         timeout: float | None = None,
-        needs_leader: bool = False,
+        is_serializable: bool = False,
     ) -> bytes:
         """Make a unary call and return the serialized response. Raises CallError.
 
         `timeout` covers logging in, connecting and all retries; None is the client's timeout. `repeatable` says that
-        executing the request twice is harmless. `needs_leader` lets a partitioned member pass the call on to the next
-        endpoint instead of holding it.
+        executing the request twice is harmless. A member without a leader passes the call on to the next endpoint
+        instead of holding it, unless the call is a serializable read or concerns only that member.
         """
         seconds = self.timeout if timeout is None else call_seconds(timeout)
         deadline = monotonic() + seconds
@@ -219,7 +232,7 @@ class Cluster:
                 seconds = max(deadline - monotonic(), 0.0)
             servers = self.servers
             server = servers[0]
-            if needs_leader and len(servers) > 1:
+            if len(servers) > 1 and not is_serializable and not path.startswith(_LOCAL_PATHS):
                 metadata += REQUIRE_LEADER
             connect_seconds = _connect_seconds(
                 seconds, len(servers), retries.failures if retries else 0, self._dial_seconds
@@ -419,10 +432,10 @@ class Cluster:
 
         check_password(self._password)
         request = pb.AuthenticateRequest(name=self._user, password=self._password)
-        seconds = max(deadline - monotonic(), _SHORTEST_ATTEMPT_SECONDS)
+        seconds = max(deadline - monotonic(), SHORTEST_ATTEMPT_SECONDS)
         try:
             response = await self.call(
-                _AUTHENTICATE, request, pb.AuthenticateResponse, repeatable=True, timeout=seconds, needs_leader=True
+                _AUTHENTICATE, request, pb.AuthenticateResponse, repeatable=True, timeout=seconds
             )
         except CallError as error:
             if error.message != errors.AUTH_NOT_ENABLED.message:
@@ -464,7 +477,7 @@ class Retries:
         if error.code == Code.DEADLINE_EXCEEDED and error.may_have_left:
             cluster.doubt_token(metadata)
         delay_seconds = self._delay_seconds(error, server, metadata, repeatable)
-        if delay_seconds is None or monotonic() + delay_seconds + _SHORTEST_ATTEMPT_SECONDS > self.deadline:
+        if delay_seconds is None or monotonic() + delay_seconds + SHORTEST_ATTEMPT_SECONDS > self.deadline:
             raise self._explained(error, server) from None
         self._may_have_left |= repeatable and error.may_have_left
         cluster.last_retried = with_advice(error.code, error.message, server, is_other_cluster=error.is_other_cluster)
@@ -481,7 +494,9 @@ class Retries:
         cluster, count = self._cluster, len(self._cluster.servers)
         if error.retry_after_seconds is not None:
             return error.retry_after_seconds * (1 + jitter() / 5)
-        if cluster.needs_login(error):
+        # A certificate is checked again with each attempt. Only a token that was obtained elsewhere stays too old.
+        is_outdated = error.message == errors.AUTH_OLD_REVISION.message and "token" not in dict(metadata)
+        if is_outdated or cluster.needs_login(error):
             cluster.forget_token(metadata)
             self._logins += 1
             return self._backoff.next_delay_seconds() if self._logins > 1 else 0.0
@@ -513,6 +528,14 @@ class Retries:
         if self._failure is not None and error.is_silence:
             error.earlier_failure = self._explained(*self._failure)
         return error.with_traceback(None)
+
+
+def is_serializable(path: str, request: Any) -> bool:
+    """Return whether a request is a read that a member serves from its own state."""
+    if path == _TXN:
+        operations = [*request.success, *request.failure]
+        return bool(operations) and all(one.request_range.serializable for one in operations)
+    return bool(request.serializable) if path == _RANGE else path == _MEMBER_LIST and not request.linearizable
 
 
 def _connect_seconds(remaining_seconds: float, endpoints: int, failures: int, dial_seconds: float) -> float:

@@ -7,13 +7,14 @@ call until its first response has told it the ID.
 
 from __future__ import annotations
 
+import logging
 import re
 from collections.abc import Iterable, Sequence
 from typing import Final
 
 from dualmode import errors
 from dualmode.client.allowed_addresses import FAILED_DIALS, EndpointInfo, EndpointRule
-from dualmode.client.core.logger import LOGGER
+from dualmode.client.core.logger import LOGGER, log_visibly
 from dualmode.client.status import CallError
 from dualmode.errors import Code
 from dualmode.urls import Url
@@ -32,6 +33,7 @@ class ClusterGuard:
 
     def __init__(self, configured: Sequence[Url]) -> None:
         self.rule = EndpointRule(configured, follows_new_cluster=True, owner="client")
+        self.rule.follows_any_cluster = True  # as etcdctl does; the Python client passes on its argument
         #: Whether connections must identify their cluster.
         self.is_active = len(configured) > 1
         #: The endpoints that failed since one of them reported another cluster, or None if none has.
@@ -49,9 +51,9 @@ class ClusterGuard:
         self.is_active = True
         return cluster_id
 
-    def admit(self, url: Url, cluster_id: int) -> str:
+    def admit(self, url: Url, cluster_id: int, revision: int = 0) -> str:
         """Return why a connection to `url` must not be used, or "" if it may. The first ID selects the cluster."""
-        info = EndpointInfo(cluster_id)
+        info = EndpointInfo(cluster_id, revision=revision)
         if not self.rule.cluster_id:
             self.rule.accept(info)
         reason = self.rule.refuses(url, info)
@@ -67,6 +69,11 @@ class ClusterGuard:
         self.rule.accept(info)
         self._unusable = None
         return ""
+
+    def note_revision(self, revision: int) -> None:
+        """Record the revision of a response. If threads race here, the next response corrects it."""
+        if revision > self.rule.revision:
+            self.rule.revision = revision
 
     def note_unusable(self, url: Url) -> None:
         """Record that a connection to `url` ended without having been admitted."""
@@ -88,11 +95,10 @@ class ClusterGuard:
     def _adopt_new_cluster(self) -> bool:
         former_id = self.rule.cluster_id
         if has_moved := self.rule.adopt_new_cluster():
-            LOGGER.warning(
-                "cluster %x is unreachable and the configured endpoints now lead to cluster %x, which the client "
-                "uses from now on; it assumes that the cluster was restored or replaced",
-                former_id,
-                self.rule.cluster_id,
+            log_visibly(
+                logging.WARNING,
+                f"cluster {former_id:x} is unreachable and the configured endpoints now lead to cluster "
+                f"{self.rule.cluster_id:x}, which the client uses from now on, as after a restore",
             )
         return has_moved
 
@@ -106,6 +112,8 @@ class Inquiry:
     def __init__(self) -> None:
         #: The method and the serialized request of the next call.
         self.path, self.request = _STATUS, b""
+        #: The server's revision, once its cluster ID is known.
+        self.revision = 0
 
     @property
     def is_unary(self) -> bool:
@@ -123,9 +131,11 @@ class Inquiry:
 
         if response is not None:
             try:
-                return (pb.StatusResponse if self.is_unary else pb.WatchResponse).FromString(response).header.cluster_id
+                header = (pb.StatusResponse if self.is_unary else pb.WatchResponse).FromString(response).header
             except DecodeError:
                 return 0
+            self.revision = header.revision
+            return header.cluster_id
         if self.is_unary:
             create = pb.WatchCreateRequest(key=b"\0")
             self.path, self.request = _WATCH, pb.WatchRequest(create_request=create).SerializeToString()

@@ -431,7 +431,7 @@ class ConnectionSession:
                 self._fail_held(error.message, error)
                 return
             if cluster_id is not None:
-                if reason := self._guard.admit(self.server.url, cluster_id):
+                if reason := self._guard.admit(self.server.url, cluster_id, inquiry.revision):
                     self._refuse(reason, now)
                 else:
                     self._cluster_id = cluster_id

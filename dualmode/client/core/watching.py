@@ -10,6 +10,7 @@ import math
 import weakref
 from abc import abstractmethod
 from collections import deque
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from itertools import groupby
 from time import monotonic
@@ -127,6 +128,8 @@ class Responses:
     _stream: CallStream | None = None
     #: The longest wait for a message, after which the awaited revisions are checked again.
     poll_seconds = math.inf
+    #: Asked after each reconnection whether the cluster, at a revision, is as the watch's owner has seen it.
+    has_history: Callable[[int], Awaitable[bool]] | None = None
 
     def __init__(
         self, cluster: Cluster, key: bytes, range_end: bytes, from_revision: int, seen_revision: int = 0, **fields: Any
@@ -142,8 +145,8 @@ class Responses:
         self._cluster_id = 0
         #: The deadline for the server to confirm the stream, or 0 once it has.
         self._confirm_by = 0.0
-        #: Whether the member reported an older revision than was seen before. It may lag, or have been restored.
-        self._is_member_behind = False
+        #: Whether a restore must be ruled out, as when the member has reported an older revision than was seen before.
+        self._needs_check = False
         self._rollback: RollbackError | None = None
         #: The revisions that `await_current_revision` has returned, until the watch has reached them.
         self._awaited: deque[int] = deque()
@@ -173,7 +176,7 @@ class Responses:
     @property
     def is_connected(self) -> bool:
         """Whether a member has confirmed the current stream."""
-        return self._stream is not None and not self._confirm_by and not self._is_member_behind
+        return self._stream is not None and not self._confirm_by and not self._needs_check
 
     def follows(self, url: str) -> bool:
         """Return whether the watch is open and `url` is one of its endpoints."""
@@ -296,7 +299,7 @@ class Responses:
         try:
             if stream is None:
                 await self._open(timeout)
-            elif self._is_member_behind:
+            elif self._needs_check:
                 await self._check_for_rollback(timeout)
             elif self._awaited and not self._confirm_by:
                 return await self._approach_awaited(stream, timeout)
@@ -355,7 +358,7 @@ class Responses:
             create = with_prefix(create, cluster.namespace)
         login_seconds = self._call_seconds(timeout)
         stream = await cluster.stream(_WATCH, REQUIRE_LEADER, login_seconds=login_seconds, failures=self._failures)
-        self._confirm_by, self._is_member_behind = monotonic() + cluster.timeout, False
+        self._confirm_by, self._needs_check = monotonic() + cluster.timeout, False
         self._ignores_progress = None
         self._stream = stream
         stream.send(pb.WatchRequest(create_request=create).SerializeToString())
@@ -386,6 +389,7 @@ class Responses:
             self._drop_stream()  # A proxy has moved the watch, perhaps to a member that responds ahead of its events.
             return None
         self._seen_revision = max(self._seen_revision, header.revision)
+        self._cluster.note_revision(header.revision)
         if self._cluster.namespace:
             strip_prefix(response, self._cluster.namespace)
         if response.events:
@@ -404,8 +408,8 @@ class Responses:
         if self._cluster_id and header.cluster_id not in (0, self._cluster_id):
             self._rollback = RollbackError(header.revision)
             raise self._rollback
+        self._needs_check = header.revision < self._seen_revision or bool(self._cluster_id and self.has_history)
         self._cluster_id, self._member_id = self._cluster_id or header.cluster_id, header.member_id
-        self._is_member_behind = header.revision < self._seen_revision
         self._seen_revision = max(self._seen_revision, header.revision)
         self.next_revision = self.next_revision or header.revision + 1
         self._confirm_by, self._failures, self._last_error, self._has_renewed_token = 0.0, 0, None, False
@@ -418,10 +422,11 @@ class Responses:
     async def _check_for_rollback(self, timeout: float) -> None:
         """Tell a lagging member from a restored cluster with a linearizable read."""
         revision = await self._cluster_revision(self._call_seconds(timeout))
-        if revision < self._seen_revision:
+        has_history = self.has_history
+        if revision < self._seen_revision or (has_history and not await has_history(self.next_revision - 1)):
             self._rollback = RollbackError(revision)
             raise self._rollback
-        self._is_member_behind = False
+        self._needs_check = False
 
     def _recover(self, error: CallError, stream: CallStream | None) -> None:
         """Schedule another attempt, or raise `error` if no other member would respond differently."""

@@ -13,4 +13,5 @@ A lost lease or lock stays lost. `registration.py` and `leading.py` start again 
 `work_queue.py` and `barrier.py` read their keys once (`paging.py`), and then follow each revision.
 
 `mirror.py` and `stm.py` need no lease, and can be read alone. `counter.py` is one transaction of `stm.py`.
+`client_state.py` has everything that a client's recipes share.
 """

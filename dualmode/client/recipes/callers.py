@@ -11,14 +11,21 @@ import threading
 import weakref
 from contextlib import suppress
 from contextvars import ContextVar
-from typing import Final
+from typing import Any, Final
 
 
 class Caller:
     """One thread or task in one context. The object lives as long as that context."""
 
     def __init__(self, runner: object) -> None:
-        self.runner = weakref.ref(runner)
+        self.runner: weakref.ref[Any] = weakref.ref(runner)
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether the thread or task has ended."""
+        if isinstance(runner := self.runner(), threading.Thread):
+            return not runner.is_alive()
+        return runner is None or (runner.done() if hasattr(runner, "done") else runner.coro.cr_frame is None)
 
 
 _CALLER: Final[ContextVar[Caller]] = ContextVar("dualmode caller")

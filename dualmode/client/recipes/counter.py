@@ -32,10 +32,11 @@ class AsyncCounter:
         async def add(stm: AsyncSTM) -> int:
             found = await stm.get(self._key)
             value = self._value_of(found) + amount
-            stm.put(self._key, str(value), ignore_lease=found is not None, ttl=None if found else self._ttl_seconds)
+            ttl = None if found and found.lease else self._ttl_seconds  # A copy of the key has lost its lease.
+            stm.put(self._key, str(value), ignore_lease=found is not None and ttl is None, ttl=ttl)
             return value
 
-        return await run_transaction(self._get_cluster(), add, timeout)
+        return await run_transaction(self._get_cluster(), add, timeout, self._key)
 
     async def get(self, *, timeout: float | None = None) -> int:
         """Return the current value. Raises ValueError if the key holds no integer."""

@@ -18,7 +18,7 @@ from dualmode import errors
 from dualmode.client.core.cluster import Cluster, retry_backoff, with_advice
 from dualmode.client.core.link import CLEANUP_SECONDS
 from dualmode.client.core.logger import LOGGER, log_visibly
-from dualmode.client.recipes.leases import AsyncLease, GetCluster
+from dualmode.client.recipes.leases import GetCluster, Grant
 from dualmode.client.status import CallError, CompactedError
 from dualmode.errors import Code
 
@@ -75,7 +75,7 @@ class Keeper(ABC):
         self._call_seconds = attempt_seconds(cluster, ttl_seconds)
         self._backoff = retry_backoff()
         #: Leases that are no longer renewed, and may still exist.
-        self._former_leases: deque[AsyncLease] = deque(maxlen=_FORMER_LEASES)
+        self._former_leases: deque[Grant] = deque(maxlen=_FORMER_LEASES)
         self._is_started = self._was_cancelled = False
         #: The traceback with which `error` was caught. Each raise would otherwise lengthen it.
         self._traceback: TracebackType | None = None
@@ -196,19 +196,19 @@ class Keeper(ABC):
     async def _pause(self) -> None:
         await self.stopping.wait(self._backoff.next_delay_seconds())
 
-    def _retire(self, lease: AsyncLease) -> None:
+    def _retire(self, lease: Grant) -> None:
         """Stop renewing a lease, and remember to revoke it. A grant that failed may have been applied nevertheless."""
         lease.let_go()
-        if lease.id and not lease._current().is_gone:
+        if lease.id and not lease.is_gone:
             self._former_leases.append(lease)
 
     async def _revoke_former_leases(self, timeout: float) -> None:
         """Revoke the former leases, which deletes only the keys that are still attached to them. Raises CallError."""
         while self._former_leases:
             lease = self._former_leases[-1]
-            await lease.revoke(timeout=timeout)
+            await lease.revoke(timeout)
             self._former_leases.pop()
-            await self.cluster.link.wait_for_jobs(lease._current().stop)
+            await self.cluster.link.wait_for_jobs(lease.stop)
 
     async def _clean_up(self, timeout: float) -> None:
         try:

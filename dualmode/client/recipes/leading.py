@@ -123,11 +123,12 @@ class _Campaigner(Keeper):
             if not self.stopping.is_set() and (held := await candidacy.hold()) is not None:
                 failure = await self._lead(_Tenure(held._acquisition, self.cluster))
         finally:
-            lease = candidacy.attempt.end()
-            self._has_had_lease |= lease._current().is_granted
-            if lease._current().is_granted and monotonic() - began_at > _STEADY_SECONDS:
+            candidacy.attempt.end()
+            grant = candidacy.attempt.grant
+            self._has_had_lease |= grant.is_granted
+            if grant.is_granted and monotonic() - began_at > _STEADY_SECONDS:
                 self._note_success()
-            self._retire(lease)
+            self._retire(grant)
         if self.stopping.is_set():
             return
         if failure is not None:

@@ -7,6 +7,8 @@ import math
 import os
 import threading
 from collections.abc import Awaitable, Callable, ItemsView, Iterable, Iterator, KeysView, Mapping, ValuesView
+from contextlib import suppress
+from functools import partial
 from itertools import groupby
 from time import monotonic
 from typing import Any, Final, Self, cast
@@ -58,9 +60,9 @@ class _LiveKeys(KeysView[bytes]):
 class AsyncMirror(Mapping[Any, Value]):
     """A read-only mapping from each key under a prefix to its KeyValue or decoded value, created by `mirror()`.
 
-    Reads are local, accept str or bytes keys, and always see whole revisions. After a compaction or a restore the
-    mirror reloads the prefix and reports the differences as events. If the cluster refuses to serve it any longer,
-    reads raise that EtcdError instead of returning stale data.
+    Reads are local, accept str or bytes keys, and always see whole revisions. After a reconnection the mirror compares
+    its keys with the cluster's history. After a compaction, a restore or any difference it reloads the prefix and
+    reports the differences as events. If the cluster refuses to serve it, reads raise that EtcdError.
     """
 
     def __init__(
@@ -236,7 +238,18 @@ class AsyncMirror(Mapping[Any, Value]):
     def _watch(self, cluster: Cluster) -> Responses:
         first, end = prefix_interval(self._prefix)
         self._responses = Responses(cluster, first, end, self._revision + 1, seen_revision=self._revision)
+        self._responses.has_history = partial(self._has_history, cluster)
         return self._responses
+
+    async def _has_history(self, cluster: Cluster, revision: int) -> bool:
+        """Return whether the cluster had the mirror's keys at `revision`. A replaced one can repeat its ID."""
+        pages, known = Pages(cluster, self._prefix, _PAGE_KEYS, revision), iter(self._contents.stored.values())
+        with suppress(CallError):  # A reload retries, or reports the error.
+            while pages.has_more:
+                if any(KeyValue.of(kv) != next(known, None) for kv in (await pages.read()).kvs):
+                    return False
+            return next(known, None) is None
+        return False
 
     def _follow_in_background(self, cluster: Cluster, responses: Responses) -> None:
         stop = self._stop = cluster.link.flag()

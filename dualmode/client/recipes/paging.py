@@ -20,7 +20,7 @@ class Pages:
         """A `revision` of 0 is that of the first page."""
         first, end = prefix_interval(prefix)
         self._cluster = cluster
-        self._request = pb.RangeRequest(key=first, range_end=end, limit=page_keys, revision=revision)
+        self.request = pb.RangeRequest(key=first, range_end=end, limit=page_keys, revision=revision)
         self._page_keys = page_keys
         self._accepted = 0
         #: A page that has been read elsewhere, and the key at which its range has ended early, if it has.
@@ -30,12 +30,7 @@ class Pages:
     @property
     def revision(self) -> int:
         """The revision that is being read, or 0 before the first page has chosen it."""
-        return self._request.revision
-
-    @property
-    def is_prefetched(self) -> bool:
-        """Whether the next page is the one from `begin_with`."""
-        return self._prefetched is not None
+        return self.request.revision
 
     def begin_with(self, page: pb.RangeResponse, range_end: bytes | None) -> None:
         """Supply the first page, as read in a transaction. `range_end` is None if it covered the whole prefix."""
@@ -44,7 +39,7 @@ class Pages:
     async def read(self, timeout: float | None = None) -> pb.RangeResponse:
         """Return the next page. Raises CallError."""
         page, range_end = self._prefetched or (await self._fetch(timeout), None)
-        request, self._prefetched = self._request, None
+        request, self._prefetched = self.request, None
         request.revision = request.revision or page.header.revision
         if (following := page.kvs[-1].key + b"\0" if page.more else range_end) is not None:
             request.key = following
@@ -52,7 +47,7 @@ class Pages:
         return page
 
     async def _fetch(self, timeout: float | None) -> pb.RangeResponse:
-        request = self._request
+        request = self.request
         if self._accepted == _PAGES_BEFORE_GROWTH:
             request.limit, self._accepted = min(2 * request.limit, self._page_keys), 0
         while True:

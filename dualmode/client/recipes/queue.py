@@ -5,6 +5,7 @@ Each contender creates the key `name/LEASE`, attached to its lease. The keys' cr
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 
 from dualmode.api import concurrency, mvccpb
@@ -63,6 +64,8 @@ async def ahead(
         page = response.responses[0].response_range
         found = [kv for kv in page.kvs if is_in_queue(kv.key, prefix) and matches(kv)]
         if len(found) >= count or not page.more:
+            for kv in found[:count]:
+                await _refuse_copy(cluster, kv, timeout)
             return found[:count], response.header.revision
         limit = 0
 
@@ -75,12 +78,25 @@ async def first(
     request.revision = revision
     while True:
         response = await cluster.read(request, timeout)
-        found = next((KeyValue.of(kv) for kv in response.kvs if is_in_queue(kv.key, prefix)), None)
+        found = next((kv for kv in response.kvs if is_in_queue(kv.key, prefix)), None)
+        if found is not None:
+            await _refuse_copy(cluster, found, timeout)
         if found is not None or not response.more:
-            return found, response.header.revision
+            return None if found is None else KeyValue.of(found), response.header.revision
         request.limit = 0
 
 
 def left_queue() -> CallError:
     """Return the error of a contender whose key disappeared while it was waiting."""
     return CallError(Code.NOT_FOUND, "the lease expired or the key was deleted while waiting in the queue")
+
+
+async def _refuse_copy(cluster: Cluster, kv: mvccpb.KeyValue, timeout: float | None) -> None:
+    """Raise CallError if a key is named after a lease but has none, so that it would never leave the queue."""
+    if kv.lease or not re.search(rb"/[0-9a-f]{12,16}(\.read)?\Z", kv.key):
+        return
+    # A response without values need not have the leases either.
+    if any(not one.lease for one in (await cluster.read(pb.RangeRequest(key=kv.key), timeout)).kvs):
+        name = kv.key.decode(errors="replace")
+        message = f"the contender {name!r} has no lease, as after an import, and would never expire; delete that key"
+        raise CallError(Code.FAILED_PRECONDITION, message)

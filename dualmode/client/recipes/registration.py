@@ -29,7 +29,7 @@ from dualmode.client.core.logger import LOGGER
 from dualmode.client.core.renewals import now
 from dualmode.client.core.watching import Feed
 from dualmode.client.recipes.keeping import AsyncKept, Keeper
-from dualmode.client.recipes.leases import RENEWALS_PER_TTL, AsyncLease, GetCluster
+from dualmode.client.recipes.leases import RENEWALS_PER_TTL, GetCluster, Grant
 from dualmode.client.status import NO_RESPONSE, CallError, CompactedError, closed
 from dualmode.client.transactions import Key, Put, request_of
 from dualmode.client.values import Text, as_bytes
@@ -53,7 +53,7 @@ class _Registrar(Keeper):
         self._stored_number = 0
         #: The time until which the key can be relied on without another confirmation.
         self._confirmed_until = -math.inf
-        self._lease: AsyncLease | None = None
+        self._lease: Grant | None = None
         self._lease_ids: deque[int] = deque(maxlen=_REMEMBERED_LEASES)
         self._feed: Feed | None = None
         self._is_interrupted = False
@@ -114,7 +114,7 @@ class _Registrar(Keeper):
     async def _write(self, found: mvccpb.KeyValue | None, value: bytes) -> int:
         """Replace the key that was found, and return the revision, or 0 if it has changed since."""
         is_unchanged = Key(self._key).mod_revision == (0 if found is None else found.mod_revision)
-        request = request_of(is_unchanged, [Put(self._key, value, lease=await self._live_lease())], [])
+        request = request_of(is_unchanged, [Put(self._key, value, lease=(await self._live_lease()).id)], [])
         try:
             response = await self.cluster.transact(request, self._call_seconds, repeatable=True)
         except CallError as error:
@@ -123,11 +123,11 @@ class _Registrar(Keeper):
             raise
         return response.header.revision if response.succeeded else 0
 
-    async def _live_lease(self) -> AsyncLease:
+    async def _live_lease(self) -> Grant:
         if self._lease is None or not self._lease.is_alive:
             self._drop_lease()
-            lease = self._lease = AsyncLease(lambda: self.cluster, self._ttl_seconds, on_lost=self._interrupt)
-            await lease.grant(timeout=self._call_seconds)
+            lease = self._lease = Grant(lambda: self.cluster, self._ttl_seconds, on_lost=self._interrupt)
+            await lease.request(self._call_seconds)
             self._lease_ids.append(lease.id)
         return self._lease
 

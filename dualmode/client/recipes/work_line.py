@@ -9,10 +9,20 @@ from __future__ import annotations
 
 from typing import Final
 
-#: The kinds of key below the line's prefix, in sorted order. One range returns all workers and then the first items.
+#: The kinds of key below the line's prefix.
 HELD: Final = b"held/"
 IDLE: Final = b"idle/"
 ITEMS: Final = b"items/"
+
+
+class Hints:
+    """What a client has last seen of a queue's line. Wrong hints cost only further requests."""
+
+    #: How many of the first items were held, or assigned to the workers ahead.
+    taken_count = 0
+    #: A key that is a few hundred items into a long line, where a worker stops reading unless it needs more. A server
+    #: counts every key of a range, whatever its limit, so an open end would cost as much as the backlog.
+    horizon: bytes | None = None
 
 
 class WorkLine:
@@ -33,25 +43,20 @@ class WorkLine:
         return self._own_key in self._workers
 
     @property
-    def worker_count(self) -> int:
-        """The number of workers that wait or hold an item."""
-        return len(self._workers) + len(self._held)
+    def available(self) -> set[bytes]:
+        """The items that no worker holds."""
+        return self._items - self._held
 
-    @property
-    def is_enough(self) -> bool:
-        """Whether the keys so far, added in sorted order, include this worker's item or show that it has left."""
-        if not self.has_own_key:
-            return bool(self._items)
-        return len(self._items - self._held) >= len(self._up_to_own())
-
-    def put(self, key: bytes, create_revision: int) -> None:
-        """Record that a key exists."""
+    def put(self, key: bytes, create_revision: int, lease_id: int) -> bool:
+        """Record that a key exists. Return False if it is a worker's but has no lease, as after an import."""
         if key.startswith(ITEMS):
             self._items.add(key[len(ITEMS) :])
-        elif key.startswith(HELD):
+            return True
+        if key.startswith(HELD):
             self._held.add(key[len(HELD) :])
         elif key.startswith(IDLE):
             self._workers[key] = create_revision
+        return lease_id != 0
 
     def delete(self, key: bytes) -> None:
         """Record that a key was deleted."""
@@ -67,7 +72,7 @@ class WorkLine:
 
         An earlier assignment stands even if a more urgent item has arrived, because its worker is already taking it.
         """
-        available = self._items - self._held
+        available = self.available
         assigned = {one: item for one, item in self._assigned.items() if one in self._workers and item in available}
         if unassigned := available.difference(assigned.values()):
             waiting = (one for one in self._up_to_own() if one not in assigned)

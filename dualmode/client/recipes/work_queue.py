@@ -1,7 +1,8 @@
 """A work queue. `work_line.py` decides which item a worker takes, and `work_items.py` has the keys and the handle.
 
 An item costs one transaction to put it, and one each to join the line, to take the item and to finish it. A worker
-that finds no item also opens a watch.
+that finds no item also opens a watch. Only the first few of those workers follow the whole line. Each of the others
+*sleeps* until one of its nearest predecessors leaves, as the waiters of a lock do, and then reads the line again.
 
 No write of a waiting worker is repeated. After a failure it revokes its lease, which removes what it has written and
 rejects what is still in flight, and starts again with another.
@@ -10,59 +11,47 @@ rejects what is still in flight, and starts again with another.
 from __future__ import annotations
 
 import logging
+import math
 import os
-from functools import lru_cache
+from collections.abc import Sequence
+from contextlib import closing
 from operator import index
 from time import monotonic, time_ns
 from typing import Final
 
 from dualmode.api import etcdserverpb as pb
+from dualmode.api import mvccpb
 from dualmode.api.key_range import prefix_end
-from dualmode.client.core.cluster import Cluster, retry_backoff
-from dualmode.client.core.endpoints import call_seconds
+from dualmode.client.core.cluster import SHORTEST_ATTEMPT_SECONDS, Cluster, retry_backoff
 from dualmode.client.core.logger import LOGGER, log_visibly
 from dualmode.client.core.watching import RevisionFeed
-from dualmode.client.recipes.commits import SHORTEST_ATTEMPT_SECONDS, commit
+from dualmode.client.recipes.client_state import state_of
 from dualmode.client.recipes.keeping import attempt_seconds, check_tls, may_pass
-from dualmode.client.recipes.leases import AsyncLease, GetCluster
+from dualmode.client.recipes.leases import GetCluster, Grant
 from dualmode.client.recipes.paging import Pages
 from dualmode.client.recipes.queue import left_queue
-from dualmode.client.recipes.spare_leases import SpareLeases
 from dualmode.client.recipes.work_items import AsyncQueueItem, QueueKeys, Taken
-from dualmode.client.recipes.work_line import IDLE, ITEMS, WorkLine
-from dualmode.client.status import CallError, closed, is_revision_gone
+from dualmode.client.recipes.work_line import HELD, IDLE, ITEMS, WorkLine
+from dualmode.client.status import CallError, is_revision_gone
 from dualmode.client.transactions import Condition, Delete, Get, Key, Operation, Put, Txn, request_of
 from dualmode.client.values import Text, as_bytes, checked_name, checked_ttl, deadline_of
 from dualmode.errors import Code
 
 _PRIORITIES: Final = range(-(2**31), 2**31)
-#: A worker that joins the line reads this many keys, and two for each worker that was in the line the last time.
-_FIRST_PAGE_KEYS: Final = 16
+#: A worker reads this many items beyond those that were taken the last time, and this many workers.
+_FIRST_PAGE_KEYS: Final = 8
 _LATER_PAGE_KEYS: Final = 256
-
-
-class _Hints:
-    """What this process has last seen of a queue's line. Wrong hints cost only further requests."""
-
-    def __init__(self) -> None:
-        self.worker_count = 0
-        #: A key that is a few hundred items into a long line, where a worker stops reading unless it needs more. A
-        #: server counts every key of a range, whatever its limit, so an open end would cost as much as the backlog.
-        self.horizon: bytes | None = None
-
-
-@lru_cache(maxsize=1024)
-def _hints_of(namespace: bytes, line: bytes) -> _Hints:
-    """Return the hints for a queue, which outlive its objects, because a program may create one for each item."""
-    return _Hints()
+#: A worker sleeps if this many workers ahead of it lack an item. It watches as many, so fewer dead ones cannot stop it.
+_AWAKE_WORKERS: Final = 4
 
 
 class AsyncQueue:
     """A distributed work queue, created by `queue()`. Threads and tasks may share it.
 
     Items are taken in order of priority, and then in the order in which their `put` calls were made. A worker holds an
-    item until it finishes or releases it, or until its lease expires. A worker that dies while it waits delays
-    one item by up to the TTL. The queue's keys are below `NAME/queue/`, and one remains when it is empty.
+    item until it finishes or releases it, or until its lease expires. A worker that dies while it waits delays one
+    item by up to the TTL, and four or more in a row can delay all items for that long. The queue's keys are below
+    `NAME/queue/`, and one remains when it is empty.
     """
 
     def __init__(self, get_cluster: GetCluster, name: Text, ttl_seconds: float) -> None:
@@ -84,7 +73,7 @@ class AsyncQueue:
         if index(priority) not in _PRIORITIES:
             raise ValueError(f"priority must be an integer of 32 bits, not {priority!r}")
         keys, rank = self._keys, index(priority) - _PRIORITIES.start
-        deadline = monotonic() + (cluster.timeout if timeout is None else call_seconds(timeout))
+        deadline = cluster.deadline(timeout)
 
         def insertion(position: int) -> tuple[Condition, list[Operation], Put]:
             self._position = position = max(position, self._position + 1)
@@ -95,12 +84,12 @@ class AsyncQueue:
 
         # The clock only proposes a position, which the tail must confirm. A wrong clock costs a second request.
         is_overtaken, puts, new_tail = insertion(time_ns())
-        response = await commit(cluster, request_of(is_overtaken, [Get(keys.tail)], [*puts, new_tail]), timeout)
+        response = await cluster.transact(request_of(is_overtaken, [Get(keys.tail)], [*puts, new_tail]), timeout)
         if response.succeeded:
             # Whatever has moved the tail since then is concurrent with this call, so either order is right.
             is_overtaken, puts, new_tail = insertion(int(response.responses[0].response_range.kvs[0].value, 16) + 1)
             request = request_of((), [*puts, Txn(is_overtaken, [], [new_tail])], [])
-            await commit(cluster, request, max(deadline - monotonic(), SHORTEST_ATTEMPT_SECONDS))
+            await cluster.transact(request, max(deadline - monotonic(), SHORTEST_ATTEMPT_SECONDS))
 
     async def count(self, *, timeout: float | None = None) -> int:
         """Return the number of items that are not finished, including those that workers hold."""
@@ -139,34 +128,31 @@ class AsyncQueue:
 class _Worker:
     """One wait in the line, under one lease."""
 
-    _lease: AsyncLease
+    _lease: Grant
 
     def __init__(self, cluster: Cluster, keys: QueueKeys, ttl_seconds: int) -> None:
-        self._hints = _hints_of(cluster.namespace, keys.line)
+        state = state_of(cluster)
+        self._hints, self._spares = state.hints(keys.line), state.spare_leases(ttl_seconds)
         self._cluster = cluster
         self._keys = keys
-        self._spares = SpareLeases.of(cluster, ttl_seconds)
         self._call_seconds = attempt_seconds(cluster, ttl_seconds)
-
-    @property
-    def _own_key(self) -> bytes:
-        return IDLE + b"%x" % self._lease.id
+        self._own_key, self._has_removed_copy = b"", False
 
     async def take(self, deadline: float) -> AsyncQueueItem | None:
         """Return an item, or None if none is assigned to this worker by the deadline. Raises CallError."""
-        self._lease = await self._spares.borrow(self._call_seconds)
+        self._lease = await self._spares.borrow(self._cluster, self._call_seconds)
         item = None
         try:
-            pages = await self._join()
             while item is None:
+                if not self._lease.is_alive:
+                    raise left_queue()
                 try:
-                    if (item_id := await self._find_item(pages, deadline)) is None:
+                    if (item_id := await self._find_item(deadline)) is None:
                         break
-                    item = await self._claim(item_id)
+                    item = await self._claim(item_id, deadline) if item_id else None
                 except CallError as error:
                     if not is_revision_gone(error):
                         raise
-                pages = self._pages()
         except GeneratorExit:
             self._lease.let_go()
             raise
@@ -181,80 +167,109 @@ class _Worker:
         if not self._cluster.link.is_closed:
             await self._lease.give_up()
 
-    def _pages(self) -> Pages:
-        return Pages(self._cluster, self._keys.line, _LATER_PAGE_KEYS)
-
-    async def _join(self) -> Pages:
-        """Join the line and return its pages, the first of which the same transaction has read."""
-        line, horizon, pages = self._keys.line, self._hints.horizon, self._pages()
-        limit = _FIRST_PAGE_KEYS + 2 * self._hints.worker_count
-        request = request_of((), [Put(line + self._own_key, b"", lease=self._lease)], [])
-        read = pb.RangeRequest(key=line, range_end=horizon or prefix_end(line), limit=limit)
-        request.success.append(pb.RequestOp(request_range=read))
+    async def _open_line(self) -> tuple[Pages, Pages, Pages]:
+        """Join the line unless that has happened, and return the pages of workers ahead, held items and all items."""
+        prefix, request = self._keys.line, pb.TxnRequest()
+        workers, held, items = (Pages(self._cluster, prefix + kind, _LATER_PAGE_KEYS) for kind in (IDLE, HELD, ITEMS))
+        if self._own_key:
+            workers.request.key = self._own_key
+        else:  # Later workers sort first, so a worker's predecessors follow its key. A wrong clock only costs requests.
+            self._own_key = prefix + IDLE + b"%016x-%x" % (2**64 - 1 - time_ns(), self._lease.id)
+            request.success.append(Put(self._own_key, b"", lease=self._lease.id).message)
+        first_items = _FIRST_PAGE_KEYS + self._hints.taken_count
+        reads = (workers, _FIRST_PAGE_KEYS, None), (held, 0, None), (items, first_items, self._hints.horizon)
+        for pages, limit, end in reads:
+            read = request.success.add().request_range
+            read.key, read.range_end, read.limit = pages.request.key, end or pages.request.range_end, limit
         try:
-            response = await commit(self._cluster, request, self._call_seconds)
+            response = await self._cluster.transact(request, self._call_seconds)
+            for (pages, _, end), result in zip(reads, response.responses[-3:], strict=True):
+                result.response_range.header.revision = response.header.revision
+                pages.begin_with(result.response_range, end)
         except CallError as error:
             if not error.was_applied:
                 raise
-            return pages  # The put was applied nevertheless.
-        page = response.responses[1].response_range
-        page.header.revision = response.header.revision
-        pages.begin_with(page, horizon)
-        return pages
+        return workers, held, items
 
-    async def _find_item(self, pages: Pages, deadline: float) -> bytes | None:
-        """Read the line, and follow it until it assigns an item to this worker or the deadline passes."""
-        line, start, hints = WorkLine(self._own_key), len(self._keys.line), self._hints
-        while pages.has_more:
-            is_from_join = pages.is_prefetched
-            page = await pages.read(self._call_seconds)
-            for kv in page.kvs:
-                line.put(kv.key[start:], kv.create_revision)
-            if not is_from_join:
-                hints.horizon = page.kvs[-1].key + b"\0" if page.more else None
-            needs_horizon = is_from_join and page.count - len(page.kvs) > 2 * _LATER_PAGE_KEYS
-            if line.is_enough and not needs_horizon:
-                break
-        hints.worker_count = line.worker_count
-        if not line.has_own_key:
-            raise left_queue()
-        if (item_id := line.assign()) is not None or monotonic() >= deadline:
-            return item_id
-        return await self._follow(line, pages.revision, deadline)
+    async def _read_page(self, line: WorkLine, pages: Pages, revision: int) -> pb.RangeResponse:
+        """Add the next page to `line`, and remove the keys that stand for no worker."""
+        pages.request.revision, start = revision, len(self._keys.line)
+        page = await pages.read(self._call_seconds)
+        for key in [kv.key for kv in page.kvs if not line.put(kv.key[start:], kv.create_revision, kv.lease)]:
+            await self._cluster.transact(request_of(Key(key).lease == 0, [Delete(key)], []), repeatable=True)
+            self._has_removed_copy = True
+        return page
+
+    async def _find_item(self, deadline: float) -> bytes | None:
+        """Read the line and wait. Return this worker's item, b"" if it must read again, or None at the deadline."""
+        (workers, held, items), hints = await self._open_line(), self._hints
+        line, self._has_removed_copy = WorkLine(self._own_key[len(self._keys.line) :]), False
+        nearest = await self._read_page(line, workers, 0)
+        ahead_count, revision = max(nearest.count - 1, 0), workers.revision
+        while held.has_more:
+            hints.taken_count = (await self._read_page(line, held, revision)).count
+        page = await self._read_page(line, items, revision)
+        needs_horizon = page.count - len(page.kvs) > 2 * _LATER_PAGE_KEYS
+        while items.has_more and (needs_horizon or len(line.available) <= ahead_count):
+            page, needs_horizon = await self._read_page(line, items, revision), False
+            hints.horizon = page.kvs[-1].key + b"\0" if page.more else None
+        if self._has_removed_copy:
+            return b""
+        available = sorted(line.available)
+        hints.taken_count += min(ahead_count, len(available))
+        if len(available) > ahead_count:
+            return available[ahead_count]
+        if ahead_count - len(available) >= _AWAKE_WORKERS and (awaited := self._awaited(nearest.kvs)):
+            if monotonic() >= deadline:
+                return None
+            with closing(self._feed(awaited[0], awaited[-1] + b"\0", revision, filters=["NOPUT"])) as feed:
+                await self._lease.next_changes(feed, deadline)
+            return b""
+        while workers.has_more:
+            await self._read_page(line, workers, revision)
+        return b"" if self._has_removed_copy else await self._follow(line, revision, deadline)
+
+    def _awaited(self, workers: Sequence[mvccpb.KeyValue]) -> list[bytes]:
+        """Return the keys of the nearest workers that have joined before this one, or none if there are too few."""
+        joined_at = next((kv.create_revision for kv in workers if kv.key == self._own_key), math.inf)
+        earlier = [kv.key for kv in workers if kv.create_revision < joined_at][:_AWAKE_WORKERS]
+        return earlier if len(earlier) == _AWAKE_WORKERS else []
 
     async def _follow(self, line: WorkLine, revision: int, deadline: float) -> bytes | None:
         prefix = self._keys.line
-        feed = RevisionFeed(self._cluster, prefix, prefix_end(prefix), revision + 1, seen_revision=revision)
-        try:
+        with closing(self._feed(prefix, prefix_end(prefix), revision)) as feed:
             while line.has_own_key and self._lease.is_alive:
-                if (item_id := line.assign()) is not None or (seconds := deadline - monotonic()) <= 0:
+                if (item_id := line.assign()) is not None or monotonic() >= deadline:
                     return item_id
-                try:
-                    changes = await feed.next(min(seconds, self._lease.remaining_seconds))
-                except TimeoutError:
-                    continue
-                if changes is None:
-                    raise closed()
-                for event in changes.events:
-                    if event.is_delete:
-                        line.delete(event.key[len(prefix) :])
-                    else:
-                        line.put(event.key[len(prefix) :], event.kv.create_revision)
-        finally:
-            feed.close()
+                changes = await self._lease.next_changes(feed, deadline)
+                for is_delete, kv, _ in changes.events if changes else ():
+                    if is_delete:
+                        line.delete(kv.key[len(prefix) :])
+                    elif not line.put(kv.key[len(prefix) :], kv.create_revision, kv.lease):
+                        return b""
         raise left_queue()
 
-    async def _claim(self, item_id: bytes) -> AsyncQueueItem | None:
-        """Take an item and leave the line. Return None if the item is no longer available."""
-        keys, own_key = self._keys, self._keys.line + self._own_key
-        entry, held = keys.item(item_id), keys.held(item_id)
+    def _feed(self, first: bytes, end: bytes, revision: int, **fields: object) -> RevisionFeed:
+        return RevisionFeed(self._cluster, first, end, revision + 1, seen_revision=revision, **fields)
+
+    async def _claim(self, item_id: bytes, deadline: float) -> AsyncQueueItem | None:
+        """Take an item and leave the line. Return None if the item is not available."""
+        entry, held, value = self._keys.item(item_id), self._keys.held(item_id), self._keys.value(item_id)
         # The value is the only range, because a member's limits always allow a response with a single key.
-        taking: list[Operation] = [Put(entry, b"", previous=True), Get(keys.value(item_id))]
-        taking += [Put(held, b"", lease=self._lease), Delete(own_key)]
-        request = request_of([Key(entry).exists, Key(held).is_missing], taking, [])
-        response = await commit(self._cluster, request, self._call_seconds)
-        if not response.succeeded:
+        taking: list[Operation] = [Put(entry, b"", previous=True), Get(value)]
+        taking += [Put(held, b"", lease=self._lease.id), Delete(self._own_key)]
+        is_free = [Key(entry).exists, Key(held).is_missing]
+        request = request_of([*is_free, Key(value).exists], taking, [Txn(is_free)])
+        response = await self._cluster.transact(request, self._call_seconds)
+        results = response.responses
+        if response.succeeded:
+            attempts, found = results[0].response_put.prev_kv.version, results[1].response_range.kvs[0].value
+            taken = Taken(item_id, found, attempts, response.header.revision)
+            return AsyncQueueItem(self._keys, taken, self._lease, self._spares)
+        if not results[0].response_txn.succeeded:
             return None
-        attempts = response.responses[0].response_put.prev_kv.version
-        taken = Taken(item_id, response.responses[1].response_range.kvs[0].value, attempts, response.header.revision)
-        return AsyncQueueItem(keys, taken, self._lease, self._spares)
+        with closing(self._feed(value, b"", response.header.revision)) as feed:  # An import writes the values last.
+            if await self._lease.next_changes(feed, min(deadline, monotonic() + self._cluster.timeout)):
+                return None
+        name = entry.decode(errors="replace")
+        raise CallError(Code.FAILED_PRECONDITION, f"the item {name!r} has no value: complete its import, or delete it")

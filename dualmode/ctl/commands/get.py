@@ -113,7 +113,9 @@ async def get(session: Session, words: tuple[str, ...], print_value_only: bool, 
         raise bad_arguments("print-value-only is only for `--write-out=simple`")
     cluster = session.cluster(BLOCKING_LINK)
     if form == "simple" and not in_hex:
-        encoded = await cluster.call_raw(_RANGE, encode_request(fields), repeatable=True)
+        encoded = await cluster.call_raw(
+            _RANGE, encode_request(fields), repeatable=True, is_serializable=bool(fields.get("serializable"))
+        )
         session.write(format_response(encoded, print_value_only))
         return
     from dualmode.api import etcdserverpb as pb

@@ -22,11 +22,7 @@ from dualmode.ctl.terminal import standard_input
 
 async def range_of(cluster: Cluster, key: bytes, **fields: Any) -> pb.RangeResponse:
     """Read a key or range, retrying on another endpoint if necessary."""
-    request = pb.RangeRequest(key=key, **fields)
-    response: pb.RangeResponse = await cluster.call(
-        "/etcdserverpb.KV/Range", request, pb.RangeResponse, repeatable=True
-    )
-    return response
+    return await cluster.read(pb.RangeRequest(key=key, **fields))
 
 
 def put_request(

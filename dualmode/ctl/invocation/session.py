@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Any, Final
 
-from dualmode.client.core.cluster import Cluster
+from dualmode.client.core.cluster import Cluster, is_serializable
 from dualmode.client.core.endpoints import endpoint_url, servers_of
 from dualmode.client.core.link import finish
 from dualmode.client.drivers.blocking import BlockingLink
@@ -142,13 +142,15 @@ class ClusterCalls:
 
     async def unary(self, path: str, message: bytes, metadata: Metadata = (), timeout: float | None = None) -> bytes:
         allowed = _UNLIMITED_SECONDS if timeout is None else timeout
+        is_local = len(self._cluster.servers) > 1 and _is_serializable(path, message)
+        call = functools.partial(self._cluster.call_raw, path, message, timeout=allowed, is_serializable=is_local)
         try:
-            return await self._cluster.call_raw(path, message, timeout=allowed)
+            return await call()
         except CallError as error:
             # Retry once if an idempotent call was cut off. The Cluster has already retried calls that were never sent.
             if error.code != Code.UNAVAILABLE or not error.may_have_left or not _may_repeat(path):
                 raise
-        return await self._cluster.call_raw(path, message, repeatable=True, timeout=allowed)
+        return await call(repeatable=True)
 
     async def stream(self, path: str, metadata: Metadata = (), timeout: float | None = None) -> Any:
         raise NotImplementedError("streams are for a concurrent session")
@@ -159,6 +161,14 @@ def _check_files(options: GlobalOptions) -> None:
     from dualmode.edge.tls import ClientTls, ClientTlsOptions
 
     ClientTls(ClientTlsOptions(options.cacert, options.cert, options.key))
+
+
+def _is_serializable(path: str, message: bytes) -> bool:
+    from dualmode.api import etcdserverpb as pb  # The client that has serialized the message has imported it.
+
+    classes = {"Range": pb.RangeRequest, "Txn": pb.TxnRequest, "MemberList": pb.MemberListRequest}
+    request_class: Any = classes.get(path.rpartition("/")[2])
+    return request_class is not None and is_serializable(path, request_class.FromString(message))
 
 
 def _may_repeat(path: str) -> bool:

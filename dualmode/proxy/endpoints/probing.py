@@ -77,7 +77,9 @@ async def probe_endpoint(connection: UpstreamConnection, mark: bytes) -> Endpoin
 
 
 def _info(header: etcdserverpb.ResponseHeader, problem: str) -> EndpointInfo:
-    return EndpointInfo(header.cluster_id, problem, term=header.raft_term, member_id=header.member_id)
+    return EndpointInfo(
+        header.cluster_id, problem, term=header.raft_term, member_id=header.member_id, revision=header.revision
+    )
 
 
 def info_from_json(body: bytes) -> EndpointInfo:
@@ -85,7 +87,8 @@ def info_from_json(body: bytes) -> EndpointInfo:
     try:
         status = json.loads(body)
         problem = A_LEARNER if status.get("isLearner") else "" if int(status.get("leader", 0)) else NO_LEADER
-        return EndpointInfo(int(status["header"]["cluster_id"]), problem)
+        header = status["header"]
+        return EndpointInfo(int(header["cluster_id"]), problem, revision=int(header.get("revision", 0)))
     except (ValueError, KeyError, TypeError, AttributeError):
         return EndpointInfo()
 

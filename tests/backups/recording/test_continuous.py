@@ -156,7 +156,7 @@ def test_an_option_without_effect_is_refused(tmp_path, flags):
 
 def test_a_member_reports_the_epoch_that_its_backups_name(member, tmp_path):
     def epoch_id(url):
-        with closing(ClusterUpstream(Session(GlobalOptions({})).cluster(BlockingLink(), url))) as upstream:
+        with closing(ClusterUpstream(lambda: Session(GlobalOptions({})).cluster(BlockingLink(), url))) as upstream:
             return upstream.epoch_id()
 
     assert epoch_id(member.url) == ""

@@ -100,7 +100,7 @@ def test_a_client_dials_past_a_stray_backend_but_follows_a_replacement(
     """The relay is the client's only endpoint, and plays a load balancer that restarts."""
 
     async def program(open_client: OpenClient) -> None:
-        async with open_client(relay.url, timeout=60) as client:
+        async with open_client(relay.url, timeout=60, follow_any_cluster=True) as client:
             await client.put("balanced", "1")
             relay.detour(other_member.url, OTHER_CLUSTER_DIALS - 1)
             relay.inject("reset", "idle")
@@ -111,6 +111,30 @@ def test_a_client_dials_past_a_stray_backend_but_follows_a_replacement(
 
     with Relay(own_member.url) as relay:
         run(program)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_users", [False, True])
+@pytest.mark.parametrize("seen_by", ["call", "watch"])
+def test_a_client_follows_a_new_cluster_only_once_its_revision_is_not_lower(
+    other_member: dualmode.Member, seen_by: str, has_users: bool
+) -> None:
+    login = {"user": "root", "password": "secret"} if has_users else {}
+    with dualmode.Member(bcrypt_cost=4) as member, Relay(member.url) as relay:
+        for one in (member, other_member) if has_users else ():
+            with one.client() as client:
+                enable_authentication(client)
+        with dualmode.Client(relay.url, **login) as client, member.client(**login) as old:
+            with client.watch("key") as events:
+                (client if seen_by == "call" else old).put("key", "old")
+                assert seen_by == "call" or events.next(60)
+            relay.redirect(other_member.url)
+            relay.inject("reset", "idle")
+            with pytest.raises(dualmode.EtcdError, match=r"its revision is lower.*pass follow_any_cluster=True"):
+                client.get("key", timeout=2)
+            with other_member.client(**login) as new:
+                new.put("key", "new")
+            assert client.get("key").text == "new"
 
 
 @pytest.mark.slow
@@ -153,7 +177,8 @@ def test_a_client_switches_clusters_when_all_configured_endpoints_lead_to_a_new_
     """Both endpoints are TCP relays that are repointed. Calls follow them, but the open watch cannot resume."""
 
     async def program(open_client: OpenClient) -> None:
-        async with open_client(first.url, second.url, timeout=60) as client, client.watch("replaced") as events:
+        opening = open_client(first.url, second.url, timeout=60, follow_any_cluster=True)
+        async with opening as client, client.watch("replaced") as events:
             await client.put("replaced", "1")
             await events.next(60)
             for relay in (first, second):

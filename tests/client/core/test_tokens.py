@@ -7,6 +7,11 @@ import pytest
 
 import dualmode
 from dualmode import errors
+from dualmode.client.core.cluster import Cluster
+from dualmode.client.core.endpoints import servers_of
+from dualmode.client.core.link import finish
+from dualmode.client.drivers.blocking import BlockingLink
+from dualmode.client.status import CallError
 from dualmode.embed.member import wait_until
 from tests.client.authentication import enable_authentication
 from tests.harness.servers import start_etcd
@@ -109,3 +114,20 @@ def test_a_timeout_during_a_login_starts_no_other_and_a_changed_password_is_rais
                 client.put("key", "value")
             with pytest.raises(dualmode.EtcdError, match="authentication failed"):
                 client.get("key")
+
+
+@pytest.mark.parametrize(("token", "attempts"), [("", 3), ("obtained elsewhere", 1)])
+def test_a_write_by_certificate_is_repeated_after_a_change_of_users(token: str, attempts: int) -> None:
+    calls = []
+
+    class Link(BlockingLink):
+        async def unary(self, *arguments):
+            calls.append(arguments)
+            if len(calls) < 3:
+                raise CallError(errors.AUTH_OLD_REVISION.code, errors.AUTH_OLD_REVISION.message)
+            return b""
+
+    cluster = Cluster(Link(), servers_of(("localhost:1",), "", "", "", "", False), "", "", 60, token)
+    with suppress(CallError):
+        finish(cluster.call_raw("/etcdserverpb.KV/Put", b""))
+    assert len(calls) == attempts

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 import threading
 
 import pytest
@@ -16,6 +17,7 @@ from tests.client.authentication import enable_authentication
 from tests.client.paging import between_pages
 from tests.client.programs import OpenClient, on_every_driver, on_every_loop, run_concurrently, run_in_fork
 from tests.client.relay import Relay
+from tests.harness.processes import free_port
 from tests.harness.servers import Server
 from tests.harness.waiting import sleep, until
 
@@ -250,3 +252,32 @@ def test_other_tasks_run_during_a_load_and_a_large_revision_and_see_neither_in_p
     assert sizes == {0, 5, 10}
     # trio shuffles the tasks of an iteration, so the observer is sure to run only after every second key.
     assert all(decoded_in[index] < decoded_in[index + 2] for index in range(8))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("values", ["abc", "xbc", "ab-", "abcd"])
+def test_a_mirror_reloads_only_if_the_cluster_lacks_its_history(tmp_path, values: str, monkeypatch) -> None:
+    """The member returns empty with the same ID. It gets a key for each of `values`, or else an unrelated write."""
+    monkeypatch.setattr(mirror_module, "_PAGE_KEYS", 2)
+    events = []
+
+    def fill(client: dualmode.Client, values: str) -> None:
+        for number, value in enumerate(values.ljust(4, "-")):
+            client.put("other" if value == "-" else f"keys/{number}", value)
+
+    with dualmode.Member(data_dir=tmp_path / "data") as member, Relay(member.url) as relay:
+        with member.client() as direct:
+            fill(direct, "abc")
+        with dualmode.Client(relay.url) as client, client.mirror("keys/", on_change=events.append) as mirror:
+            relay.redirect(f"http://127.0.0.1:{free_port()}")
+            member.kill()
+            shutil.rmtree(tmp_path / "data")
+            member.start()
+            with member.client() as direct:
+                fill(direct, values)
+                revision = [direct.put("keys/last", value) for value in "12"][-1].revision
+                relay.redirect(member.url)
+                assert mirror.wait_for(revision, 60)
+                assert list(mirror.values()) == list(direct.get_prefix("keys/"))
+            wait_until(lambda: events[-1].text == "2" and mirror.is_connected, 60, "it has reported the last change")
+    assert ("1" in [event.text for event in events]) == (values == "abc")

@@ -8,9 +8,11 @@ from functools import partial
 import pytest
 
 import dualmode
+from dualmode.client.recipes import stm as stm_module
 from dualmode.client.recipes import turns
 from tests.client.programs import OpenClient, on_every_driver, run_concurrently
 from tests.harness.servers import Server
+from tests.harness.waiting import until
 
 
 @on_every_driver
@@ -106,7 +108,7 @@ def test_the_conflicting_transactions_of_one_client_take_turns(
 
             await run_concurrently(*(partial(client.run_transaction, partial(increment, n)) for n in range(count)))
             assert (await client.get("total")).text == str(count)
-            assert turns._LINES[client.cluster]._of_key == {}
+            assert client.cluster.recipe_state.lines == {}
 
     run(program)
     assert len(attempts) <= 3 * count
@@ -115,18 +117,91 @@ def test_the_conflicting_transactions_of_one_client_take_turns(
 def test_a_transaction_that_keeps_its_turn_is_passed_over(
     shared_member: dualmode.Member, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The outer transaction has the turn in its second attempt, and waits there for one that needs the same key."""
+    """The outer transaction has the turn in its second attempt, and waits there for one that updates the same key."""
     monkeypatch.setattr(turns, "_LONGEST_TURN_SECONDS", 0.01)
     with shared_member.client(namespace=os.urandom(4).hex(), timeout=60) as client:
 
-        def outer(stm: dualmode.STM) -> str | None:
-            stm.put("copy", "")
-            if stm.get("key") is None:
+        def outer(stm: dualmode.STM) -> None:
+            found = stm.get("key")
+            stm.put("key", "outer")
+            if found is None:
+                client.put("key", "1")
+            elif found.text == "1":
+                client.counter("key").add()
+
+        client.run_transaction(outer)
+        assert (client.get("key").text, client.get("key").version) == ("outer", 3)
+
+
+@on_every_driver
+@pytest.mark.parametrize("conflict", ["another client", "initialization"])
+def test_readers_of_one_key_run_side_by_side_after_a_conflict(
+    run, shared_member: dualmode.Member, monkeypatch: pytest.MonkeyPatch, conflict: str
+) -> None:
+    """Each attempt waits for others, so the test would hang if they ran one at a time."""
+    monkeypatch.setattr(turns, "_LONGEST_TURN_SECONDS", 600)
+    count, first, second = 6, [], []
+
+    async def program(open_client: OpenClient) -> None:
+        async with open_client(shared_member.url, timeout=120, namespace=os.urandom(4).hex()) as client:
+
+            async def order(number: int, stm: dualmode.AsyncSTM) -> None:
+                stm.put(f"orders/{number}", "")
+                if await stm.get("prices"):
+                    second.append(number)
+                    # A transaction that wanted to write the key has the turn until it proves to be a reader.
+                    await until(lambda: len(second) >= 3 or (conflict == "initialization" and second == [number]))
+                    return
+                first.append(number)
+                await until(lambda: len(first) >= count)
+                if conflict == "initialization":
+                    stm.put("prices", "1")
+                else:
+                    await client.put_if_missing("prices", "1")
+
+            await run_concurrently(*(partial(client.run_transaction, partial(order, n)) for n in range(count)))
+            assert await client.count("orders/") == count
+
+    run(program)
+
+
+def test_a_reader_does_not_wait_for_the_turn_of_a_writer(shared_member: dualmode.Member, monkeypatch) -> None:
+    monkeypatch.setattr(turns.Turn, "wait", None)
+    with shared_member.client(namespace=os.urandom(4).hex()) as client:
+
+        def writer(stm: dualmode.STM) -> str | None:
+            found = stm.get("key")
+            stm.put("key", "2")
+            if found is None:
                 client.put("key", "1")
                 return None
-            return client.run_transaction(lambda inner: inner.get("key").text)
+            return client.run_transaction(lambda reader: reader.get("key").text)
 
-        assert client.run_transaction(outer) == "1"
+        assert client.run_transaction(writer) == "1"
+
+
+def test_a_transaction_that_keeps_losing_starts_from_the_next_change(url: str, requests, monkeypatch) -> None:
+    """The other client changes the key once during each of the first attempts, and once for each watch."""
+    with dualmode.Client(url, namespace=(prefix := os.urandom(4).hex()), timeout=600, trace=requests) as client:
+        other, seen, next_event = dualmode.Client(url, namespace=prefix), [], stm_module.Feed.next
+
+        async def change_and_wait(feed, timeout):
+            await feed.begin()
+            other.put("key", "watched")
+            return await next_event(feed, 60)
+
+        def update(stm: dualmode.STM) -> None:
+            seen.append((found := stm.get("key")) and found.text)
+            stm.put("key", "won")
+            if len(seen) < 4:
+                other.put("key", "read")
+
+        monkeypatch.setattr(stm_module.Feed, "next", change_and_wait)
+        monkeypatch.setattr(stm_module, "_LONGEST_DELAY_SECONDS", 0.01)
+        with other:
+            client.run_transaction(update)
+        assert seen == [None, "read", "watched", "watched"]
+        assert requests == ["Range", "Txn"] * 2 + ["Watch", "Txn"] * 2
 
 
 def test_a_transaction_attaches_keeps_and_grants_leases(url: str) -> None:

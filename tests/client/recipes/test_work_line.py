@@ -12,15 +12,14 @@ from dualmode.client.recipes.work_line import WorkLine
 def line_of(worker: bytes, keys: dict[bytes, int]) -> WorkLine:
     line = WorkLine(worker)
     for key in sorted(keys):
-        line.put(key, keys[key])
+        line.put(key, keys[key], 1)
     return line
 
 
 def test_workers_get_the_available_items_in_order_of_arrival() -> None:
     keys = {b"idle/z": 5, b"idle/a": 6, b"idle/m": 7, b"held/1": 4, b"items/1": 1, b"items/2": 2, b"items/3": 3}
     lines = [line_of(worker, keys) for worker in (b"idle/z", b"idle/a", b"idle/m")]
-    assert [(line.is_enough, line.assign()) for line in lines] == [(True, b"2"), (True, b"3"), (False, None)]
-    assert lines[0].worker_count == 4
+    assert [line.assign() for line in lines] == [b"2", b"3", None]
 
 
 @pytest.mark.parametrize(("deleted", "item"), [(b"idle/a", b"2"), (b"held/1", b"1"), (b"items/2", None)])
@@ -38,7 +37,7 @@ def test_idle_workers_choose_different_items_whatever_their_priorities(seed: int
     lines, chosen, untaken = {worker: line_of(worker, workers) for worker in workers}, [], []
     for item in rng.sample(range(100), 10):
         for line in lines.values():
-            line.put(b"items/%02d" % item, 99)
+            line.put(b"items/%02d" % item, 99, 1)
         for worker, line in list(lines.items()):
             if (found := line.assign()) is not None:
                 chosen.append(found)
@@ -47,7 +46,7 @@ def test_idle_workers_choose_different_items_whatever_their_priorities(seed: int
         if rng.random() < 0.5:
             worker, found = untaken.pop(rng.randrange(len(untaken)))
             for line in lines.values():
-                line.put(b"held/" + found, 99)
+                line.put(b"held/" + found, 99, 1)
                 line.delete(worker)
                 assert line.assign() is None
     assert len(set(chosen)) == len(chosen) == 10

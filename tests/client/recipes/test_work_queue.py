@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -12,6 +13,8 @@ import pytest
 import dualmode
 from dualmode import Put
 from dualmode.client.recipes import paging, work_queue
+from dualmode.client.recipes.leases import Grant
+from dualmode.client.recipes.work_line import WorkLine
 from tests.client.authentication import enable_authentication
 from tests.client.programs import OpenClient, cancel_when, on_every_driver, on_every_loop, run_concurrently, run_in_fork
 from tests.client.recipes.lasting import LONG_TTL, SHORT_TTL, unique
@@ -120,7 +123,7 @@ def test_a_refused_write_leaves_the_item_held(client: dualmode.Client) -> None:
 
 
 @on_every_driver
-def test_idle_workers_make_no_requests_and_each_item_wakes_one(run, url: str, namespace: str, requests) -> None:
+def test_idle_workers_each_get_one_item_with_few_requests(run, url: str, namespace: str, requests) -> None:
     workers, taken = 12, []
 
     async def program(open_client: OpenClient) -> None:
@@ -142,7 +145,7 @@ def test_idle_workers_make_no_requests_and_each_item_wakes_one(run, url: str, na
 
     run(program)
     assert sorted(int(item.text) for item in taken) == list(range(workers))
-    assert requests == ["Txn"] * workers
+    assert requests.count("Txn") < 3 * workers
 
 
 @on_every_driver
@@ -175,7 +178,8 @@ def test_a_worker_reads_only_the_front_of_a_long_queue_and_misses_nothing_beyond
     counts, begin_with = [], paging.Pages.begin_with
 
     def record(pages, page, range_end):
-        counts.append(page.count)
+        if pages.request.key.endswith(b"items/"):
+            counts.append(page.count)
         begin_with(pages, page, range_end)
 
     monkeypatch.setattr(paging.Pages, "begin_with", record)
@@ -185,7 +189,69 @@ def test_a_worker_reads_only_the_front_of_a_long_queue_and_misses_nothing_beyond
         with client.queue("jobs").take(0) as item:
             assert item.text == f"{priority}-00"
     assert drain(client.queue("jobs")) == [f"{priority}-{number:02}" for priority in (0, 1) for number in range(30)]
-    assert min(counts[:2]) > 30 > 8 >= max(counts[2:])
+    assert min(counts[:2]) >= 30 > 8 >= max(counts[2:])
+
+
+def waiting_workers(client: dualmode.Client, pool: ThreadPoolExecutor, count: int, requests) -> list:
+    """Start workers one after another, and return the results of their `take`."""
+    workers = []
+    for _ in range(count):
+        before = requests.count("Watch")
+        workers.append(pool.submit(client.queue("jobs", ttl=LONG_TTL).take, 60))
+        eventually(lambda before=before: requests.count("Watch") > before, "the worker waits")
+    return workers
+
+
+def test_an_item_reaches_only_the_first_workers_and_wakes_one_more(url, namespace, requests, monkeypatch) -> None:
+    informed, put = set(), WorkLine.put
+    monkeypatch.setattr(WorkLine, "put", lambda line, *key: informed.add(line._own_key) or put(line, *key))
+    with ThreadPoolExecutor(12) as pool, dualmode.Client(url, namespace=namespace, trace=requests) as client:
+        workers = waiting_workers(client, pool, 12, requests)
+        for number, worker in enumerate(workers):
+            informed.clear()
+            client.queue("jobs").put(str(number))
+            assert worker.result(60).text == str(number)
+            eventually(lambda n=number: requests.count("Watch") == 12 + min(n + 1, 8), "the next worker is awake")
+            assert len(informed) <= work_queue._AWAKE_WORKERS + 1
+
+
+@pytest.mark.parametrize("dead_count", [1, 3])
+def test_dead_workers_delay_one_item_each(url, namespace, requests, dead_count: int) -> None:
+    with ThreadPoolExecutor(10) as pool, dualmode.Client(url, namespace=namespace, trace=requests) as client:
+        workers = waiting_workers(client, pool, 5, requests)
+        with dualmode.Client(url, namespace=namespace, trace=requests) as dying:
+            waiting_workers(dying, pool, dead_count, requests)
+        workers += waiting_workers(client, pool, 5, requests)
+        for number in range(10 + dead_count):
+            client.queue("jobs").put(str(number))
+        assert len({worker.result(60).text for worker in workers}) == 10
+
+
+def test_a_sleeping_worker_behind_dead_ones_takes_its_item_at_its_timeout(client: dualmode.Client) -> None:
+    queue, lease = client.queue("jobs"), client.lease(LONG_TTL).grant()
+    for number in range(4):
+        client.put(f"{IDLE}ff{number}", "", lease=lease)
+    assert queue.take(0.01) is None
+    original = Grant.next_changes
+
+    async def fill_and_wait(grant, feed, deadline):
+        for number in range(5):
+            queue.put(str(number))
+        return await original(grant, feed, 0)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Grant, "next_changes", fill_and_wait)
+        assert queue.take(60).text == "4"
+
+
+def test_workers_with_wrong_clocks_all_get_an_item(url, namespace, requests, monkeypatch) -> None:
+    clocks = random.Random(1)
+    monkeypatch.setattr(work_queue, "time_ns", lambda: clocks.randrange(2**60))
+    with ThreadPoolExecutor(16) as pool, dualmode.Client(url, namespace=namespace, trace=requests) as client:
+        workers = waiting_workers(client, pool, 16, requests)
+        for number in range(16):
+            client.queue("jobs").put(str(number))
+        assert len({worker.result(60).text for worker in workers}) == 16
 
 
 def test_a_worker_that_times_out_leaves_the_line(client: dualmode.Client) -> None:
@@ -232,10 +298,10 @@ def test_a_worker_whose_item_is_taken_first_takes_the_next(
     queue.put("1")
     queue.put("2")
 
-    async def claim_late(worker, item_id):
+    async def claim_late(worker, item_id, deadline):
         monkeypatch.undo()
-        client.put(b"jobs/queue/line/held/" + item_id, "")
-        return await claim(worker, item_id)
+        client.put(b"jobs/queue/line/held/" + item_id, "", ttl=LONG_TTL)
+        return await claim(worker, item_id, deadline)
 
     monkeypatch.setattr(work_queue._Worker, "_claim", claim_late)
     assert drain(queue) == ["2"]
@@ -269,6 +335,40 @@ def test_finishing_says_when_its_outcome_is_unknown(
                 item.finish(Put("result", ""))
         else:
             assert not item.finish(Put("result", ""))
+
+
+@pytest.mark.parametrize("then", ["nothing", "expiry"])
+def test_finishing_again_after_a_lost_response_reports_only_what_it_can_prove(
+    client: dualmode.Client, shared_member: dualmode.Member, namespace: str, then: str
+) -> None:
+    """The receipt under the worker's lease is the proof."""
+    with Relay(shared_member.url) as relay, dualmode.Client(relay.url, namespace=namespace) as relayed:
+        client.queue("jobs").put("1")
+        item, lease = relayed.queue("jobs", ttl=LONG_TTL).take(), holder_lease(client)
+        relay.inject("drop", "response", b"result")
+        with pytest.raises(dualmode.UnknownOutcomeError):
+            item.finish(Put("result", ""), timeout=0.2)
+        eventually(lambda: client.get_prefix("jobs/queue/done/"), "the transaction is applied")
+        if then == "expiry":
+            client.revoke_lease(lease)
+            with pytest.raises(dualmode.UnknownOutcomeError, match="cannot tell which worker"):
+                item.finish(Put("result", ""))
+        else:
+            assert item.finish(Put("result", ""))
+        assert client.get("result").version == 1
+
+
+def test_the_receipt_of_an_earlier_item_does_not_pass_for_a_lost_ones(client, shared_member, namespace: str) -> None:
+    with Relay(shared_member.url) as relay, dualmode.Client(relay.url, namespace=namespace) as relayed:
+        queue = relayed.queue("jobs", ttl=LONG_TTL)
+        queue.put("1")
+        queue.put("2")
+        assert queue.take().finish()
+        item = queue.take()
+        client.delete_prefix("jobs/queue/line/held/")
+        relay.inject("reset", "response", b"result")
+        assert not item.finish(Put("result", ""))
+        assert (relay.was_injected, client.get("result"), queue.count()) == (True, None, 1)
 
 
 def test_a_put_whose_response_is_lost_is_not_repeated(shared_member: dualmode.Member, namespace: str) -> None:

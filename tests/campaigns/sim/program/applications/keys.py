@@ -47,7 +47,6 @@ async def write(app: Application) -> None:
             request,
             response_class,
             repeatable=is_read,
-            needs_leader=app.rng.random() < 0.7,
         )
 
     await _send_requests(app, send)

@@ -1,0 +1,111 @@
+"""A lock that is acquired again on behalf of its former holder never stays held silently."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator
+from contextlib import suppress
+
+import pytest
+
+import dualmode
+from tests.client.programs import on_every_loop, run_concurrently
+from tests.client.recipes.lasting import unique
+from tests.harness.waiting import eventually
+
+
+@pytest.fixture
+def client(shared_member: dualmode.Member) -> Iterator[dualmode.Client]:
+    with shared_member.client(namespace=unique("regaining")) as client:
+        yield client
+
+
+@pytest.mark.parametrize("kind", ["acquire", "hold", "with"])
+@pytest.mark.parametrize("releases_first", [False, True])
+def test_what_on_lost_has_regained_is_released_with_the_original(client, kind: str, releases_first: bool) -> None:
+    regained = []
+
+    def regain() -> None:
+        if releases_first:
+            lock.release()
+        regained.append(lock.acquire())
+
+    def lose_twice() -> None:
+        for count in (1, 2):
+            client.delete_prefix("name/")
+            eventually(lambda count=count: regained == [True] * count, "the lock is regained")
+
+    lock = client.lock("name", on_lost=regain)
+    if kind == "with":
+        with lock:
+            lose_twice()
+    else:
+        held = lock.hold() if kind == "hold" else lock.acquire() and lock
+        lose_twice()
+        held.release()
+    assert client.count("name/") == 0
+
+
+def test_a_release_ends_the_wait_of_on_lost(client) -> None:
+    has_ended = threading.Event()
+
+    def regain() -> None:
+        with suppress(dualmode.EtcdError):
+            lock.acquire()
+        has_ended.set()
+
+    lock = client.lock("name", on_lost=regain)
+    lock.acquire()
+    client.put("name/other", "")
+    client.delete(lock.key)
+    eventually(lambda: client.count("name/") == 2, "on_lost waits")
+    lock.release()
+    assert has_ended.wait(60)
+    assert [kv.name for kv in client.get_prefix("name/")] == ["name/other"]
+
+
+def test_the_end_of_a_block_releases_what_the_block_has_acquired_again(client) -> None:
+    with (lock := client.lock("name")):
+        lock.release()
+        lock.acquire()
+        client.delete(lock.key)
+        assert lock.wait_lost(60)
+        lock.acquire()
+    assert client.count("name/") == 0
+
+
+def test_a_block_leaves_a_further_permit_alone(client) -> None:
+    with (semaphore := client.semaphore("name", 2)):
+        semaphore.acquire()
+    assert client.count("name/") == 1
+
+
+def test_a_slow_on_lost_does_not_release_what_the_block_has_regained(client) -> None:
+    is_regained, has_ended = threading.Event(), threading.Event()
+    lock = client.lock("name", on_lost=lambda: (is_regained.wait(60), lock.release(), has_ended.set()))
+    with lock:
+        client.delete(lock.key)
+        assert lock.wait_lost(60)
+        lock.acquire()
+        is_regained.set()
+        assert has_ended.wait(60)
+        assert client.transact(lock.condition)
+
+
+@on_every_loop
+def test_the_end_of_a_block_raises_if_a_helper_task_has_acquired_it_again(run, shared_member) -> None:
+    async def program() -> None:
+        async with shared_member.async_client(namespace=unique("regaining")) as client:
+            lock = client.lock("name")
+
+            async def block() -> None:
+                async with lock:
+                    await lock.release()
+                    await run_concurrently(lock.acquire)
+
+            with pytest.raises(RuntimeError, match=r"is still held.*release it from a new thread or task"):
+                await block()
+            await run_concurrently(lock.release)
+            assert await client.count("name/") == 0
+
+    run(program)
