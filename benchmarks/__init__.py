@@ -20,6 +20,7 @@ BENCHMARKS: Final = {
     "revisions": ("revisions", "CPU per change in revisions of 10 to 100,000 changes"),
     "patterns": ("patterns", "CPU of locks, queues, watched deletions and streamed lists, at two sizes"),
     "recipes": ("recipes", "Requests and CPU of the Python client's recipes, on each interface and at two sizes"),
+    "contention": ("contention", "Cost and fairness of each recipe with 3 to 300 contenders, beside other releases"),
     "queue-writes": ("queue_writes", "Disk writes for each job of a queue, in stores of two sizes"),
     "flush-writes": ("flush_writes", "Disk writes for scattered updates, on a small and on a large disk"),
     "scale": ("scale", "One member with very many connections or leases"),

@@ -1,6 +1,7 @@
 """`make guard`: detect performance regressions by comparing CPU time with a calibration loop.
 
-The recorded values are in guard.json. The exit status is 1 if a workload is too slow, or the store writes too much.
+The recorded values are in guard.json. The exit status is 1 if a workload is too slow, the store writes too much, or a
+recipe makes too many requests.
 
 Each workload runs several times and the lowest CPU time counts. It is divided by the time of a loop that does similar
 work without dualmode, which cancels out the machine's speed. The two alternate, because a shared machine's speed
@@ -21,7 +22,7 @@ from typing import Any, Final
 
 import click
 
-from benchmarks import flush_writes, patterns, queue_writes, uncached_reads
+from benchmarks import contention, flush_writes, patterns, queue_writes, uncached_reads
 from benchmarks.reference.loads import Load
 from dualmode.api import etcdserverpb
 from dualmode.http.interface import WHOLE_OR_STREAMED, Fields
@@ -54,6 +55,21 @@ RETRIES: Final = 3
 QUEUE_STORE_MEGABYTES: Final = (3, 30)
 QUEUE_JOBS: Final = 8_000
 QUEUE_BYTES_PER_JOB: Final = 1_000
+#: The requests for each operation of `contention.py` with 30 contenders in one process, and the excess allowed for the
+#: operations that are under way when it starts and ends.
+RECIPE_REQUESTS: Final = {
+    "transaction": 2,
+    "counter": 2,
+    "readers": 2.2,
+    "lock": 6,
+    "election": 6,
+    "semaphore": 40,
+    "read_write_lock": 6,
+    "idle_queue": 7,
+    "busy_queue": 4.2,
+    "barrier": 3,
+}
+REQUESTS_TOLERANCE: Final = 1.2
 CALLS: Final = 2_000
 PUTS: Final = 10_000
 PUTS_PER_BATCH: Final = 100
@@ -443,6 +459,17 @@ def check_flush_writes() -> bool:
     return is_ok
 
 
+def check_recipe_requests() -> bool:
+    """Print the requests of each recipe under contention, and return whether they are within their limits."""
+    is_ok = True
+    for scenario, recorded in RECIPE_REQUESTS.items():
+        found, allowed = contention.measure(scenario, 30, 1, 3.0).requests, recorded * REQUESTS_TOLERANCE
+        is_ok &= found <= allowed
+        result = "ok" if found <= allowed else "TOO MANY"
+        click.echo(f"{scenario}: {found:.2f} requests per operation, allowed {allowed:.2f}: {result}")
+    return is_ok
+
+
 @click.command()
 @click.option("--record", is_flag=True, help="Record the current measurements as the baseline.")
 def main(record: bool) -> None:
@@ -465,5 +492,5 @@ def main(record: bool) -> None:
         click.echo(
             f"{name}: {ratio:.2f} calibration loops, recorded {recorded[name]:.2f}, allowed {allowed:.2f}: {result}"
         )
-    if not all([check_queue_writes(), check_flush_writes()]) or is_slower:
+    if not all([check_queue_writes(), check_flush_writes(), check_recipe_requests()]) or is_slower:
         raise SystemExit(1)

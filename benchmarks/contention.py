@@ -1,0 +1,106 @@
+"""The cost and the fairness of each recipe under contention, beside other releases of the client.
+
+The contenders are asyncio tasks in one process or in three, which repeat an operation without a pause (see
+`contenders.py`). Every release uses a new member of this tree. A share is the fewest operations that a contender has
+completed, relative to the average. It means little where the average is below about 3.
+"""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+import time
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import click
+
+import dualmode
+from tests.harness import costs
+
+SCENARIOS: Final = (
+    *("transaction", "counter", "readers", "lock", "election", "semaphore", "read_write_lock"),
+    *("idle_queue", "busy_queue", "barrier"),
+)
+_PROGRAM: Final = Path(__file__).with_name("contenders.py")
+#: The time for each contender to connect and join, which is not measured.
+_WARM_UP_SECONDS: Final = 0.005
+
+
+class Result(NamedTuple):
+    """The figures of one row. Costs are per operation."""
+
+    operations: int
+    requests: float
+    client_ms: float
+    server_ms: float
+    slowest_seconds: float
+    smallest_share: float
+    failures: int
+
+    def __str__(self) -> str:
+        return "{} | {:.2f} | {:.2f} | {:.2f} | {:.2f} | {:.2f} | {}".format(*self)
+
+
+def measure(
+    scenario: str, contenders: int, processes: int, seconds: float, python: str = sys.executable, syncs: bool = False
+) -> Result | None:
+    """Run one row with the client that `python` imports. Return None if it lacks the recipe."""
+    count = contenders // processes
+    with dualmode.Member(unsafe_no_fsync=not syncs) as member, ExitStack() as stack:
+        children = []
+        for first in range(0, contenders, count):
+            command = [python, "-P", _PROGRAM, member.url, scenario, *map(str, (first, count, contenders, seconds))]
+            child = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, bufsize=1)
+            stack.enter_context(child)
+            stack.callback(child.kill)
+            children.append(child)
+        if {child.stdout.readline() for child in children} == {"missing\n"}:
+            return None
+        for pause_seconds in (0, 0.2 + _WARM_UP_SECONDS * contenders):
+            time.sleep(pause_seconds)
+            for child in children:
+                child.stdin.write("\n")
+        server_seconds = costs.cpu_seconds(member.pid)
+        reports = [json.loads(child.stdout.readline()) for child in children]
+        server_seconds = costs.cpu_seconds(member.pid) - server_seconds
+    done = [one for report in reports for one in report["done"]]
+    operations = max(sum(done), 1)
+    requests, client_seconds, failures = (sum(one[name] for one in reports) for name in ("requests", "cpu", "failed"))
+    each = requests / operations, 1000 * client_seconds / operations, 1000 * server_seconds / operations
+    slowest_seconds = max(report["slowest"] for report in reports)
+    return Result(sum(done), *each, slowest_seconds, min(done) * len(done) / operations, failures)
+
+
+@click.command()
+@click.option("--beside", "others", multiple=True, help="The Python of another release's environment. Repeatable.")
+@click.option("--only", "scenarios", type=click.Choice(SCENARIOS), multiple=True, help="Repeatable.")
+@click.option("--contenders", "sizes", type=int, multiple=True, default=(3, 30, 300), help="A multiple of 3.")
+@click.option("--processes", "spreads", type=int, multiple=True, default=(1, 3), help="Repeatable.")
+@click.option("--seconds", type=float, default=2.0, help="The duration of each row.")
+@click.option("--sync", "syncs", is_flag=True, help="Let the member sync its log, as in production.")
+def main(
+    others: tuple[str, ...],
+    scenarios: tuple[str, ...],
+    sizes: tuple[int, ...],
+    spreads: tuple[int, ...],
+    seconds: float,
+    syncs: bool,
+) -> None:
+    """Measure the recipes under contention."""
+    pythons = {"this": sys.executable}
+    for python in others:
+        command = [python, "-P", "-c", "import dualmode; print(dualmode.__version__)"]
+        pythons[subprocess.check_output(command, text=True).strip()] = python
+    click.echo(
+        "scenario | processes | contenders | release | operations | requests | client ms | server ms | slowest s | "
+        "smallest share | failures"
+    )
+    for scenario in scenarios or SCENARIOS:
+        for processes in spreads:
+            for contenders in sizes:
+                for release, python in pythons.items():
+                    if (result := measure(scenario, contenders, processes, seconds, python, syncs)) is not None:
+                        click.echo(f"{scenario} | {processes} | {contenders} | {release} | {result}")
