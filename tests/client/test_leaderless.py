@@ -68,7 +68,7 @@ def test_calls_about_one_member_still_reach_it(urls, capfd) -> None:
     assert [bool(one["Status"].get("leader")) for one in json.loads(capfd.readouterr().out)] == [False, True]
     with dualmode.Client(*urls) as client:
         assert (client.status().leader_id, client.get("key", serializable=True).text) == (0, "old")
-        assert client.users.list() == []
+        client.users.add_role("by-the-healthy-member")
 
 
 @pytest.mark.parametrize("is_balanced", [False, True])

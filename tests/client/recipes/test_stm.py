@@ -10,6 +10,7 @@ import pytest
 import dualmode
 from dualmode.client.recipes import stm as stm_module
 from dualmode.client.recipes import turns
+from dualmode.client.recipes.client_state import state_of
 from tests.client.programs import OpenClient, on_every_driver, run_concurrently
 from tests.harness.servers import Server
 from tests.harness.waiting import until
@@ -108,7 +109,7 @@ def test_the_conflicting_transactions_of_one_client_take_turns(
 
             await run_concurrently(*(partial(client.run_transaction, partial(increment, n)) for n in range(count)))
             assert (await client.get("total")).text == str(count)
-            assert client.cluster.recipe_state.lines == {}
+            assert state_of(client.cluster).lines == {}
 
     run(program)
     assert len(attempts) <= 3 * count
@@ -140,7 +141,7 @@ def test_readers_of_one_key_run_side_by_side_after_a_conflict(
 ) -> None:
     """Each attempt waits for others, so the test would hang if they ran one at a time."""
     monkeypatch.setattr(turns, "_LONGEST_TURN_SECONDS", 600)
-    count, first, second = 6, [], []
+    count, first, second, is_set = 6, [], [], []
 
     async def program(open_client: OpenClient) -> None:
         async with open_client(shared_member.url, timeout=120, namespace=os.urandom(4).hex()) as client:
@@ -150,16 +151,22 @@ def test_readers_of_one_key_run_side_by_side_after_a_conflict(
                 if await stm.get("prices"):
                     second.append(number)
                     # A transaction that wanted to write the key has the turn until it proves to be a reader.
-                    await until(lambda: len(second) >= 3 or (conflict == "initialization" and second == [number]))
-                    return
-                first.append(number)
-                await until(lambda: len(first) >= count)
-                if conflict == "initialization":
+                    await until(lambda: len(second) == count or (conflict == "initialization" and second[0] == number))
+                elif conflict == "initialization":
                     stm.put("prices", "1")
                 else:
-                    await client.put_if_missing("prices", "1")
+                    first.append(number)
+                    await until(lambda: is_set)
 
-            await run_concurrently(*(partial(client.run_transaction, partial(order, n)) for n in range(count)))
+            async def set_prices() -> None:
+                await until(lambda: count in (len(first), len(lines[b"prices"]) - 1))
+                is_set.append(await client.put("prices", "1"))
+                turn.end()
+
+            turn = turns.Turn(lines := state_of(client.cluster).lines, client.cluster.link)
+            turn.join(b"prices")
+            orders = (partial(client.run_transaction, partial(order, number)) for number in range(count))
+            await run_concurrently(set_prices, *orders)
             assert await client.count("orders/") == count
 
     run(program)

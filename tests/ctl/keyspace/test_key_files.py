@@ -51,16 +51,12 @@ def test_keys_with_a_lease_are_left_out(lease: bytes) -> None:
 
 def test_only_a_file_from_etcdctl_may_lack_its_values() -> None:
     assert parse(INCOMPLETE_OUTPUTS["--keys-only"]) == ({b"a": b"", b"b": b""}, [], True)
-    assert not parse(file_of({b"a": b""})).may_lack_values
+    assert parse(file_of({b"a": b""})) == ({b"a": b""}, [], False)
 
 
 def test_incomplete_output_of_etcdctl_is_refused() -> None:
     with pytest.raises(KeyFileError, match="--limit"):
         parse(INCOMPLETE_OUTPUTS["--limit"])
-
-
-def test_an_export_may_have_only_empty_values() -> None:
-    assert parse(file_of({b"a": b""})) == {b"a": b""}
 
 
 def test_no_truncated_file_is_accepted() -> None:

@@ -325,7 +325,6 @@ async def test_without_a_file_a_stalled_client_delays_no_other_while_memory_is_s
     batches = [events([6] * 40), events([7])]
     expected = [response(batch, watch_id=0) for batch in batches]
     async with limited_proxy() as proxy:
-        proxy.budget.resize(2 * LIMIT_BYTES, 0)
         (sink, stalled), (_, other) = await watch(proxy), await watch(proxy)
         proxy.link.blocked.add(1)
         await feed(proxy.member, framed(*map(response, batches)))
@@ -349,7 +348,6 @@ async def test_without_a_file_a_stalled_client_is_paused_before_its_responses_us
 async def test_without_a_file_a_response_takes_no_more_than_the_spare_memory():
     data = framed(response(events([6] * 200)))
     async with limited_proxy() as proxy:
-        proxy.budget.resize(2 * LIMIT_BYTES, 0)
         sink, output = await watch(proxy)
         proxy.link.blocked.add(1)
         await feed(proxy.member, data[:400_000])
