@@ -47,16 +47,14 @@ class WorkLine:
         """The items that no worker holds."""
         return self._items - self._held
 
-    def put(self, key: bytes, create_revision: int, lease_id: int) -> bool:
-        """Record that a key exists. Return False if it is a worker's but has no lease, as after an import."""
+    def put(self, key: bytes, create_revision: int) -> None:
+        """Record that a key exists."""
         if key.startswith(ITEMS):
             self._items.add(key[len(ITEMS) :])
-            return True
-        if key.startswith(HELD):
+        elif key.startswith(HELD):
             self._held.add(key[len(HELD) :])
         elif key.startswith(IDLE):
             self._workers[key] = create_revision
-        return lease_id != 0
 
     def delete(self, key: bytes) -> None:
         """Record that a key was deleted."""

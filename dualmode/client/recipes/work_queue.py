@@ -136,7 +136,7 @@ class _Worker:
         self._cluster = cluster
         self._keys = keys
         self._call_seconds = attempt_seconds(cluster, ttl_seconds)
-        self._own_key, self._has_removed_copy = b"", False
+        self._own_key, self._has_removed_orphan = b"", False
 
     async def take(self, deadline: float) -> AsyncQueueItem | None:
         """Return an item, or None if none is assigned to this worker by the deadline. Raises CallError."""
@@ -192,18 +192,20 @@ class _Worker:
         return workers, held, items
 
     async def _read_page(self, line: WorkLine, pages: Pages, revision: int) -> pb.RangeResponse:
-        """Add the next page to `line`, and remove the keys that stand for no worker."""
+        """Add the next page to `line`, and remove its orphans."""
         pages.request.revision, start = revision, len(self._keys.line)
         page = await pages.read(self._call_seconds)
-        for key in [kv.key for kv in page.kvs if not line.put(kv.key[start:], kv.create_revision, kv.lease)]:
-            await self._cluster.transact(request_of(Key(key).lease == 0, [Delete(key)], []), repeatable=True)
-            self._has_removed_copy = True
+        for kv in page.kvs:
+            line.put(kv.key[start:], kv.create_revision)
+            if self._is_orphan(kv.key, kv.lease):
+                await self._cluster.transact(request_of(Key(kv.key).lease == kv.lease, [Delete(kv.key)], []))
+                self._has_removed_orphan = True
         return page
 
     async def _find_item(self, deadline: float) -> bytes | None:
         """Read the line and wait. Return this worker's item, b"" if it must read again, or None at the deadline."""
         (workers, held, items), hints = await self._open_line(), self._hints
-        line, self._has_removed_copy = WorkLine(self._own_key[len(self._keys.line) :]), False
+        line, self._has_removed_orphan = WorkLine(self._own_key[len(self._keys.line) :]), False
         nearest = await self._read_page(line, workers, 0)
         ahead_count, revision = max(nearest.count - 1, 0), workers.revision
         while held.has_more:
@@ -213,7 +215,7 @@ class _Worker:
         while items.has_more and (needs_horizon or len(line.available) <= ahead_count):
             page, needs_horizon = await self._read_page(line, items, revision), False
             hints.horizon = page.kvs[-1].key + b"\0" if page.more else None
-        if self._has_removed_copy:
+        if self._has_removed_orphan:
             return b""
         available = sorted(line.available)
         hints.taken_count += min(ahead_count, len(available))
@@ -227,7 +229,12 @@ class _Worker:
             return b""
         while workers.has_more:
             await self._read_page(line, workers, revision)
-        return b"" if self._has_removed_copy else await self._follow(line, revision, deadline)
+        return b"" if self._has_removed_orphan else await self._follow(line, revision, deadline)
+
+    def _is_orphan(self, key: bytes, lease_id: int) -> bool:
+        """Return whether a key stands for no worker: an import has dropped its lease, or a restore has revived it."""
+        is_workers = lease_id in (0, self._lease.id) and not key.startswith(self._keys.line + ITEMS)
+        return is_workers and key != self._own_key
 
     def _awaited(self, workers: Sequence[mvccpb.KeyValue]) -> list[bytes]:
         """Return the keys of the nearest workers that have joined before this one, or none if there are too few."""
@@ -245,8 +252,10 @@ class _Worker:
                 for is_delete, kv, _ in changes.events if changes else ():
                     if is_delete:
                         line.delete(kv.key[len(prefix) :])
-                    elif not line.put(kv.key[len(prefix) :], kv.create_revision, kv.lease):
+                    elif self._is_orphan(kv.key, kv.lease):
                         return b""
+                    else:
+                        line.put(kv.key[len(prefix) :], kv.create_revision)
         raise left_queue()
 
     def _feed(self, first: bytes, end: bytes, revision: int, **fields: object) -> RevisionFeed:

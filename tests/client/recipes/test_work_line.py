@@ -12,7 +12,7 @@ from dualmode.client.recipes.work_line import WorkLine
 def line_of(worker: bytes, keys: dict[bytes, int]) -> WorkLine:
     line = WorkLine(worker)
     for key in sorted(keys):
-        line.put(key, keys[key], 1)
+        line.put(key, keys[key])
     return line
 
 
@@ -37,7 +37,7 @@ def test_idle_workers_choose_different_items_whatever_their_priorities(seed: int
     lines, chosen, untaken = {worker: line_of(worker, workers) for worker in workers}, [], []
     for item in rng.sample(range(100), 10):
         for line in lines.values():
-            line.put(b"items/%02d" % item, 99, 1)
+            line.put(b"items/%02d" % item, 99)
         for worker, line in list(lines.items()):
             if (found := line.assign()) is not None:
                 chosen.append(found)
@@ -46,7 +46,7 @@ def test_idle_workers_choose_different_items_whatever_their_priorities(seed: int
         if rng.random() < 0.5:
             worker, found = untaken.pop(rng.randrange(len(untaken)))
             for line in lines.values():
-                line.put(b"held/" + found, 99, 1)
+                line.put(b"held/" + found, 99)
                 line.delete(worker)
                 assert line.assign() is None
     assert len(set(chosen)) == len(chosen) == 10

@@ -88,7 +88,7 @@ def id_of(member):
 def grpc_proxy_with_two_workers(directory, endpoint):
     """Run `grpc-proxy start`, which follows a new cluster at any time."""
     port = free_port()
-    flags = (f"--endpoints={endpoint}", f"--listen-addr=127.0.0.1:{port}", "--workers=2")
+    flags = (f"--endpoints={endpoint}", f"--listen-addr=127.0.0.1:{port}", "--workers=2", "--follow-any-cluster")
     command = [*DUALMODE, "grpc-proxy", "start", *flags]
     process = ServerProcess("proxy", command, directory, lambda: is_http_ok("127.0.0.1", port, "/proxy/health", None))
     with Server("proxy", f"http://127.0.0.1:{port}", directory, process, None) as proxy:

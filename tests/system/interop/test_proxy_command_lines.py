@@ -149,7 +149,7 @@ def test_a_proxy_is_healthy_when_the_member_serves_http_on_another_port(tmp_path
 def test_a_proxy_follows_a_new_cluster_at_the_same_address(tmp_path: Path, command: str) -> None:
     port = free_port()
     with start_dualmode(tmp_path) as member:
-        command_line = f"{command} --endpoints {member.target} --listen-addr 127.0.0.1:{port}"
+        command_line = f"{command} --endpoints {member.target} --listen-addr 127.0.0.1:{port} --follow-any-cluster"
         with running("dualmode", tmp_path, port, command_line):
             assert_forwards(port, None, member)
             member.stop()

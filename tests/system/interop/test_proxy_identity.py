@@ -201,8 +201,9 @@ def test_no_login_cached_response_or_watch_carries_over_to_a_new_cluster(
     with Client(member.target).log_in("root", "r") as admin:
         for _ in range(50):
             admin.Put(key=b"a")
+    flags = ("--cache-bytes=100000", "--follow-any-cluster")
     with (
-        start_proxy_with_credentials(tmp_path, member, tls, f"{CN}:p w", "--cache-bytes=100000") as proxy,
+        start_proxy_with_credentials(tmp_path, member, tls, f"{CN}:p w", *flags) as proxy,
         Client(proxy.target, tls) as client,
     ):
         watch = client.stream("etcdserverpb.Watch/Watch", {"create_request": {"key": b"a"}}, timeout_seconds=120)

@@ -7,10 +7,13 @@ from pathlib import Path
 import httpx
 import pytest
 
+import dualmode
+from tests.client.authentication import enable_authentication
+from tests.client.relay import Relay
 from tests.harness.grpc_client import Client, error_of, try_put
 from tests.harness.processes import ServerProcess, free_port, is_http_ok
 from tests.harness.proxy_process import DualmodeProxy
-from tests.harness.servers import ETCD, Server, make_certificates, start_etcd, start_proxy
+from tests.harness.servers import ETCD, Server, make_certificates, start_dualmode, start_etcd, start_proxy
 from tests.harness.waiting import eventually
 
 pytestmark = pytest.mark.interop
@@ -143,3 +146,26 @@ def test_a_proxy_started_before_its_members_still_verifies_them(tmp_path: Path) 
     finally:
         for process in (member, *(proxy.process for proxy in proxies)):
             process.stop()
+
+
+@pytest.mark.parametrize("start", [start_dualmode, start_etcd])
+def test_a_proxy_follows_a_new_cluster_only_once_its_revision_is_not_lower(tmp_path: Path, start) -> None:
+    """Both clusters have authentication, so the proxy learns their revisions from a refused watch."""
+    login = {"user": "root", "password": "secret"}
+    with start(tmp_path, name="old") as old, start(tmp_path, name="new") as new, Relay(old.url) as relay:
+        for member in (old, new):
+            with dualmode.Client(member.url, timeout=60, **login) as client:
+                if member is old:
+                    client.put("key", "old")
+                enable_authentication(client)
+        with start_proxy(tmp_path, relay.url) as proxy, dualmode.Client(proxy.url, timeout=60, **login) as client:
+            assert client.get("key").text == "old"
+            relay.redirect(new.url)
+            relay.inject("reset", "idle")
+            log = proxy.process.log_path
+            eventually(lambda: "set --follow-any-cluster" in log.read_text(), "the proxy refuses the new cluster")
+            with pytest.raises(dualmode.EtcdError):
+                client.get("key", timeout=2)
+            with dualmode.Client(new.url, timeout=60, **login) as direct:
+                direct.put("key", "new")
+            assert client.get("key").text == "new"

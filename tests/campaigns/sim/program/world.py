@@ -264,6 +264,7 @@ class World:
         if plan.namespace:
             flags.append(f"--namespace={plan.namespace.decode()}")
         if plan.proxy_command[0] != "gateway":
+            flags += ["--follow-any-cluster"] * ("start_afresh" in plan.procedures)
             flags.append(f"--max-temp-file-bytes={plan.temp_file_bytes}")
         if plan.has_auth and plan.proxy_command[0] != "gateway":
             flags.append(f"--proxy-user=root:{PASSWORD}")
