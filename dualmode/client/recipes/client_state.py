@@ -69,6 +69,7 @@ class ClientState:
 
     def __init__(self) -> None:
         self.pid = os.getpid()
+        self.random_id = os.urandom(8).hex().encode()
         self.outage = Outage()
         self.lines = Lines()
         #: These return the same object for the same TTL, and for the same prefix of a queue's line.

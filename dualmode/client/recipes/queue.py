@@ -31,20 +31,13 @@ async def join(cluster: Cluster, key: bytes, value: bytes, lease_id: int, timeou
 
 
 async def ahead(
-    cluster: Cluster,
-    prefix: bytes,
-    key: bytes,
-    joined_at: int,
-    count: int,
-    matches: Filter,
-    keys_only: bool,
-    timeout: float,
+    cluster: Cluster, key: bytes, joined_at: int, count: int, matches: Filter, keys_only: bool, timeout: float
 ) -> tuple[list[mvccpb.KeyValue], int]:
     """Return the nearest `count` matching keys ahead of `key`, and the revision at which they were read.
 
     Raises CallError (NOT_FOUND) if `key` is no longer in the queue.
     """
-    limit = count
+    prefix, limit = key[: key.rindex(b"/") + 1], count
     while True:
         earlier = pb.RangeRequest(
             key=prefix,

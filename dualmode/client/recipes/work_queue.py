@@ -41,17 +41,18 @@ _PRIORITIES: Final = range(-(2**31), 2**31)
 #: A worker reads this many items beyond those that were taken the last time, and this many workers.
 _FIRST_PAGE_KEYS: Final = 8
 _LATER_PAGE_KEYS: Final = 256
-#: A worker sleeps if this many workers ahead of it lack an item. It watches as many, so fewer dead ones cannot stop it.
+#: A worker sleeps if this many workers ahead of it lack an item, and watches the nearest ones.
 _AWAKE_WORKERS: Final = 4
+#: If none of those is its own client's, all may be dead. It then sleeps for this long for each worker ahead of it.
+_SLEEP_SECONDS: Final = 0.25
 
 
 class AsyncQueue:
     """A distributed work queue, created by `queue()`. Threads and tasks may share it.
 
     Items are taken in order of priority, and then in the order in which their `put` calls were made. A worker holds an
-    item until it finishes or releases it, or until its lease expires. A worker that dies while it waits delays one
-    item by up to the TTL, and four or more in a row can delay all items for that long. The queue's keys are below
-    `NAME/queue/`, and one remains when it is empty.
+    item until it finishes or releases it, or until its lease expires. A worker that dies while it waits delays
+    one item by up to the TTL. The queue's keys are below `NAME/queue/`, and one remains when it is empty.
     """
 
     def __init__(self, get_cluster: GetCluster, name: Text, ttl_seconds: float) -> None:
@@ -133,7 +134,7 @@ class _Worker:
     def __init__(self, cluster: Cluster, keys: QueueKeys, ttl_seconds: int) -> None:
         state = state_of(cluster)
         self._hints, self._spares = state.hints(keys.line), state.spare_leases(ttl_seconds)
-        self._cluster = cluster
+        self._cluster, self._client_id = cluster, state.random_id
         self._keys = keys
         self._call_seconds = attempt_seconds(cluster, ttl_seconds)
         self._own_key, self._has_removed_orphan = b"", False
@@ -175,7 +176,7 @@ class _Worker:
             workers.request.key = self._own_key
         else:  # Later workers sort first, so a worker's predecessors follow its key. A wrong clock only costs requests.
             self._own_key = prefix + IDLE + b"%016x-%x" % (2**64 - 1 - time_ns(), self._lease.id)
-            request.success.append(Put(self._own_key, b"", lease=self._lease.id).message)
+            request.success.append(Put(self._own_key, self._client_id, lease=self._lease.id).message)
         first_items = _FIRST_PAGE_KEYS + self._hints.taken_count
         reads = (workers, _FIRST_PAGE_KEYS, None), (held, 0, None), (items, first_items, self._hints.horizon)
         for pages, limit, end in reads:
@@ -224,7 +225,9 @@ class _Worker:
         if ahead_count - len(available) >= _AWAKE_WORKERS and (awaited := self._awaited(nearest.kvs)):
             if monotonic() >= deadline:
                 return None
-            with closing(self._feed(awaited[0], awaited[-1] + b"\0", revision, filters=["NOPUT"])) as feed:
+            if all(kv.value != self._client_id for kv in awaited):
+                deadline = min(deadline, monotonic() + min(_SLEEP_SECONDS * ahead_count, self._lease.ttl_seconds / 3))
+            with closing(self._feed(awaited[0].key, awaited[-1].key + b"\0", revision, filters=["NOPUT"])) as feed:
                 await self._lease.next_changes(feed, deadline)
             return b""
         while workers.has_more:
@@ -236,10 +239,10 @@ class _Worker:
         is_workers = lease_id in (0, self._lease.id) and not key.startswith(self._keys.line + ITEMS)
         return is_workers and key != self._own_key
 
-    def _awaited(self, workers: Sequence[mvccpb.KeyValue]) -> list[bytes]:
-        """Return the keys of the nearest workers that have joined before this one, or none if there are too few."""
+    def _awaited(self, workers: Sequence[mvccpb.KeyValue]) -> list[mvccpb.KeyValue]:
+        """Return the nearest workers that have joined before this one, or none if there are too few."""
         joined_at = next((kv.create_revision for kv in workers if kv.key == self._own_key), math.inf)
-        earlier = [kv.key for kv in workers if kv.create_revision < joined_at][:_AWAKE_WORKERS]
+        earlier = [kv for kv in workers if kv.create_revision < joined_at][:_AWAKE_WORKERS]
         return earlier if len(earlier) == _AWAKE_WORKERS else []
 
     async def _follow(self, line: WorkLine, revision: int, deadline: float) -> bytes | None:

@@ -36,7 +36,13 @@ _READ_BYTES: Final = 1 << 20
 
 @command
 async def import_keys(
-    session: Session, words: tuple[str, ...], prefix: str, dest_prefix: str | None, overwrite: bool, dry_run: bool
+    session: Session,
+    words: tuple[str, ...],
+    prefix: str,
+    dest_prefix: str | None,
+    overwrite: bool,
+    dry_run: bool,
+    empty_values: bool,
 ) -> None:
     """Check a file, compare it with the cluster's keys, and write those that differ."""
     check_count(words, 1, "import takes one file, or - for standard input")
@@ -45,6 +51,12 @@ async def import_keys(
     with collector_paused():  # It would scan the growing list of entries again and again.
         new_prefix = prefix if dest_prefix is None else dest_prefix
         pairs, leased_keys, may_lack_values = _read(words[0])
+        if may_lack_values and not empty_values:
+            raise CommandError(
+                "cannot import the file: it has no values, as with `etcdctl get --keys-only`; if its values really are "
+                "all empty, add --empty-values. Nothing was written.",
+                Exit.INVALID_INPUT,
+            )
         if left_out := sum(key.startswith(as_bytes(prefix)) for key in leased_keys):
             print_status(f"Leaving out {counted(left_out, 'key')} with a lease.")
         writes = _creations(pairs, as_bytes(prefix), as_bytes(new_prefix), may_be_empty=left_out > 0)
@@ -52,22 +64,8 @@ async def import_keys(
     progress = ProgressPrinter()
     with with_remedies("read the current keys", "readwrite", ""):
         await plan(cluster, writes, overwrite, partial(progress, f"keys compared, of {len(writes)}"))
-    if may_lack_values:
-        _check_empty_values(writes)
     await _execute(cluster, writes, dry_run, progress)
     _report(session, writes, dry_run)
-
-
-def _check_empty_values(writes: Sequence[Write]) -> None:
-    """Warn that the file may be from --keys-only, or raise CommandError if it would erase a value."""
-    doubt = "every value in the file is empty, as it would be after `etcdctl get --keys-only`"
-    if erasing := next((it for it in writes if it.outcome is WriteOutcome.PLANNED and it.action == "change"), None):
-        raise CommandError(
-            f"cannot overwrite {key_text(erasing.key)}: {doubt}; create the file with `dualmode ctl export`. "
-            "Nothing was written.",
-            Exit.INVALID_INPUT,
-        )
-    print_status(f"warning: {doubt}")
 
 
 def _read(name: str) -> key_files.KeyFile:
@@ -182,6 +180,7 @@ client has changed them meanwhile. Keys that have a lease in FILE are left out. 
     flags=[
         boolean("overwrite", "Also replace the values of existing keys, which keep their leases."),
         boolean("dry-run", "Only list what would be written, and check permissions and sizes, but not quotas."),
+        boolean("empty-values", "Accept a file from etcdctl whose values are all empty, as they are with --keys-only."),
         text("prefix", "Import only the file's keys that start with this prefix."),
         Flag("dest-prefix", str, None, "Prefix to import under. It replaces --prefix, or else precedes each key."),
     ],

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
 import pytest
@@ -74,6 +75,36 @@ def test_the_end_of_a_block_releases_what_the_block_has_acquired_again(client) -
     assert client.count("name/") == 0
 
 
+def test_a_failed_attempt_does_not_hide_what_on_lost_has_regained(client) -> None:
+    regained = []
+    with (lock := client.lock("name", on_lost=lambda: regained.append(lock.acquire()))):
+        client.delete(lock.key)
+        eventually(lambda: regained, "the lock is regained")
+        assert not lock.acquire(timeout=0)
+    assert client.count("name/") == 0
+
+
+def test_on_lost_cannot_regain_a_lock_whose_block_has_ended(client, caplog) -> None:
+    is_called, has_left = threading.Event(), threading.Event()
+    with (lock := client.lock("name", on_lost=lambda: (is_called.set(), has_left.wait(60), lock.acquire()))):
+        client.delete(lock.key)
+        assert is_called.wait(60)
+    has_left.set()
+    eventually(lambda: "the program has released it" in caplog.text, "on_lost is refused")
+    assert client.count("name/") == 0
+
+
+def test_a_holder_that_may_be_unrelated_is_only_logged_and_only_once(client, caplog) -> None:
+    lock = client.lock("name")
+    with ThreadPoolExecutor(1) as pool:
+        for _ in range(2):
+            with lock:
+                lock.release()
+                pool.submit(lock.acquire).result()
+            assert caplog.text.count("is still held") == 1
+            pool.submit(lock.release).result()
+
+
 def test_a_block_leaves_a_further_permit_alone(client) -> None:
     with (semaphore := client.semaphore("name", 2)):
         semaphore.acquire()
@@ -103,7 +134,7 @@ def test_the_end_of_a_block_raises_if_a_helper_task_has_acquired_it_again(run, s
                     await lock.release()
                     await run_concurrently(lock.acquire)
 
-            with pytest.raises(RuntimeError, match=r"is still held.*release it from a new thread or task"):
+            with pytest.raises(RuntimeError, match=r"is still held.*release it from a new one"):
                 await block()
             await run_concurrently(lock.release)
             assert await client.count("name/") == 0

@@ -211,6 +211,21 @@ def test_a_transaction_that_keeps_losing_starts_from_the_next_change(url: str, r
         assert requests == ["Range", "Txn"] * 2 + ["Watch", "Txn"] * 2
 
 
+def test_slow_attempts_do_not_end_a_transaction_before_its_timeout(shared_member: dualmode.Member, monkeypatch) -> None:
+    clock = stm_module.monotonic
+    with shared_member.client(namespace=os.urandom(4).hex()) as client:
+
+        def update(stm: dualmode.STM) -> None:
+            version = found.version if (found := stm.get("key")) else 0
+            stm.put("key", "won")
+            if version < 2:
+                client.put("key", "other")
+                monkeypatch.setattr(stm_module, "monotonic", lambda: clock() + 400 * (version + 1))
+
+        client.run_transaction(update, timeout=1000)
+        assert client.get("key").text == "won"
+
+
 def test_a_transaction_attaches_keeps_and_grants_leases(url: str) -> None:
     with dualmode.Client(url, namespace=os.urandom(4).hex()) as client, client.lease(600) as lease:
         client.put("kept", "0", lease=lease)

@@ -196,8 +196,9 @@ def waiting_workers(client: dualmode.Client, pool: ThreadPoolExecutor, count: in
     """Start workers one after another, and return the results of their `take`."""
     workers = []
     for _ in range(count):
-        before = requests.count("Watch")
+        before, waiting = requests.count("Watch"), client.count(IDLE)
         workers.append(pool.submit(client.queue("jobs", ttl=LONG_TTL).take, 60))
+        eventually(lambda waiting=waiting: client.count(IDLE) > waiting, "the worker has joined")
         eventually(lambda before=before: requests.count("Watch") > before, "the worker waits")
     return workers
 
@@ -215,9 +216,10 @@ def test_an_item_reaches_only_the_first_workers_and_wakes_one_more(url, namespac
             assert len(informed) <= work_queue._AWAKE_WORKERS + 1
 
 
-@pytest.mark.parametrize("dead_count", [1, 3])
-def test_dead_workers_delay_one_item_each(url, namespace, requests, dead_count: int) -> None:
-    with ThreadPoolExecutor(10) as pool, dualmode.Client(url, namespace=namespace, trace=requests) as client:
+@pytest.mark.parametrize("dead_count", [1, 4])
+def test_dead_workers_delay_one_item_each(url, namespace, requests, dead_count: int, monkeypatch) -> None:
+    monkeypatch.setattr(work_queue, "_SLEEP_SECONDS", 0.02)
+    with ThreadPoolExecutor(14) as pool, dualmode.Client(url, namespace=namespace, trace=requests) as client:
         workers = waiting_workers(client, pool, 5, requests)
         with dualmode.Client(url, namespace=namespace, trace=requests) as dying:
             waiting_workers(dying, pool, dead_count, requests)

@@ -102,15 +102,15 @@ def test_the_leased_keys_of_etcdctls_output_are_left_out(client, ctl, file):
     assert contents(client) == {b"plain": b"1"}
 
 
-def test_etcdctls_empty_values_are_imported_but_erase_nothing(client, ctl, file):
+def test_etcdctls_empty_values_need_a_flag_because_keys_only_looks_the_same(client, ctl, file):
     put_all(client, {b"a": b"", b"b": b""})
     file.write_text(ctl("get", "--prefix", "", "-w", "json")[0])
-    client.delete("a")
-    client.put("b", "precious")
-    assert "cannot overwrite b: every value in the file is empty" in ctl("import", file, "--overwrite", status=3)[1]
-    assert contents(client) == {b"b": b"precious"}
-    assert "--keys-only" in ctl("import", file)[1]
-    assert contents(client) == {b"a": b"", b"b": b"precious"}
+    assert ctl("get", "--prefix", "", "-w", "json", "--keys-only")[0] == file.read_text()
+    client.delete_prefix("")
+    assert "add --empty-values" in ctl("import", file, status=3)[1]
+    assert contents(client) == {}
+    ctl("import", file, "--empty-values")
+    assert contents(client) == {b"a": b"", b"b": b""}
 
 
 @everywhere
