@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import random
 import sys
 import time
 from contextlib import nullcontext
@@ -28,6 +29,18 @@ class Contender:
         async def increment(stm: dualmode.AsyncSTM) -> None:
             found = await stm.get("n")
             stm.put("n", str(int(found.text) + 1 if found else 1))
+
+        await self.etcd.run_transaction(increment)
+
+    async def transfer(self) -> None:
+        """Increment two of 20 keys, with 5 ms of other work."""
+        keys = random.sample("abcdefghijklmnopqrst", 2)
+
+        async def increment(stm: dualmode.AsyncSTM) -> None:
+            for key in keys:
+                found = await stm.get(key)
+                stm.put(key, str(int(found.text) + 1 if found else 1))
+            await asyncio.sleep(0.005)
 
         await self.etcd.run_transaction(increment)
 

@@ -21,7 +21,7 @@ import dualmode
 from tests.harness import costs
 
 SCENARIOS: Final = (
-    *("transaction", "counter", "readers", "lock", "election", "semaphore", "read_write_lock"),
+    *("transaction", "counter", "transfer", "readers", "lock", "election", "semaphore", "read_write_lock"),
     *("idle_queue", "busy_queue", "barrier"),
 )
 _PROGRAM: Final = Path(__file__).with_name("contenders.py")

@@ -63,11 +63,20 @@ def test_ctl_reaches_the_member_that_can_serve_its_command(urls, capfd, command:
     assert output in capfd.readouterr().out
 
 
+def test_a_lease_is_renewed_at_a_healthy_member(urls, capfd) -> None:
+    with dualmode.Client(urls[1]) as client, client.lease(600) as lease:
+        assert main(["ctl", "lease", "keep-alive", "--once", f"{lease.id:x}", f"--endpoints={','.join(urls)}"], {}) == 0
+        assert main(["ctl", "lease", "keep-alive", "--once", "1", f"--endpoints={urls[0]}", "--command-timeout=1s"], {})
+    output, error = capfd.readouterr()
+    assert ("keepalived with TTL(600)" in output, "not found" in error) == (True, False)
+
+
 def test_calls_about_one_member_still_reach_it(urls, capfd) -> None:
     main(["ctl", "endpoint", "status", "-w", "json", f"--endpoints={','.join(urls)}"], {})
     assert [bool(one["Status"].get("leader")) for one in json.loads(capfd.readouterr().out)] == [False, True]
     with dualmode.Client(*urls) as client:
         assert (client.status().leader_id, client.get("key", serializable=True).text) == (0, "old")
+        assert (client.leases(), client.endpoints[0]) == ([], urls[0])
         client.users.add_role("by-the-healthy-member")
 
 

@@ -65,6 +65,7 @@ _MEMBER_LIST: Final = "/etcdserverpb.Cluster/MemberList"
 #: The methods that ask one member about itself, or act on it alone.
 _LOCAL_PATHS: Final = (
     *(f"/etcdserverpb.Maintenance/{name}" for name in ("Status", "Defragment", "Hash", "MoveLeader")),
+    "/etcdserverpb.Lease/LeaseLeases",
     "/dualmodepb.",
     "/grpc.health.",
 )

@@ -83,7 +83,8 @@ async def renewal(cluster: Cluster, lease_id: int, timeout: float | None = None)
             raise CallError(Code.UNAVAILABLE, "the server ended the stream without renewing the lease")
         return message
 
-    response = pb.LeaseKeepAliveResponse.FromString(await cluster.read_stream(_KEEP_ALIVE, exchange, timeout))
+    metadata = REQUIRE_LEADER if len(cluster.servers) > 1 else ()
+    response = pb.LeaseKeepAliveResponse.FromString(await cluster.read_stream(_KEEP_ALIVE, exchange, timeout, metadata))
     if response.TTL <= 0:
         raise CallError(Code.NOT_FOUND, errors.LEASE_NOT_FOUND.message)
     return response

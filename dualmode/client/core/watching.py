@@ -422,11 +422,19 @@ class Responses:
     async def _check_for_rollback(self, timeout: float) -> None:
         """Tell a lagging member from a restored cluster with a linearizable read."""
         revision = await self._cluster_revision(self._call_seconds(timeout))
-        has_history = self.has_history
-        if revision < self._seen_revision or (has_history and not await has_history(self.next_revision - 1)):
+        if revision < self._seen_revision or not await self._owner_confirms():
             self._rollback = RollbackError(revision)
             raise self._rollback
         self._needs_check = False
+
+    async def _owner_confirms(self) -> bool:
+        """Return the result of `has_history`. If a member refuses its reads, the owner must read the keys again."""
+        try:
+            return self.has_history is None or await self.has_history(self.next_revision - 1)
+        except CallError as error:
+            if self._cluster.is_transient(error):
+                raise
+            return False
 
     def _recover(self, error: CallError, stream: CallStream | None) -> None:
         """Schedule another attempt, or raise `error` if no other member would respond differently."""

@@ -7,7 +7,6 @@ import math
 import os
 import threading
 from collections.abc import Awaitable, Callable, ItemsView, Iterable, Iterator, KeysView, Mapping, ValuesView
-from contextlib import suppress
 from functools import partial
 from itertools import groupby
 from time import monotonic
@@ -244,12 +243,10 @@ class AsyncMirror(Mapping[Any, Value]):
     async def _has_history(self, cluster: Cluster, revision: int) -> bool:
         """Return whether the cluster had the mirror's keys at `revision`. A replaced one can repeat its ID."""
         pages, known = Pages(cluster, self._prefix, _PAGE_KEYS, revision), iter(self._contents.stored.values())
-        with suppress(CallError):  # A reload retries, or reports the error.
-            while pages.has_more:
-                if any(KeyValue.of(kv) != next(known, None) for kv in (await pages.read()).kvs):
-                    return False
-            return next(known, None) is None
-        return False
+        while pages.has_more:
+            if any(KeyValue.of(kv) != next(known, None) for kv in (await pages.read()).kvs):
+                return False
+        return next(known, None) is None
 
     def _follow_in_background(self, cluster: Cluster, responses: Responses) -> None:
         stop = self._stop = cluster.link.flag()

@@ -188,7 +188,7 @@ class _Worker:
                 result.response_range.header.revision = response.header.revision
                 pages.begin_with(result.response_range, end)
         except CallError as error:
-            if not error.was_applied:
+            if not error.is_over_range_limit:
                 raise
         return workers, held, items
 

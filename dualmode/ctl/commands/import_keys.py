@@ -180,7 +180,7 @@ client has changed them meanwhile. Keys that have a lease in FILE are left out. 
     flags=[
         boolean("overwrite", "Also replace the values of existing keys, which keep their leases."),
         boolean("dry-run", "Only list what would be written, and check permissions and sizes, but not quotas."),
-        boolean("empty-values", "Accept a file from etcdctl whose values are all empty, as they are with --keys-only."),
+        boolean("empty-values", "Accept a file from etcdctl whose values are all empty, which is otherwise refused."),
         text("prefix", "Import only the file's keys that start with this prefix."),
         Flag("dest-prefix", str, None, "Prefix to import under. It replaces --prefix, or else precedes each key."),
     ],

@@ -143,7 +143,7 @@ async def keep_alive(session: Session, words: tuple[str, ...], once: bool) -> No
     lease = lease_id(words[0], "lease ID arg")
     cluster = session.cluster(BLOCKING_LINK)
     expires_at = time.monotonic() + session.options.command_timeout
-    while (response := await _renew(cluster, lease, expires_at)) is not None:
+    while (response := await _renew(cluster, lease, expires_at, once)) is not None:
         session.show(format_kept_alive(response))
         if once:
             return
@@ -155,10 +155,11 @@ async def keep_alive(session: Session, words: tuple[str, ...], once: bool) -> No
         session.write(line(f"lease {lease:016x} expired or revoked.")())
 
 
-async def _renew(cluster: Cluster, lease: int, deadline: float) -> pb.LeaseKeepAliveResponse | None:
+async def _renew(cluster: Cluster, lease: int, deadline: float, once: bool) -> pb.LeaseKeepAliveResponse | None:
     """Renew a lease, retrying until `deadline`. Return None if it does not exist or no member responded in time.
 
-    Raises CallError if the server refuses the renewal.
+    Raises CallError if the server refuses the renewal. With `once`, the lease's TTL is unknown, so an outage says
+    nothing about it, and raises CommandError.
     """
     while time.monotonic() < deadline:
         try:
@@ -169,6 +170,8 @@ async def _renew(cluster: Cluster, lease: int, deadline: float) -> pb.LeaseKeepA
                 break
             if error.code not in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED):
                 raise
+            if once and time.monotonic() + _RETRY_SECONDS >= deadline:
+                raise CommandError(error.message, Exit.BAD_CONNECTION) from None
         await cluster.link.pause(_RETRY_SECONDS)
     return None
 
