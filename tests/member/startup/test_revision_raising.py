@@ -95,6 +95,12 @@ async def test_one_of_two_voters_raises_the_revision_because_the_other_may_have_
         assert forced.store.compacted > RAISED
 
 
+async def test_so_does_one_of_two_founders_that_has_committed_nothing_because_its_disk_may_be_new(tmp_path):
+    open_directly(tmp_path, 2).close()
+    with await start(tmp_path, FORCE) as forced:
+        assert forced.store.compacted > RAISED
+
+
 @pytest.mark.parametrize("adds_voter", [False, True])
 async def test_the_only_voter_keeps_its_history(tmp_path, adds_voter):
     crash_with(tmp_path, 1, adds_voter=adds_voter)
