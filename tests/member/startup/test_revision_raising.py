@@ -41,10 +41,10 @@ def settings_of(data_dir: Path, *flags: str):
     return load("member", [f"--data-dir={data_dir}", "--wal-segment-bytes=1", *flags], {}).settings(Mode.MEMBER)
 
 
-def open_directly(data_dir: Path, size: int = 0, **options) -> OpenMember:
+def open_directly(data_dir: Path, size: int = 0, name: str = "m0", **options) -> OpenMember:
     members = {f"m{number}": (f"http://m{number}:2380",) for number in range(size)}
     (member_dir := data_dir / "member").mkdir(parents=True, exist_ok=True)
-    return open_member(member_dir, member_dir / "wal", Bootstrap("m0", members, ""), segment_bytes=0, **options)
+    return open_member(member_dir, member_dir / "wal", Bootstrap(name, members, ""), segment_bytes=0, **options)
 
 
 def crash_with(data_dir: Path, size: int, requests: Sequence = PUTS, adds_voter: bool = False, engine="auto") -> None:
@@ -95,8 +95,9 @@ async def test_one_of_two_voters_raises_the_revision_because_the_other_may_have_
         assert forced.store.compacted > RAISED
 
 
-async def test_so_does_one_of_two_founders_that_has_committed_nothing_because_its_disk_may_be_new(tmp_path):
-    open_directly(tmp_path, 2).close()
+@pytest.mark.parametrize("name", ["m0", "m1"])
+async def test_so_does_either_of_two_founders_that_has_committed_nothing_because_its_disk_may_be_new(tmp_path, name):
+    open_directly(tmp_path, 2, name).close()
     with await start(tmp_path, FORCE) as forced:
         assert forced.store.compacted > RAISED
 
