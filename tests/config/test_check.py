@@ -104,6 +104,10 @@ _CLIENT = "--advertise-client-urls=http://127.0.0.1:1 --listen-client-urls="
         ("--client-cert-allowed-cn=a", "set --trusted-ca-file to the CA"),
         ("--peer-cert-allowed-hostname=a", "set --peer-trusted-ca-file to the CA"),
         ("--peer-client-cert-auth", "set --peer-trusted-ca-file to the CA"),
+        (
+            "--peer-client-cert-auth --peer-trusted-ca-file=a --listen-peer-urls=http://0.0.0.0:2380",
+            "any caller of http://0.0.0.0:2380 has full access",
+        ),
         ("--peer-crl-file=a", "or remove --peer-crl-file"),
         ("--client-crl-file=a", "or remove --client-crl-file"),
         ("--auto-tls --listen-metrics-urls=https://[::1]:1 --client-cert-auth", "set --trusted-ca-file to the CA"),

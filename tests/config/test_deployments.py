@@ -163,6 +163,26 @@ def test_certificates_for_plaintext_listeners_produce_a_notice(line: str, notice
     assert notices == ([f"{notice}, where TLS is not used"] if notice else [])
 
 
+@pytest.mark.parametrize(
+    "line",
+    [
+        pytest.param("--peer-client-cert-auth", id="a single member with the default peer URL"),
+        pytest.param("--listen-peer-urls=http://0.0.0.0:2380 --peer-cert-allowed-cn=peer", id="before turning on TLS"),
+        pytest.param(
+            "--peer-client-cert-auth --listen-peer-urls=http://0.0.0.0:2380 --cluster-hosts=m1 --cluster-size=1 "
+            "--cluster-allow-insecure-peers",
+            id="the same in an unattended cluster",
+        ),
+        pytest.param(
+            "--peer-client-cert-auth --listen-peer-urls=http://0.0.0.0:1,https://0.0.0.0:2", id="both schemes"
+        ),
+    ],
+)
+def test_a_deliberate_plain_peer_url_only_produces_a_notice(line: str) -> None:
+    _, notices = settings_and_notices(f"--peer-cert-file=c --peer-key-file=k --peer-trusted-ca-file=a {line}")
+    assert any("where TLS is not used" in notice for notice in notices)
+
+
 def test_whitelist_entries_that_are_not_host_names_produce_notices() -> None:
     """Requests are matched by host name only, so these entries can never match."""
     _, notices = settings_and_notices("--host-whitelist=a.org,::1,a.org:2379,https://a.org,*.a.org,10.0.0.1")

@@ -11,6 +11,7 @@ import trio
 from dualmode.api import membershippb
 from dualmode.member.peering import Peering
 from dualmode.member.state.cluster.conf_changes import add_change
+from dualmode.peer.failures import Failure, FailureKind
 from dualmode.peer.member import Member
 from dualmode.raft import Entry, Message, MessageType
 from dualmode.rpc.local_calls import AwaitableReply
@@ -76,3 +77,27 @@ async def test_a_downgrade_lowers_the_cluster_version_at_the_next_check(
         await trio.testing.wait_all_tasks_blocked()
         assert member.state.membership.cluster_version == version
         nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize(
+    ("failures", "voters", "leader", "is_refused"),
+    [
+        pytest.param({2: FailureKind.TLS}, (1, 2, 3), 2, True, id="by the leader"),
+        pytest.param({2: FailureKind.TLS, 3: FailureKind.TLS}, (1, 2, 3), 1, True, id="by a majority"),
+        pytest.param({2: FailureKind.TLS}, (1, 2), 1, True, id="by the only other voter"),
+        pytest.param({3: FailureKind.TLS}, (1, 2, 3), 2, False, id="by one follower"),
+        pytest.param({2: FailureKind.TLS}, (1,), 1, False, id="by a learner"),
+        pytest.param({2: FailureKind.UNRESOLVED}, (1, 2, 3), 2, False, id="stale DNS"),
+        pytest.param({}, (), 0, False, id="no members are known"),
+    ],
+)
+def test_a_member_counts_as_refused_if_it_cannot_call_the_leader_or_a_quorum(failures, voters, leader, is_refused):
+    peers = {one: SimpleNamespace(active_since=None, last_failure=Failure("", kind)) for one, kind in failures.items()}
+    peering = SimpleNamespace(
+        transport=SimpleNamespace(peers=peers),
+        _replica=SimpleNamespace(conf_state=SimpleNamespace(voters=voters), node=SimpleNamespace(leader=leader)),
+    )
+    assert Peering.is_refused(peering) == is_refused
+    for peer in peers.values():
+        peer.active_since = 0.0
+    assert not Peering.is_refused(peering)

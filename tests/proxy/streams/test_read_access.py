@@ -1,0 +1,135 @@
+"""A proxy keeps asking etcd whether the clients of open streams may still read."""
+
+from __future__ import annotations
+
+import base64
+import json
+from urllib.parse import quote
+
+import pytest
+import trio
+
+from dualmode import errors
+from dualmode.api import etcdserverpb as pb
+from dualmode.errors import Code, RpcError
+from dualmode.proxy.streams.read_access import ReadAccess, Reader
+from dualmode.rpc.grpc.framing import frame
+from dualmode.urls import parse_url
+
+SILENCE = RpcError(Code.DEADLINE_EXCEEDED, "no response")
+
+
+class Member:
+    """A connection to a member that fails the requests for the tokens and keys in `refused`."""
+
+    target, has_free_stream = parse_url("http://m1:2379"), True
+
+    def __init__(self, own_method=Code.UNIMPLEMENTED):
+        self.ended = trio.Event()
+        self.own_method = RpcError(own_method, "")
+        self.refused: dict[bytes, RpcError] = {}
+        self.paths: list[bytes] = []
+        self.readers: dict[str, Reader] = {}
+        self.ended_at: dict[str, float] = {}
+
+    def open_stream(self, head, call, body, end):
+        fields, error = dict(head.pairs), self.own_method
+        self.paths.append(fields[b":path"])
+        if fields[b":path"].endswith(b"/Txn"):
+            request = pb.TxnRequest.FromString(body[5:])
+            assert not request.success
+            assert len(request.failure) <= 128
+            subjects = (fields.get(b"token", b"anonymous"), *(one.request_range.key for one in request.failure))
+            error = next((self.refused[one] for one in subjects if one in self.refused), None)
+        if error is None:
+            call.on_response(200, (), frame(b""), ((b"grpc-status", b"0"),))
+        elif error is not SILENCE:
+            trailers = ((b"grpc-status", b"%d" % error.code.value), (b"grpc-message", quote(error.message).encode()))
+            call.on_response(200, (), b"", trailers)
+        return 1
+
+    def acknowledge(self, *_): ...
+
+    def reset_stream(self, *_): ...
+
+    def add(self, name, token, *keys, renew=None):
+        def end(error):
+            assert error.code is Code.UNAVAILABLE
+            self.ended_at[name] = trio.current_time()
+            del self.readers[name]
+
+        self.readers[name] = Reader((token, None, None, None, None), frozenset((key, b"") for key in keys), end, renew)
+
+    def check_in(self, nursery):
+        access = ReadAccess()
+        access.sources.add(lambda: [(self, self.readers.copy)])
+        nursery.start_soon(access.run)
+        return self
+
+
+def web_token(expires_at):
+    return f"head.{base64.urlsafe_b64encode(json.dumps({'exp': expires_at}).encode()).decode().rstrip('=')}.signature"
+
+
+@pytest.mark.parametrize(
+    ("token", "subject", "error", "is_ended"),
+    [
+        ("a.1", b"a.1", errors.INVALID_AUTH_TOKEN, True),
+        ("a.1", b"key199", errors.PERMISSION_DENIED, True),
+        (None, b"anonymous", errors.USER_EMPTY, True),
+        (web_token(2**40), web_token(2**40).encode(), errors.INVALID_AUTH_TOKEN, True),
+        (web_token(1), web_token(1).encode(), errors.INVALID_AUTH_TOKEN, False),
+        ("a.1", b"a.1", errors.NO_LEADER, False),
+        ("a.1", b"a.1", SILENCE, False),
+    ],
+)
+async def test_only_a_refusal_ends_a_stream_and_within_5_seconds(
+    nursery, autojump_clock, token, subject, error, is_ended
+):
+    member = Member().check_in(nursery)
+    member.add("affected", token, *(b"key%d" % number for number in range(200)))
+    member.add("of another login", "b.2", b"other")
+    if subject.startswith(b"key"):
+        member.add("of the same login", token, b"other")
+    await trio.sleep(3.01)  # just after a check
+    member.refused[subject] = error
+    await trio.sleep(60)
+    assert member.ended_at == ({"affected": 7.5} if is_ended else {})
+
+
+@pytest.mark.parametrize("phase_seconds", [0.01, 0.7, 1.49])
+async def test_a_permission_that_is_granted_again_within_3_seconds_ends_nothing(nursery, autojump_clock, phase_seconds):
+    member = Member().check_in(nursery)
+    member.add("reader", "a.1", b"key")
+    await trio.sleep(phase_seconds)
+    for _ in range(3):
+        member.refused[b"key"] = errors.PERMISSION_DENIED
+        await trio.sleep(2.99)
+        member.refused.clear()
+        await trio.sleep(1.51)
+    assert not member.ended_at
+
+
+@pytest.mark.parametrize("can_log_in", [True, False])
+async def test_the_proxy_replaces_a_token_of_its_own(nursery, autojump_clock, can_log_in):
+    async def renew():
+        if not can_log_in:
+            raise errors.PERMISSION_DENIED
+        member.add("reader", "new.2", b"key", renew=renew)
+
+    member = Member().check_in(nursery)
+    member.add("reader", web_token(1), b"key", renew=renew)
+    member.refused[web_token(1).encode()] = errors.INVALID_AUTH_TOKEN
+    await trio.sleep(60)
+    assert bool(member.ended_at) != can_log_in
+
+
+@pytest.mark.parametrize(
+    ("own_method", "calls"), [(Code.INVALID_ARGUMENT, 1), (Code.UNIMPLEMENTED, 11), (Code.UNAVAILABLE, 10)]
+)
+async def test_etcd_gets_one_question_for_each_login_and_dualmode_none(nursery, autojump_clock, own_method, calls):
+    member = Member(own_method).check_in(nursery)
+    for number in range(50):
+        member.add(str(number), "a.1", b"key%d" % number)
+    await trio.sleep(15.1)
+    assert len(member.paths) == calls
