@@ -64,7 +64,7 @@ def alternative_names(certificate: Mapping[str, Any], kind: str) -> list[str]:
     return [value for found, value in certificate.get("subjectAltName", ()) if found == kind]
 
 
-def _hosts_of(certificate: Mapping[str, Any]) -> tuple[list[str], list[str]]:
+def hosts_of(certificate: Mapping[str, Any]) -> tuple[list[str], list[str]]:
     """Return the names and the addresses. As in OpenSSL, and unlike in Go, the common name counts without DNS names."""
     names = alternative_names(certificate, "DNS") or [
         value for part in certificate.get("subject", ()) for field, value in part if field == "commonName"
@@ -74,14 +74,14 @@ def _hosts_of(certificate: Mapping[str, Any]) -> tuple[list[str], list[str]]:
 
 def is_for(certificate: Mapping[str, Any], host: str) -> bool:
     """Return whether a certificate in the form of `getpeercert()` is valid for `host`."""
-    return is_valid_for(host, *_hosts_of(certificate))
+    return is_valid_for(host, *hosts_of(certificate))
 
 
 def check_host(certificate: Mapping[str, Any], host: str) -> None:
     """Raise `ssl.SSLCertVerificationError` unless a certificate in the form of `getpeercert()` is valid for `host`."""
     if is_for(certificate, host):
         return
-    names, addresses = _hosts_of(certificate)
+    names, addresses = hosts_of(certificate)
     kind, code = ("IP address", _ADDRESS_MISMATCH) if normalized_address(host) else ("Hostname", _HOSTNAME_MISMATCH)
     listed = ", ".join([*names, *addresses][:_LISTED_NAMES]) or "no host"
     raise _verification_error(code, f"{kind} mismatch, certificate is not valid for {host!r} but for {listed}")

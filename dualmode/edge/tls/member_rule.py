@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import lru_cache
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
-from dualmode.edge.tls.host_names import is_for
+from dualmode.edge.tls.host_names import hosts_of, is_for
 from dualmode.errors import PeerError
 from dualmode.runtime.waking import WakeUp
 from dualmode.urls import parse_url
@@ -18,6 +18,8 @@ from dualmode.urls import parse_url
 if TYPE_CHECKING:
     from dualmode.edge.tls import ClientTls, ServerTls
     from dualmode.edge.tls.session import TlsSession
+
+_LISTED_HOSTS: Final = 4
 
 
 class MemberRule:
@@ -28,7 +30,7 @@ class MemberRule:
         self._clients = clients
         #: The configurations with which this member serves and calls its peers.
         self.own: list[ServerTls | ClientTls] = []
-        #: This member's own peer URLs, and --cluster-hosts.
+        #: The URLs of --cluster-hosts.
         self.configured_urls: tuple[str, ...] = ()
         #: Returns the peer URLs of the members, as far as they are known at this stage of the start.
         self.member_urls: Callable[[], Iterable[str]] = tuple
@@ -47,10 +49,12 @@ class MemberRule:
         # An issuer that cannot be read is empty. Names count rather than keys, which can only refuse more.
         if any(not issuer or issuer in authorities for issuer, _ in session.peer_chain().certificates):
             self.refused.set()
-            raise PeerError(
-                f"TLS: the certificate of {name or ''!r} names no member's host. If it is a member's, add its host to "
-                "--cluster-hosts or with `dualmode ctl member add`, or list all members' common names in "
-                "--peer-cert-allowed-cn, on the members that refuse it"
+            names, addresses = hosts_of(session.certificate)
+            raise PeerError(  # The last release logs only the first 200 characters.
+                f"TLS: the certificate of {name or ''!r} names no member's host. For a member, reissue it with the "
+                "host of its peer URL, or list all members in --peer-cert-allowed-cn. For a new one, first add its "
+                "host to --cluster-hosts on the others, or run `dualmode ctl member add`. It is for "
+                f"{', '.join([*names, *addresses][:_LISTED_HOSTS]) or 'no host'}"
             )
 
     def _names_a_member(self, session: TlsSession) -> bool:

@@ -40,9 +40,9 @@ class MemberUrls:
         """Return the URLs of all members."""
         membership = self._membership
         added = {one: urls for one, urls in self._listed.items() if not membership.is_removed(one)}
-        has_joined = membership.get(self._transport.identity.member_id) is not None
+        own = membership.get(self._transport.identity.member_id)
         known = (added | self._peers()).values()
-        return [url for urls in (*known, () if has_joined else self._initial_urls) for url in urls]
+        return [url for urls in (*known, self._initial_urls if own is None else own.peer_urls) for url in urls]
 
     def _peers(self) -> dict[int, tuple[str, ...]]:
         # The URLs of a remote are only its own claim.

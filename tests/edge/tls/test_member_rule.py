@@ -70,6 +70,13 @@ def test_a_member_without_a_common_name_does_not_admit_a_proxy_for_having_none(t
     assert "names no member's host" in port.refusal(issue("", ISSUING, CLIENT_AUTH), ISSUING)
 
 
+def test_a_refusal_begins_with_the_remedies_for_a_member_and_lists_the_hosts(tmp_path):
+    refusal = peer_port(tmp_path)[0].refusal(issue("m2.etcd.example.org", ISSUING, hosts("m3", "10.0.0.9")), ISSUING)
+    assert "reissue it" in refusal[:200]
+    assert "--peer-cert-allowed-cn" in refusal[:200]
+    assert refusal.endswith("It is for m3, 10.0.0.9")
+
+
 def test_a_unix_socket_stands_for_localhost(tmp_path):
     port, rule = peer_port(tmp_path)
     rule.member_urls = lambda: ["unixs://m2:0"]

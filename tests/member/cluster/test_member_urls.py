@@ -29,10 +29,10 @@ async def test_only_members_of_this_cluster_count(nursery, autojump_clock):
     await trio.sleep(10)
     assert (set(listed.current()), asked) == ({"known", "down", "foreign", "initial"}, [])
 
-    joined[1] = Member(1, ())
+    joined[1] = Member(1, ("own",))
     for _ in range(10):
         refused.set()
         await trio.sleep(0.1)
-    assert (set(listed.current()), len(asked)) == ({"known", "down", "foreign", "added"}, 3)
+    assert (set(listed.current()), len(asked)) == ({"known", "down", "foreign", "added", "own"}, 3)
     removed.add(6)
     assert "added" not in listed.current()

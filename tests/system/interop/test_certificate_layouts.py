@@ -8,12 +8,12 @@ from tests.campaigns.comparison.programs import oracle
 from tests.harness.processes import is_http_ok
 from tests.harness.waiting import eventually
 from tests.releases import LAST_RELEASE, missing_commits
-from tests.system.interop.certificate_layouts import LAYOUTS, LayoutCluster
+from tests.system.interop.certificate_layouts import LAYOUTS, LayoutCluster, Request
 
 pytestmark = [pytest.mark.interop, pytest.mark.full]
 
 THREE = dict.fromkeys(("m1", "m2", "m3"), "dualmode")
-REMEDY = "add its host to --cluster-hosts"
+REMEDY = "add its host to --cluster-hosts on the others"
 
 
 def assert_renews_everywhere(cluster):
@@ -98,6 +98,18 @@ def test_members_that_were_down_learn_of_a_new_leader_and_of_their_removal(tmp_p
         cluster.launch(removed)
         removed.running.wait_for_exit()
         assert "removed from the cluster" in removed.running.log_since_launch()
+
+
+def test_the_default_peer_url_of_a_restarted_member_is_no_members_host(tmp_path):
+    layout = replace(LAYOUTS["cfssl"], application=Request("shop", ["localhost", "127.0.0.1"]))
+    with LayoutCluster(tmp_path, layout) as cluster:
+        cluster.start_new({"m1": "dualmode", "m2": "dualmode"})
+        cluster.stop("m2")
+        cluster.members["m2"].flags += ("--initial-advertise-peer-urls=http://localhost:2380",)
+        cluster.launch(cluster.members["m2"], None)
+        cluster.members["m2"].running.wait_ready()
+        assert all(cluster.admits("m2", file) for file in cluster.calling.values())
+        assert not cluster.admits("m2", cluster.application)
 
 
 def test_a_refused_member_is_not_healthy_and_both_sides_say_what_to_add(tmp_path):
