@@ -110,7 +110,14 @@ _CLIENT = "--advertise-client-urls=http://127.0.0.1:1 --listen-client-urls="
         ),
         ("--peer-crl-file=a", "or remove --peer-crl-file"),
         ("--client-crl-file=a", "or remove --client-crl-file"),
-        ("--auto-tls --listen-metrics-urls=https://[::1]:1 --client-cert-auth", "set --trusted-ca-file to the CA"),
+        (
+            "--auto-tls --listen-client-urls=https://[::1]:1 --advertise-client-urls=https://a:1 --client-cert-auth",
+            "set --trusted-ca-file to the CA",
+        ),
+        (
+            "--auto-tls --listen-metrics-urls=https://[::1]:1 --client-cert-auth --trusted-ca-file=a",
+            "advertise that scheme, or remove --client-cert-auth",
+        ),
         ("--client-cert-auth --trusted-ca-file=a", "use --listen-client-urls https://localhost:2379 and"),
         ("--trusted-ca-file=a", "and advertise that scheme, or remove --trusted-ca-file"),
         ("--auto-tls --self-signed-cert-validity=0", "--self-signed-cert-validity must be at least 1 (year)"),

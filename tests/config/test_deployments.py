@@ -147,8 +147,8 @@ _CERTIFICATES = "--cert-file=c --key-file=k --client-cert-auth --trusted-ca-file
         ("--peer-auto-tls", "--peer-auto-tls: no effect on http://localhost:2380"),
         ("--client-cert-auth=false", None),
         (
-            f"{_CERTIFICATES} --listen-metrics-urls=https://[::1]:1",
-            "--cert-file, --key-file, --client-cert-auth, --trusted-ca-file: no effect on http://localhost:2379",
+            "--cert-file=c --key-file=k --trusted-ca-file=a --listen-metrics-urls=https://[::1]:1",
+            "--cert-file, --key-file, --trusted-ca-file: no effect on http://localhost:2379",
         ),
         (f"{_CERTIFICATES} --listen-client-urls=https://[::1]:1 --advertise-client-urls=https://[::1]:1", None),
         (

@@ -145,7 +145,8 @@ def test_client_and_peer_tls_flags_reach_separate_settings() -> None:
         "--cert-file=a --key-file=b --trusted-ca-file=c --client-cert-auth --client-crl-file=d"
         " --client-cert-allowed-hostname=e --peer-cert-file=f --peer-key-file=g --peer-trusted-ca-file=h"
         " --peer-crl-file=i --peer-cert-allowed-cn=j,k --peer-cert-allowed-hostname=l --cipher-suites=m,n"
-        " --peer-auto-tls --experimental-peer-skip-client-san-verification --listen-metrics-urls=https://[::1]:1"
+        " --peer-auto-tls --experimental-peer-skip-client-san-verification"
+        " --listen-client-urls=https://[::1]:1 --advertise-client-urls=https://[::1]:1"
     )
     settings = _member(line)
     client, peer = settings.serving.tls, settings.cluster.peer_tls

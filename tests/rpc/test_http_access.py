@@ -134,6 +134,7 @@ def request_to(host: str, fields: dict[str, str], method: str = "POST", peer: Pe
         ("GET", "front.example", {"sec-fetch-site": "none", **BROWSER}, None),
         ("POST", "10.0.0.1:2379", {"origin": "http://front.example", "x-forwarded-host": "front.example"}, None),
         # Programs.
+        ("POST", "any.example:2379", {"user-agent": "Deno/2.1.4", "accept-language": "*"}, None),
         ("GET", "any.example:2379", {"user-agent": "node", "accept-language": "*", "sec-fetch-mode": "cors"}, None),
         ("GET", "upstream-of-nginx", {"origin": "http://front.example", **SOCKET}, None),
         ("POST", "any.example:2379", {}, None),
