@@ -140,3 +140,21 @@ async def test_a_watch_outlasts_its_permission_for_as_long_as_granting_it_again_
         assert watches.hub.watchers == (0 if is_cancelled and tick / 2 > REGRANT_SECONDS else 1)
         await trio.sleep(0.5)
     assert watches.hub.watchers == (not is_cancelled)
+
+
+async def test_a_pending_cancellation_spares_a_new_watch_with_the_same_id(autojump_clock):
+    permissions: Any = SimpleNamespace(
+        enabled_revision=5,
+        name_of=lambda call: "alice",
+        password_of=lambda user: b"",
+        may_read=lambda user, key, end: key == b"kept",
+    )
+    watches = WatchHarness()
+    revoker, (_, stream) = WatchRevoker(watches.hub, permissions), watches.open()
+    watches.create(stream, key=b"lost", watch_id=7)
+    await revoker.check()
+    watches.hub.cancel(stream, 7)
+    watches.create(stream, key=b"kept", watch_id=7)
+    await trio.sleep(5)
+    await revoker.check()
+    assert watches.hub.watchers == 1

@@ -39,6 +39,10 @@ class Member:
             request = pb.TxnRequest.FromString(body[5:])
             assert not request.success
             assert len(request.failure) <= 128
+            # Without `serializable`, each question would need a quorum.
+            assert all(
+                one.request_range.serializable and one.request_range.range_end == b"z" for one in request.failure
+            )
             subjects = (fields.get(b"token", b"anonymous"), *(one.request_range.key for one in request.failure))
             error = next((self.refused[one] for one in subjects if one in self.refused), None)
         if error is None:
@@ -58,7 +62,7 @@ class Member:
             self.ended_at[name] = trio.current_time()
             del self.readers[name]
 
-        self.readers[name] = Reader((token, None, None, None, None), frozenset((key, b"") for key in keys), end, renew)
+        self.readers[name] = Reader((token, None, None, None, None), frozenset((key, b"z") for key in keys), end, renew)
 
     def check_in(self, nursery):
         access = ReadAccess()
