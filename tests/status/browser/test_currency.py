@@ -110,3 +110,19 @@ def test_a_listing_that_is_not_followed_has_its_time_and_can_be_read_again(scree
         screen.wait_for_text("#watches", "watched")
     screen.element("#accounts summary").click()
     screen.wait_for_text("#accounts", "Read at")
+
+
+def test_a_call_that_races_with_a_change_of_roles_is_repeated_if_there_is_no_token(screen, member, client):
+    """A user who is named by a certificate may have no password for the form."""
+    screen.open(member.url)
+    screen.wait_for_text("#empty", "There are no keys yet")
+    screen.run(
+        """const call = fetch;
+        window.fetch = async (path, options) => {
+            if (!path.endsWith("/kv/txn")) return call(path, options);
+            window.fetch = call;
+            return Response.json({ message: "etcdserver: revision of auth store is old" }, { status: 400 });
+        };"""
+    )
+    client.put("key", "value")
+    screen.wait_for_text("#tree", "key")

@@ -226,3 +226,31 @@ def test_another_user_inherits_no_work(browser: Screen, member: dualmode.Member,
     browser.wait_for_text("#value pre", "text")
     assert browser.remains("payroll", "my draft", "renamed") == []
     assert len(root.get_prefix("payroll/new/")) == 40
+
+
+def test_losing_the_root_role_removes_the_accounts(browser: Screen, member: dualmode.Member, root: Client) -> None:
+    """The user may still read every key."""
+    root.users.grant_permission("public", "", access="read", prefix=True)
+    root.users.grant_role("bob", "root")
+    browser.open(member.url)
+    browser.sign_in("bob")
+    browser.element("#accounts summary").click()
+    browser.wait_for_text("#accounts", "alice")
+    root.users.revoke_role("bob", "root")
+    browser.run(READ_PERMISSIONS)
+    browser.wait_for_text("#notice", "Your permissions have changed")
+    assert browser.remains("alice") == []
+
+
+def test_a_rename_beyond_the_users_permissions_is_refused_before_any_write(
+    browser: Screen, member: dualmode.Member, root: Client
+) -> None:
+    root.users.grant_permission("public", "new/0", access="readwrite", prefix=True)
+    root.transact(then=[Put(f"public/{number:03}", "v") for number in range(50)])
+    browser.open(f"{member.url}/#folder=public/")
+    browser.sign_in("bob")
+    browser.press("Rename", "#value")
+    browser.fill("dialog input", "new/")
+    browser.press("Rename", "dialog")
+    browser.wait_for_text("dialog [role=alert]", "Not renamed: your roles do not grant access to new/note.")
+    assert not root.get_prefix("new/")
