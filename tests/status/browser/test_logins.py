@@ -140,9 +140,10 @@ def test_going_back_after_signing_out_reveals_nothing(each_browser: Screen, memb
     screen.sign_in("bob")
     screen.wait_for_text("#value", "All keys")
     assert screen.remains(*HERS) == []
-    screen.driver.back()
-    screen.wait_until("return !location.hash")
-    assert screen.remains(*HERS) == []
+    for move in (screen.driver.back, screen.driver.forward, screen.driver.forward):  # bob may read the last, public/.
+        move()
+        screen.wait_until("return !location.hash")
+        assert screen.remains(*HERS) == []
 
 
 def test_a_page_from_the_back_forward_cache_is_signed_out(each_browser: Screen, member: dualmode.Member) -> None:
