@@ -164,9 +164,10 @@ def _storage(seen: Observation) -> Iterator[Finding]:
         )
         remedy = "`dualmode ctl du` shows the largest and the most often rewritten keys. Slow down their writer."
         yield finding(Problem.STORE_GROWING_FAST, "", evidence, remedy)
-    if full := [f"{prefix} is {share:.0%} full" for prefix, share in seen.prefix_shares if share > _PREFIX_SHARE]:
-        remedy = "Delete keys under the prefix, or raise its limit on every member."
-        yield finding(Problem.PREFIX_NEARLY_FULL, "", sentences(*full), remedy)
+    if (share := max(seen.prefix_shares, default=0.0)) > _PREFIX_SHARE:
+        # Every user may see the diagnosis, so it does not name the prefix.
+        remedy = "Find it with `dualmode ctl endpoint usage`. Delete keys under it, or raise its limit on every member."
+        yield finding(Problem.PREFIX_NEARLY_FULL, "", f"The fullest prefix is at {share:.0%} of its quota.", remedy)
     if seen.unattended and seen.unattended.repairs >= _REPAIRS:
         evidence = f"{seen.name} has replaced damaged data {seen.unattended.repairs} times within 24 hours."
         yield finding(

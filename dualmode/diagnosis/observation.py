@@ -136,8 +136,8 @@ class Observation:
     memory_refusals_seconds: float = 0.0
     #: The names of the members that were queried, in groups that accept each other's tokens.
     token_groups: tuple[tuple[str, ...], ...] = ()
-    #: Each prefix with a quota, and the part of it that is used.
-    prefix_shares: tuple[tuple[str, float], ...] = ()
+    #: The used part of each prefix's quota.
+    prefix_shares: tuple[float, ...] = ()
 
     @property
     def voters(self) -> int:

@@ -49,7 +49,7 @@ THIRD, READY = ObservedPeer("m3"), (("m4", "ab"),)
         ({"minute_growth_bytes": 10**8, "quota_bytes": 8 * 10**9}, []),
         ({"minute_growth_bytes": 10**8}, []),
         ({"minute_growth_bytes": 10**6, "quota_bytes": 10**7}, []),
-        ({"prefix_shares": (("a/", 0.95), ("b/", 0.5))}, [("prefix-nearly-full", "")]),
+        ({"prefix_shares": (0.5, 0.95)}, [("prefix-nearly-full", "")]),
         ({"unattended": Explanation(repairs=2)}, [("repeated-repairs", "m1")]),
         (
             {"peers": (ObservedPeer("m2", conditions=(Condition("connection-limit", "e", "r"),)),)},

@@ -221,12 +221,11 @@ class RunningMember:
         due_seconds = LEARNER_SECONDS + self.member.settings.autopilot.promote_after_seconds
         return tuple((learners[one], f"{one:x}") for one, seconds in durations.items() if seconds >= due_seconds)
 
-    def _prefix_shares(self) -> tuple[tuple[str, float], ...]:
+    def _prefix_shares(self) -> tuple[float, ...]:
         shares = []
         for usage in self.member.quotas.prefixes.usages if self.member.quotas.prefixes else ():
             used = ((usage.keys, usage.limit.max_keys), (usage.size_bytes, usage.limit.max_bytes))
-            share = max((count / limit for count, limit in used if limit), default=0.0)
-            shares.append((usage.limit.prefix.decode("utf-8", "backslashreplace"), share))
+            shares.append(max((count / limit for count, limit in used if limit), default=0.0))
         return tuple(shares)
 
     def _count_syncs(self, slow_seconds: float = SLOW_SYNC_SECONDS) -> tuple[int, int]:

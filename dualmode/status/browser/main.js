@@ -87,18 +87,17 @@ async function roundOfKeys() {
   showUnread("");
 }
 
-// Unfinished work stays, unless it shows keys that the user may no longer read.
+// A dialog stays, unless it shows keys that the user may no longer read. An edit returns once its key can be read.
 function forgetFormerPermissions() {
   const dialog = openDialog?.shows.some(([from, to]) => !mayReadAll(from, to)) ? openDialog : null;
   forgetReads();
-  for (const key of editors.keys()) if (!mayRead(key)) editors.delete(key);
   dialog?.close("your permissions have changed");
   notify(`Your permissions have changed. ${dialog?.alert.textContent ?? ""}`);
 }
 
 function onKeysError(error) {
-  // A denial concerns some keys. Any other status 403 refuses the caller, as when `dualmode status-page` cannot log in.
-  if (error.status === 403 && !isDenied(error)) return showSignIn(describeRefusal(error));
+  // A denial concerns some keys. Any other status 403 refuses the caller, as a proxy does that cannot log its user in.
+  if (tree.root && error.status === 403 && !isDenied(error)) forgetReads();
   charts.latency.add(null);
   byId("empty").hidden = true;
   showUnread(`Cannot read the keys: ${error.message}.${tree.root ? " Those shown may be out of date." : ""}`);

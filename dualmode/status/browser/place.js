@@ -27,21 +27,18 @@ async function showPanel(key, isFolder) {
 
 function setAddress(state, hash) { history.replaceState(state, "", location.origin + location.pathname + location.search + hash); }
 
-// Remove a fragment that a user has chosen, until that user is signed in. That of a link is for whichever user signs in.
+// Move a fragment that a user has chosen out of sight. That of a link stays, for whichever user signs in.
 function hideAddress() {
-  const { state } = history, { hash } = location;
-  if (!state || !hash) return;
-  setAddress(null, "");
-  whenSignedIn(state.user).then(() => { if (!location.hash) setAddress(state, hash); });
+  if (history.state && location.hash) setAddress({ user: history.state.user, hiddenHash: location.hash }, "");
 }
 
-// Return the {key, isFolder} in the fragment, and record the user. A fragment that was chosen by another user, or with
-// permissions that are lost, is removed.
+// Return the {key, isFolder} of the current entry, and record its user. A fragment that was chosen by another user, or
+// with permissions that are lost, is removed.
 function claimAddress() {
-  const [, kind, name = ""] = /^#(key|folder)=(.*)$/s.exec(location.hash) ?? [];
+  const hash = history.state?.hiddenHash ?? location.hash, [, kind, name = ""] = /^#(key|folder)=(.*)$/s.exec(hash) ?? [];
   const key = fromAddress(name), isFolder = kind !== "key", isReadable = isFolder ? readable(key, endOf(key)).length : mayRead(key);
   const isKept = !history.state || (history.state.user === session.user && isReadable);
-  setAddress({ user: session.user }, isKept ? location.hash : "");
+  setAddress({ user: session.user }, isKept ? hash : "");
   return isKept ? { key, isFolder } : { key: "", isFolder: true };
 }
 

@@ -40,13 +40,14 @@ function showSignIn(reason) {
 function describeRefusal(error) {
   if (session.token) return `Your login has ended: ${error.message}.`;
   if (session.user) return `${capital(error.message)}.`;
-  return isDenied(error) ? "Permission denied without a user and password." : error.status === 403 ? capital(error.message) : "";
+  return isDenied(error) ? "Permission denied without a user and password." : "";
 }
 
 // Load the page afresh, so that not even its memory keeps anything.
 function signOut() {
   editors.clear(); // or the browser would offer to stay
   showSignIn("");
+  setAddress(null, "");
   location.reload();
 }
 

@@ -69,7 +69,7 @@ def healthy(member, **symptoms):
         uncompacted_revisions=2,
         max_learners=3,
         heartbeat_seconds=0.2,
-        prefix_shares=(("app/", 0.25),),
+        prefix_shares=(0.25,),
     )
     return asdict(replace(seen, **symptoms))
 

@@ -130,7 +130,7 @@ def test_only_a_lost_write_is_reported_as_uncertain(screen: Screen, member: dual
     screen.intercept('"limit":160', 1)  # the third page
     screen.press("Rename", "dialog")
     screen.release("request lost")
-    screen.wait_for_text("dialog [role=alert]", "40 keys renamed, then stopped: no connection", without="may still")
+    screen.wait_for_text("dialog [role=alert]", "80 keys renamed, then stopped: no connection", without="may still")
     assert count_of(client, "new/") == 80
 
 
@@ -248,18 +248,19 @@ def test_a_rename_to_a_taken_name_is_refused_before_any_write(
     screen.wait_for_text("#notice", "1,200 keys renamed.")
 
 
-def test_the_retry_of_an_upward_rename_does_not_count_its_own_keys(
-    screen: Screen, member: dualmode.Member, client: Client
+@pytest.mark.parametrize("outcome", ["request lost", "response lost"])
+def test_the_retry_of_an_upward_rename_counts_every_key_once(
+    screen: Screen, member: dualmode.Member, client: Client, outcome
 ) -> None:
     fill(client, 100, "p/b/b/")
     open_dialog(screen, member, "Rename", "p/b/")
     client.put("p/b/unseen", "v")
     screen.intercept("request_put", 2)
     submit(screen, "Rename", "p/")
-    screen.release("response lost")
+    screen.release(outcome)
     screen.wait_for_text("dialog [role=alert]", "40 keys renamed, then stopped")
     screen.press("Rename", "dialog")
-    screen.wait_for_text("#notice", "20 keys renamed, 1 skipped (created meanwhile")
+    screen.wait_for_text("#notice", "100 keys renamed, 1 skipped (created meanwhile")
     assert (count_of(client, "p/b/0"), count_of(client, "p/b/b/")) == (100, 0)
 
 

@@ -126,3 +126,14 @@ def test_a_call_that_races_with_a_change_of_roles_is_repeated_if_there_is_no_tok
     )
     client.put("key", "value")
     screen.wait_for_text("#tree", "key")
+
+
+def test_a_refused_caller_sees_no_keys_and_gets_its_edit_back_afterwards(screen, member, client):
+    client.put("payroll", "amount")
+    screen.open(f"{member.url}/#key=payroll")
+    screen.press("Edit")
+    screen.fill("textarea", "my draft")
+    screen.run(REFUSE, "", "Forbidden", 403)
+    screen.wait_for_text("#keys", "Cannot read the keys: Forbidden", without="payroll")
+    screen.run("window.refusal = ''")
+    assert screen.element("#value textarea").get_property("value") == "my draft"

@@ -76,3 +76,22 @@ def test_restoring_a_key_that_had_a_lease_says_that_it_will_not_expire(
         screen.press("version 1", "#value ol")
         screen.wait_for_text("#value", "This is an old version", without="will not expire")
     screen.wait_for_text("#value", "has been deleted", "will not expire")
+
+
+def test_a_failed_search_is_repeated(screen: Screen, member: dualmode.Member, client: Client) -> None:
+    live_briefly(client, "z", "precious")
+    screen.open(member.url)
+    screen.wait_for_text("#value", "0 keys")
+    screen.intercept('"revision"', 1)
+    screen.run("location.hash = 'key=z'")
+    screen.release("request lost")
+    screen.wait_for_text("#value", "This was its last value", "precious")
+
+
+def test_an_open_panel_stops_reading_every_revision_and_says_so(browser: Screen) -> None:
+    with dualmode.Member(unsafe_no_fsync=True) as member, member.client() as client:
+        live_briefly(client, "x", "value")
+        browser.open(f"{member.url}/#key=x")
+        browser.wait_for_text("#value", "This was its last value")
+        write_others(client, 2001)
+        browser.wait_for_text("#value", "a later one is unknown", "were not read")

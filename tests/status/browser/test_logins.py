@@ -30,7 +30,7 @@ def tokens(request: pytest.FixtureRequest, tmp_path: Path) -> str:
 
 @pytest.fixture
 def member(tokens: str) -> Iterator[dualmode.Member]:
-    quotas = {"payroll/": 1000, "public/": 1000, "": 100_000}
+    quotas = {"payroll/": 130, "public/": 1000, "": 100_000}
     with dualmode.Member(status_page_writes=True, bcrypt_cost=4, auth_token=tokens, max_prefix_keys=quotas) as member:
         yield member
 
@@ -167,14 +167,20 @@ def test_a_reload_returns_the_same_user_to_the_same_key(browser: Screen, member:
         browser.sign_in("alice")
         browser.wait_for_text("#value pre", "amount")
         browser.driver.refresh()
+        browser.wait_for_text("#sign-in", "Password")
+        browser.driver.refresh()
 
 
-def test_only_the_quotas_of_readable_prefixes_are_shown(browser: Screen, member: dualmode.Member) -> None:
+def test_only_the_quotas_of_readable_prefixes_are_shown(browser: Screen, member: dualmode.Member, root: Client) -> None:
+    for start in range(0, 120, 60):
+        root.transact(then=[Put(f"payroll/{start + number}", "v") for number in range(60)])
     browser.open(member.url)
     browser.sign_in("bob")
     browser.element("#limits summary").click()
     browser.wait_for_text("#limits", "public/")
     assert browser.text("#limits tbody .key") == "public/"
+    browser.wait_for_text("#alarms", "A prefix is close to its quota")
+    assert browser.remains("payroll") == []
 
 
 def interrupt_a_rename(screen: Screen, member: dualmode.Member, root: Client) -> None:
@@ -209,7 +215,7 @@ def test_the_same_user_continues_after_signing_in_again(
     browser.sign_in("alice")
     browser.wait_for_text("dialog [role=alert]", "40 keys renamed, then stopped: your login ended", "payroll/old/")
     browser.press("Rename", "dialog")
-    browser.wait_for_text("#notice", "60 keys renamed.")
+    browser.wait_for_text("#notice", "100 keys renamed.")
     assert len(root.get_prefix("payroll/new/")) == 100
     browser.press("public/", "#tree")
     browser.press("note", "#tree")
@@ -255,3 +261,41 @@ def test_a_rename_beyond_the_users_permissions_is_refused_before_any_write(
     browser.press("Rename", "dialog")
     browser.wait_for_text("dialog [role=alert]", "Not renamed: your roles do not grant access to new/note.")
     assert not root.get_prefix("new/")
+
+
+@pytest.mark.parametrize("tokens", ["jwt"], indirect=True)
+@pytest.mark.parametrize("is_saved", [True, False], ids=["at a write", "unprompted"])
+def test_an_outdated_token_is_noticed_while_the_store_is_idle(
+    browser: Screen, member: dualmode.Member, root: Client, is_saved: bool
+) -> None:
+    browser.open(f"{member.url}/#key=payroll/salary")
+    browser.sign_in("alice")
+    browser.press("Edit")
+    browser.fill("textarea", "my draft")
+    browser.run("access.learnAgainAt = Infinity; return followNow()")
+    root.users.change_password("alice", "new")
+    if is_saved:
+        browser.press("Save")
+    else:
+        browser.run(READ_PERMISSIONS)
+    browser.wait_for_text("#sign-in", "Your login has ended")
+    assert browser.remains(*HERS) == []
+    browser.sign_in("alice", "new")
+    browser.press("Save")
+    browser.wait_for_text("#value pre", "my draft")
+
+
+def test_an_edit_returns_with_its_permission(browser: Screen, member: dualmode.Member, root: Client) -> None:
+    browser.open(f"{member.url}/#key=payroll/salary")
+    browser.sign_in("alice")
+    browser.press("Edit")
+    browser.fill("textarea", "my draft")
+    root.users.revoke_role("alice", "payroll")
+    browser.run(READ_PERMISSIONS)
+    browser.wait_for_text("#value", "All keys")
+    assert browser.remains("my draft", *HERS) == []
+    root.users.grant_role("alice", "payroll")
+    browser.run(READ_PERMISSIONS)
+    browser.press("payroll/", "#tree")
+    browser.press("salary", "#tree")
+    assert browser.element("#value textarea").get_property("value") == "my draft"

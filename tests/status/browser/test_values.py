@@ -447,3 +447,19 @@ def test_a_key_that_has_changed_since_its_dialog_opened_is_renamed_with_its_curr
     screen.type(Keys.ENTER)
     screen.wait_for_text("#value h3", "moved")
     assert {kv.name: kv.text for kv in client.get_prefix("")} == {"moved": "current"}
+
+
+def test_a_copy_does_not_drop_a_new_lease_without_a_warning(
+    screen: Screen, member: dualmode.Member, client: Client
+) -> None:
+    client.put("k", "v")
+    screen.open(f"{member.url}/#key=k")
+    screen.press("Copy to", "#value")
+    screen.fill("dialog input", "copy")
+    with client.lease(600) as lease:
+        client.put("k", "leased", lease=lease)
+        screen.press("Copy", "dialog")
+        screen.wait_for_text("dialog", "The copy will not be attached to a lease", "Nothing was written")
+        assert client.get("copy") is None
+        screen.press("Copy", "dialog")
+        screen.wait_for_text("#value h3", "copy")

@@ -48,6 +48,9 @@ function merged(intervals) {
 const isLimitedByRoles = async () => session.user && session.user !== "root" &&
   (session.token || !await range("", ENDLESS, { limit: 1, keys_only: true }).catch(unlessDenied));
 
+// Only a call for keys refuses an outdated JWT, and the page makes no other such call while the store is idle.
+const checkLogin = () => range(access.intervals[0]?.[0] ?? "", "", { count_only: true }).catch(unlessDenied);
+
 // A certificate may name a user that does not exist.
 const ownRoles = () => call("auth/user/get", { name: session.user }).then(user => user.roles || [], error => {
   if (!/user name not found/.test(error.message)) throw error;
@@ -56,6 +59,7 @@ const ownRoles = () => call("auth/user/get", { name: session.user }).then(user =
 
 // Read the user's permissions, and return whether they differ from those that the same user had before.
 async function learnAccess() {
+  if (session.user && access.user === session.user) await checkLogin();
   const roles = await isLimitedByRoles() ? await ownRoles() : ["root"], isRoot = roles.includes("root");
   const intervals = isRoot ? [["", ENDLESS]] : await readableIntervals(roles);
   const hasChanged = access.user === session.user && (isRoot !== access.isRoot || JSON.stringify(intervals) !== JSON.stringify(access.intervals));

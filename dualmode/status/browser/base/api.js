@@ -45,10 +45,16 @@ function read({ status, text }) {
 
 const isOutdatedLogin = error => /revision (in header|of auth store) is old/.test(error.message);
 
-// Make a call that may write. A user who is named by a certificate has no token to renew, so repeating the call suffices.
-function post(method, request, seconds = session.timeoutSeconds) {
-  const attempt = async () => read(await send("/v3/" + method, { method: "POST", body: JSON.stringify(request) }, seconds));
-  return attempt().catch(error => { if (session.token || !isOutdatedLogin(error)) throw error; return attempt(); });
+// Make a call that may write. If the server refuses the login that it was made with, ask for a new one.
+async function post(method, request, seconds = session.timeoutSeconds) {
+  const { token } = session, attempt = () => send("/v3/" + method, { method: "POST", body: JSON.stringify(request) }, seconds).then(read);
+  try {
+    // A user who is named by a certificate has no token to renew, so repeating the call suffices.
+    return await attempt().catch(error => { if (token || !isOutdatedLogin(error)) throw error; return attempt(); });
+  } catch (error) {
+    if (isLoginRefused(error) && token === session.token && !isSignedOut()) showSignIn(describeRefusal(error));
+    throw error;
+  }
 }
 
 // Discard the result of a read that was made for a former user, or with former permissions.
@@ -65,9 +71,11 @@ const isDenied = error => /permission denied/.test(error.message);
 const isCompacted = error => /compacted/.test(error.message);
 const exceedsRangeLimit = error => /--max-range-/.test(error.message);
 
-// etcd has no status code for a missing user or an outdated JWT, and denies a certificate without a common name.
-const needsSignIn = error => error.status === 401 ||
-  /user name is empty|invalid auth token/.test(error.message) || isOutdatedLogin(error) || (!session.user && isDenied(error));
+// etcd has no status code for a missing user or an outdated JWT.
+const isLoginRefused = error => error.status === 401 || /user name is empty|invalid auth token/.test(error.message) || isOutdatedLogin(error);
+
+// etcd denies a certificate without a common name, instead of asking for a user.
+const needsSignIn = error => isLoginRefused(error) || (!session.user && isDenied(error));
 
 // Decode a KeyValue. Revisions stay strings, because they can exceed JavaScript's integer precision.
 const pair = kv => ({ ...kv, key: decoded(kv.key), value: decoded(kv.value), lease: kv.lease || "" });

@@ -70,7 +70,7 @@ async function askToMove(prefix, isMove) {
       const to = typedFolder(folder, prefix);
       if (to.startsWith(prefix)) throw new Conflict("The destination is inside the source folder. Nothing was written.");
       const summary = isMove
-        ? await new BulkWrite("renamed", dialog, ` The other keys are still in ${keyText(prefix)}.`).run(bulk => rename.attempt(bulk, to))
+        ? await new BulkWrite("renamed", dialog, ` Any other keys are still in ${keyText(prefix)}.`).run(bulk => rename.attempt(bulk, to))
         : await new BulkWrite("copied", dialog).run(bulk => copyAll(bulk, prefix, to, revision, leased));
       await arrive(to, true);
       return summary + unreadableNote(prefix);

@@ -46,7 +46,7 @@ class BulkWrite {
     try {
       await work(this);
     } catch (error) {
-      const isUnsure = this.isWriting && isUncertain(error), reason = needsSignIn(error) ? "your login ended" : error.message;
+      const isUnsure = this.isWriting && isUncertain(error), reason = isLoginRefused(error) ? "your login ended" : error.message;
       if (!this.done && !isUnsure) throw new Conflict(`Not ${this.verb}: ${reason}.`, { cause: error });
       const unsure = isUnsure ? ` The next keys may still have been ${this.verb}; check before retrying.` : "";
       throw new Conflict(`${this.summary}, then stopped: ${reason}.${unsure}${this.rest}`, { cause: error });

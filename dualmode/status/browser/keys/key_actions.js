@@ -17,13 +17,19 @@ function askForKey(folder) {
 
 // The key is read again for each attempt, so that its current value and lease are copied or moved.
 function askForName({ key, lease }, isMove) {
-  const fields = [{ name: "typed", label: "New name", value: keyToType(key) }];
+  const fields = [{ name: "typed", label: "New name", value: keyToType(key) }], action = isMove ? "Rename" : "Copy";
+  const leaseNote = isMove ? "The key stays attached to its lease." : "The copy will not be attached to a lease.";
+  const question = () => ({ title: `${action} ${keyText(key)}`, text: lease ? leaseNote : "", action });
   showDialog({
-    title: `${isMove ? "Rename" : "Copy"} ${keyText(key)}`, fields, action: isMove ? "Rename" : "Copy", shows: [[key, key + "\0"]],
-    text: lease ? (isMove ? "The key stays attached to its lease." : "The copy will not be attached to a lease.") : "",
-    async act({ typed }) {
+    ...question(), fields, shows: [[key, key + "\0"]],
+    async act({ typed }, dialog) {
       const name = typedKey(typed, key), kv = await getKey(key).catch(error => { throw new Conflict(`Not written: ${error.message}.`); });
       if (!kv) throw new Conflict("Another client has deleted this key. Nothing was written.");
+      if (!isMove && kv.lease && !lease) {
+        lease = kv.lease;
+        dialog.ask(question());
+        throw new Conflict("Another client has attached this key to a lease. Nothing was written.");
+      }
       const more = isMove && kv.lease ? { lease: kv.lease } : {};
       await commit([...asSeen(key, kv), unchanged(name)], [putting(name, kv.value, more), ...(isMove ? [deleting(key)] : [])], taken(typed));
       arrive(name, false);

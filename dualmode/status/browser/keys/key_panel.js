@@ -79,14 +79,15 @@ class KeyPanel {
   }
 
   notes() {
-    const warning = text => element("p", { className: "warning" }, text), { old } = this, { kv, doubt, isKnown } = this.last;
+    const warning = text => element("p", { className: "warning" }, text), { old } = this, { kv, doubt, failure, hasSearched } = this.last;
     if (old) {
       const which = `This is an old version, from revision ${old.mod_revision}.`;
       return this.kv ? [warning(`${which} The key has changed since.`), ...this.offerToRestore(old, button("Show current value", () => this.showOld(null)))]
         : [warning(`This key has been deleted. ${which}`), ...this.offerToRestore(old)];
     }
     if (this.kv) return [];
-    if (!isKnown) return [quiet("Searching its history ...")];
+    if (failure) return [warning(`Cannot search its history: ${failure}. Retrying automatically.`)];
+    if (!hasSearched) return [quiet("Searching its history ...")];
     if (!kv) return doubt ? [quiet(`Whether it once existed is unknown, because ${doubt}.`)] : [];
     const which = doubt ? `It had this value at revision ${kv.mod_revision}. Whether it had a later one is unknown, because ${doubt}.` : "This was its last value.";
     return [warning(`This key has been deleted. ${which}`), ...this.offerToRestore(kv)];

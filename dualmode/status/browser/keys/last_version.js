@@ -2,43 +2,61 @@
 // The last version of a key that does not exist. A key can live for a single revision, so only reading every later
 // revision proves that a version was the last. A watch cannot replace that: etcd does not mark the end of its history.
 
-// So many revisions are all read, from the newest. Older ones are only sampled.
-const CHECKED_REVISIONS = 2000n, CHECKED_AT_ONCE = 100n;
+// A search reads every revision with this many requests, from the newest. It only samples older revisions.
+const CHECKING_REQUESTS = 20;
+// After its first search, an open panel reads this many further revisions.
+const FOLLOWED_REVISIONS = 2000n;
 
 const later = (revision, other) => revision > other ? revision : other;
 
 class LastVersion {
   // `kv` is the newest version found up to the revision `searchedTo`. `doubt` says why a later one may have been
-  // missed, or is empty. `onChange` is called after a search.
+  // missed, or is empty. `failure` is the message of the latest search if that has failed. `onChange` is called when
+  // a search has changed any of them.
   constructor(key, onChange) {
-    Object.assign(this, { key, onChange, search: null });
+    Object.assign(this, { key, onChange });
     this.saw(null, 1);
   }
 
   // Record the key's state at a revision. Revision 1 has no keys.
-  saw(kv, revision) { Object.assign(this, { kv, searchedTo: BigInt(revision), doubt: "", search: null, isKnown: false }); }
+  saw(kv, revision) { Object.assign(this, { kv, searchedTo: BigInt(revision), followsTo: null, doubt: "", failure: "", search: null }); }
 
-  // Search the revisions since the last call, up to one at which the key does not exist.
+  get hasSearched() { return this.followsTo !== null; }
+
+  // Search the revisions since the last search, up to one at which the key does not exist.
   async missedAt(revision) {
+    const gone = BigInt(revision);
     if (this.search) return repeatQueriesAt(0);
-    if (BigInt(revision) < this.searchedTo) this.saw(null, 1); // The store was restored.
-    const search = this.search = newestVersion(this.key, this.searchedTo + 1n, BigInt(revision));
-    const { kv, doubt } = await search.catch(error => ({ doubt: `the search failed: ${error.message}` }));
+    if (gone < this.searchedTo) this.saw(null, 1); // The store was restored.
+    if (this.hasSearched && gone > this.followsTo) return this.record({ doubt: this.doubt || `the revisions after ${this.searchedTo} were not read`, failure: "" });
+    const search = this.search = newestVersion(this.key, this.searchedTo + 1n, gone).catch(error => ({ failure: error.message }));
+    const { kv, doubt, failure = "" } = await search;
     if (search !== this.search) return;
-    const found = kv ? { kv, doubt } : { doubt: this.doubt || doubt }, hasChanged = !this.isKnown || kv || found.doubt !== this.doubt;
-    Object.assign(this, found, { searchedTo: BigInt(revision), search: null, isKnown: true });
-    if (hasChanged) this.onChange();
+    this.search = null;
+    if (failure) {
+      repeatQueriesAt(performance.now() + REST_MILLISECONDS);
+      return this.record({ failure });
+    }
+    this.searchedTo = gone;
+    this.record({ kv: kv ?? this.kv, doubt: kv ? doubt : this.doubt || doubt, failure, followsTo: this.followsTo ?? gone + FOLLOWED_REVISIONS });
+  }
+
+  record(changes) {
+    const isNew = Object.keys(changes).some(name => changes[name] !== this[name]);
+    Object.assign(this, changes);
+    if (isNew) this.onChange();
   }
 }
 
 // Return {kv, doubt} for the newest version of a key from the revision `first` until `gone`, at which it does not exist.
 async function newestVersion(key, first, gone) {
-  const oldest = await oldestRevision(key, first, gone), checked = later(oldest, gone - CHECKED_REVISIONS);
-  for (let high = gone; high > checked; high -= CHECKED_AT_ONCE) {
-    const there = await newestRevisionWith(key, later(checked, high - CHECKED_AT_ONCE), high);
+  const oldest = await oldestRevision(key, first, gone);
+  for (let requests = 0; gone > oldest && requests < CHECKING_REQUESTS; requests += 1) {
+    const low = later(oldest, gone - BigInt(live.areTransactionsServed ? live.most : 1)), there = await newestRevisionWith(key, low, gone);
     if (there) return { kv: await getKey(key, { revision: String(there) }), doubt: "" };
+    gone = low;
   }
-  if (checked > oldest) return { kv: await sampledVersion(key, oldest, checked), doubt: `the revisions before ${checked} were only sampled` };
+  if (gone > oldest) return { kv: await sampledVersion(key, oldest, gone), doubt: `the revisions before ${gone} were only sampled` };
   return { doubt: oldest > first ? `the revisions before ${oldest} have been compacted` : "" };
 }
 
