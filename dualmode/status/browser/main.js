@@ -92,7 +92,8 @@ function forgetFormerPermissions() {
   const dialog = openDialog?.shows.some(([from, to]) => !mayReadAll(from, to)) ? openDialog : null;
   forgetReads();
   dialog?.close("your permissions have changed");
-  notify(`Your permissions have changed. ${dialog?.alert.textContent ?? ""}`);
+  const kept = [...editors.keys()].every(mayRead) ? "" : "An unsaved edit is kept in this tab until you may read its key again. ";
+  notify(`Your permissions have changed. ${kept}${dialog?.alert.textContent ?? ""}`);
 }
 
 function onKeysError(error) {

@@ -294,6 +294,7 @@ def test_an_edit_returns_with_its_permission(browser: Screen, member: dualmode.M
     browser.run(READ_PERMISSIONS)
     browser.wait_for_text("#value", "All keys")
     assert browser.remains("my draft", *HERS) == []
+    assert "An unsaved edit is kept" in browser.text("#notice")
     root.users.grant_role("alice", "payroll")
     browser.run(READ_PERMISSIONS)
     browser.press("payroll/", "#tree")

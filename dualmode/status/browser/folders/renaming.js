@@ -2,10 +2,12 @@
 // Renames the keys of the folder `from` that existed at the revision `confirmed`, keeping their current values and
 // leases. A conflict stops an attempt, without a rollback, and the next attempt continues it.
 
+const isVacant = async (from, to) => mayReadAll(from, to) && !(await range(from, to, { limit: 1, keys_only: true })).kvs.length;
+
 class FolderRename {
   // Over all attempts, `done` keys were renamed, and `arrivals` are their new names that are in the folder itself.
-  // `unsure` has the new names of a transaction whose outcome is unknown.
-  constructor(from, confirmed) { Object.assign(this, { from, confirmed, done: 0, arrivals: new Set(), unsure: [] }); }
+  // `unsure` is {key, names}: the first old name and the new names of a transaction whose outcome is unknown.
+  constructor(from, confirmed) { Object.assign(this, { from, confirmed, done: 0, arrivals: new Set(), unsure: null }); }
 
   isToMove(kv) { return kv.key.startsWith(this.from) && !isAfter(kv.create_revision, this.confirmed); }
 
@@ -13,8 +15,10 @@ class FolderRename {
     const { from } = this, newName = key => to + key.slice(from.length);
     const move = (low, high) => this.moveRange(bulk, low, high, newName);
     bulk.done = this.done;
-    const first = this.unsure.length && await getKey(this.unsure[0], { keys_only: true });
-    this.count(bulk, first && !this.isToMove(first) ? this.unsure : []);
+    if (this.unsure) {
+      const { key, names } = this.unsure, [old, renamed] = await Promise.all([key, names[0]].map(it => getKey(it, { keys_only: true })));
+      this.count(bulk, renamed && !(old && this.isToMove(old)) ? names : []);
+    }
     await this.checkNames(bulk, newName);
     if (from.startsWith(to)) {
       // When p/b/ becomes p/, the keys of p/b/b/ take the names of keys in p/b/, so each level must be vacated first.
@@ -31,7 +35,7 @@ class FolderRename {
   count(bulk, names) {
     for (const name of names) if (name.startsWith(this.from)) this.arrivals.add(name);
     bulk.done = this.done += names.length;
-    this.unsure = [];
+    this.unsure = null;
   }
 
   // Throw if a new name is not free and will not be vacated.
@@ -39,6 +43,7 @@ class FolderRename {
     for await (const { kvs } of pagesIn(this.from, endOf(this.from), { keys_only: true })) {
       bulk.dialog.report("Checking the new names");
       const names = kvs.filter(kv => this.isToMove(kv)).map(kv => newName(kv.key));
+      if (!names.length || await isVacant(names[0], names.at(-1) + "\0")) continue;
       await runQueries(names.map(name => ({
         range: rangeOf(name, "", { keys_only: true }),
         onResult: ({ kvs: [kv] }) => { if (kv && !this.isToMove(kv)) throw new Conflict(`the key ${keyText(name)} already exists`); },
@@ -55,7 +60,7 @@ class FolderRename {
       await bulk.commit(step.flatMap((kv, at) => [unchanged(kv.key, kv), unchanged(names[at])]),
         step.flatMap((kv, at) => [putting(names[at], kv.value, kv.lease ? { lease: kv.lease } : {}), deleting(kv.key)]),
         "another client has just changed a key or taken its new name").catch(error => {
-        if (isUncertain(error)) this.unsure = names;
+        if (isUncertain(error)) this.unsure = { key: step[0].key, names };
         throw error;
       });
       this.count(bulk, names);
