@@ -26,7 +26,9 @@ SCENARIOS: Final = (
 )
 _PROGRAM: Final = Path(__file__).with_name("contenders.py")
 #: The time for each contender to connect and join, which is not measured.
-_WARM_UP_SECONDS: Final = 0.005
+_WARM_UP_SECONDS: Final = 0.01
+#: The duration grows by its own length for this many contenders, so that each completes a few operations.
+_CONTENDERS_PER_DURATION: Final = 100
 
 
 class Result(NamedTuple):
@@ -48,7 +50,7 @@ def measure(
     scenario: str, contenders: int, processes: int, seconds: float, python: str = sys.executable, syncs: bool = False
 ) -> Result | None:
     """Run one row with the client that `python` imports. Return None if it lacks the recipe."""
-    count = contenders // processes
+    count, seconds = contenders // processes, seconds * (1 + contenders // _CONTENDERS_PER_DURATION)
     with dualmode.Member(unsafe_no_fsync=not syncs) as member, ExitStack() as stack:
         children = []
         for first in range(0, contenders, count):
@@ -79,7 +81,7 @@ def measure(
 @click.option("--only", "scenarios", type=click.Choice(SCENARIOS), multiple=True, help="Repeatable.")
 @click.option("--contenders", "sizes", type=int, multiple=True, default=(3, 30, 300), help="A multiple of 3.")
 @click.option("--processes", "spreads", type=int, multiple=True, default=(1, 3), help="Repeatable.")
-@click.option("--seconds", type=float, default=2.0, help="The duration of each row.")
+@click.option("--seconds", type=float, default=2.0, help="The duration of a row with few contenders.")
 @click.option("--sync", "syncs", is_flag=True, help="Let the member sync its log, as in production.")
 def main(
     others: tuple[str, ...],

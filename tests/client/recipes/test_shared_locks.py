@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any
 
@@ -10,8 +11,9 @@ import pytest
 
 import dualmode
 from tests.client.programs import OpenClient, on_every_driver, run_concurrently
+from tests.client.recipes.lasting import unique
 from tests.harness.servers import Server
-from tests.harness.waiting import sleep, until
+from tests.harness.waiting import eventually, sleep, until
 
 
 @pytest.fixture
@@ -105,3 +107,15 @@ def test_readers_share_and_do_not_overtake_a_writer(run, url: str, name: str) ->
                 assert await client.transact(reader.condition)
 
     run(program)
+
+
+def test_a_release_makes_only_the_nearest_waiters_of_a_semaphore_read_again(url: str, requests) -> None:
+    with ThreadPoolExecutor(8) as pool, dualmode.Client(url, namespace=unique("permits"), trace=requests) as client:
+        holds = [pool.submit(client.semaphore("name", 2, ttl=600).hold) for _ in range(2)]
+        assert all(hold.result() for hold in holds)
+        for count in range(3, 11):
+            holds.append(pool.submit(client.semaphore("name", 2, ttl=600).hold))
+            eventually(lambda count=count: requests.count("Txn") >= 2 * count, "the waiter has read the queue")
+        for hold in holds:
+            hold.result(60).release()
+    assert requests.count("Txn") <= (2 + 2) * len(holds)
