@@ -64,7 +64,7 @@ RECIPE_REQUESTS: Final = {
     "readers": 2.2,
     "lock": 6,
     "election": 6,
-    "semaphore": 8,
+    "semaphore": 6,
     "read_write_lock": 6.4,
     "idle_queue": 7,
     "busy_queue": 4.2,

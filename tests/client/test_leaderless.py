@@ -66,9 +66,9 @@ def test_ctl_reaches_the_member_that_can_serve_its_command(urls, capfd, command:
 def test_a_lease_is_renewed_at_a_healthy_member(urls, capfd) -> None:
     with dualmode.Client(urls[1]) as client, client.lease(600) as lease:
         assert main(["ctl", "lease", "keep-alive", "--once", f"{lease.id:x}", f"--endpoints={','.join(urls)}"], {}) == 0
-        assert main(["ctl", "lease", "keep-alive", "--once", "1", f"--endpoints={urls[0]}", "--command-timeout=1s"], {})
+        assert main(["ctl", "lease", "keep-alive", "1", f"--endpoints={urls[0]}", "--command-timeout=1s"], {})
     output, error = capfd.readouterr()
-    assert ("keepalived with TTL(600)" in output, "not found" in error) == (True, False)
+    assert ("keepalived with TTL(600)" in output, "expired" in output + error) == (True, False)
 
 
 def test_calls_about_one_member_still_reach_it(urls, capfd) -> None:

@@ -3,6 +3,7 @@
 An item costs one transaction to put it, and one each to join the line, to take the item and to finish it. A worker
 that finds no item also opens a watch. Only the first few of those workers follow the whole line. Each of the others
 *sleeps* until one of its nearest predecessors leaves, as the waiters of a lock do, and then reads the line again.
+If those all belong to other clients, it also does so periodically, because they may be dead.
 
 No write of a waiting worker is repeated. After a failure it revokes its lease, which removes what it has written and
 rejects what is still in flight, and starts again with another.
@@ -52,7 +53,8 @@ class AsyncQueue:
 
     Items are taken in order of priority, and then in the order in which their `put` calls were made. A worker holds an
     item until it finishes or releases it, or until its lease expires. A worker that dies while it waits delays
-    one item by up to the TTL. The queue's keys are below `NAME/queue/`, and one remains when it is empty.
+    one item by up to the TTL. Four or more in a row also delay all items once, by 0.25 s each and at most TTL / 3.
+    The queue's keys are below `NAME/queue/`, and one remains when it is empty.
     """
 
     def __init__(self, get_cluster: GetCluster, name: Text, ttl_seconds: float) -> None:

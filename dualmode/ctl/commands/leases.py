@@ -143,7 +143,8 @@ async def keep_alive(session: Session, words: tuple[str, ...], once: bool) -> No
     lease = lease_id(words[0], "lease ID arg")
     cluster = session.cluster(BLOCKING_LINK)
     expires_at = time.monotonic() + session.options.command_timeout
-    while (response := await _renew(cluster, lease, expires_at, once)) is not None:
+    response = None
+    while (response := await _renew(cluster, lease, expires_at, is_first=response is None)) is not None:
         session.show(format_kept_alive(response))
         if once:
             return
@@ -155,11 +156,11 @@ async def keep_alive(session: Session, words: tuple[str, ...], once: bool) -> No
         session.write(line(f"lease {lease:016x} expired or revoked.")())
 
 
-async def _renew(cluster: Cluster, lease: int, deadline: float, once: bool) -> pb.LeaseKeepAliveResponse | None:
+async def _renew(cluster: Cluster, lease: int, deadline: float, is_first: bool) -> pb.LeaseKeepAliveResponse | None:
     """Renew a lease, retrying until `deadline`. Return None if it does not exist or no member responded in time.
 
-    Raises CallError if the server refuses the renewal. With `once`, the lease's TTL is unknown, so an outage says
-    nothing about it, and raises CommandError.
+    Raises CallError if the server refuses the renewal. At the first one, the lease's TTL is unknown, so an outage
+    says nothing about it, and raises CommandError.
     """
     while time.monotonic() < deadline:
         try:
@@ -170,7 +171,7 @@ async def _renew(cluster: Cluster, lease: int, deadline: float, once: bool) -> p
                 break
             if error.code not in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED):
                 raise
-            if once and time.monotonic() + _RETRY_SECONDS >= deadline:
+            if is_first and time.monotonic() + _RETRY_SECONDS >= deadline:
                 raise CommandError(error.message, Exit.BAD_CONNECTION) from None
         await cluster.link.pause(_RETRY_SECONDS)
     return None

@@ -73,6 +73,7 @@ def test_the_end_of_a_block_releases_what_the_block_has_acquired_again(client) -
         assert lock.wait_lost(60)
         lock.acquire()
     assert client.count("name/") == 0
+    assert lock.acquire(timeout=0)
 
 
 def test_a_failed_attempt_does_not_hide_what_on_lost_has_regained(client) -> None:
@@ -105,6 +106,17 @@ def test_a_holder_that_may_be_unrelated_is_only_logged_and_only_once(client, cap
             pool.submit(lock.release).result()
 
 
+def test_a_helper_thread_that_has_ended_is_logged_each_time(client, caplog) -> None:
+    lock = client.lock("name")
+    for count in (1, 2):
+        with lock:
+            lock.release()
+            (helper := threading.Thread(target=lock.acquire)).start()
+            helper.join()
+        assert caplog.text.count("is still held") == count
+        lock.release()
+
+
 def test_a_block_leaves_a_further_permit_alone(client) -> None:
     with (semaphore := client.semaphore("name", 2)):
         semaphore.acquire()
@@ -134,7 +146,7 @@ def test_the_end_of_a_block_raises_if_a_helper_task_has_acquired_it_again(run, s
                     await lock.release()
                     await run_concurrently(lock.acquire)
 
-            with pytest.raises(RuntimeError, match=r"is still held.*release it from a new one"):
+            with pytest.raises(RuntimeError, match=r"is still held.*let helpers call hold"):
                 await block()
             await run_concurrently(lock.release)
             assert await client.count("name/") == 0
