@@ -187,14 +187,15 @@ def test_a_reader_does_not_wait_for_the_turn_of_a_writer(shared_member: dualmode
         assert client.run_transaction(writer) == "1"
 
 
-def test_a_transaction_that_keeps_losing_starts_from_the_next_change(url: str, requests, monkeypatch) -> None:
+@pytest.mark.parametrize("change", ["watched", None])
+def test_a_transaction_that_keeps_losing_starts_from_the_next_change(url: str, requests, monkeypatch, change) -> None:
     """The other client changes the key once during each of the first attempts, and once for each watch."""
     with dualmode.Client(url, namespace=(prefix := os.urandom(4).hex()), timeout=600, trace=requests) as client:
         other, seen, next_event = dualmode.Client(url, namespace=prefix), [], stm_module.Feed.next
 
         async def change_and_wait(feed, timeout):
             await feed.begin()
-            other.put("key", "watched")
+            other.put("key", change) if change else other.delete("key")
             return await next_event(feed, 60)
 
         def update(stm: dualmode.STM) -> None:
@@ -207,8 +208,8 @@ def test_a_transaction_that_keeps_losing_starts_from_the_next_change(url: str, r
         monkeypatch.setattr(stm_module, "_LONGEST_DELAY_SECONDS", 0.01)
         with other:
             client.run_transaction(update)
-        assert seen == [None, "read", "watched", "watched"]
-        assert requests == ["Range", "Txn"] * 2 + ["Watch", "Txn"] * 2
+        assert seen == [None, "read", change, change]
+        assert requests == ["Range", "Txn"] * 2 + (["Watch", "Txn"] if change else ["Watch", "Range", "Txn"]) * 2
 
 
 def test_slow_attempts_do_not_end_a_transaction_before_its_timeout(shared_member: dualmode.Member, monkeypatch) -> None:
