@@ -14,18 +14,22 @@ from typing import Final, NoReturn
 
 import trio
 
+from dualmode.config.settings import MemberSettings
 from dualmode.errors import LostDataError, PeerError
 from dualmode.http.interface import RequestHead
 from dualmode.member.server import MemberServer
 from dualmode.peer.client import PeerClient
 from dualmode.peer.data_dir_identity import HEADER, Conflict, KnownDataDirs
 from dualmode.peer.identity_headers import CLUSTER, addressee_of, sender_of
+from dualmode.runtime import log
 from dualmode.runtime.directories import write_durably
 from dualmode.runtime.waking import WakeUp
 
 _NAME: Final = "lost-data"
 #: The pause after a call that was not confirmed.
 _PAUSE_SECONDS: Final = 1.0
+
+_log = log.get("member")
 
 
 def refuse_if_lost(member_dir: Path) -> None:
@@ -37,17 +41,20 @@ def refuse_if_lost(member_dir: Path) -> None:
 def _error(member_dir: Path) -> LostDataError:
     return LostDataError(
         "this member is alone, but other members count it in a cluster with the same ID, so its data is lost or an "
-        "older copy. If its disk is not mounted, mount it. Otherwise replace the member, or force a new cluster on "
-        "another if they have no quorum; see `dualmode help manual-clusters`. To keep this data as a new cluster "
-        f"instead, stop the old members and run `rm {shlex.quote(str(member_dir.absolute() / _NAME))}`"
+        "older copy. If its disk is not mounted, mount it. Otherwise move the data directory aside and replace the "
+        "member, or force a new cluster on another if they have no quorum; see `dualmode help manual-clusters`. To "
+        "keep this data as a new cluster instead, "
+        f"stop the old members and run `rm {shlex.quote(str(member_dir.absolute() / _NAME))}`"
     )
 
 
 class Callers:
     """The check of the members that call a sole member."""
 
-    def __init__(self, member_dir: Path, member: MemberServer, data_dirs: KnownDataDirs) -> None:
-        self._member_dir = member_dir
+    def __init__(self, settings: MemberSettings, member: MemberServer, data_dirs: KnownDataDirs) -> None:
+        self._member_dir = settings.member_dir
+        #: With TLS, a caller must name a server that has a certificate. It may itself have only a client's.
+        self._schemes = ("https:", "unixs:") if all(url.is_tls for url in settings.cluster.peer_urls) else ("",)
         self._member = member
         self._data_dirs = data_dirs
         self._called = WakeUp()
@@ -72,7 +79,7 @@ class Callers:
         is_same_epoch = header is not None and conflict is None  # etcd names no epoch.
         is_forgotten = (has_replaced_nothing or is_same_epoch) and not self._member.state.membership.is_removed(sender)
         if is_forgotten or (began_empty and conflict is Conflict.SELF_REPLACED):
-            self._suspect = sender, urls
+            self._suspect = sender, tuple(url for url in urls if url.startswith(self._schemes))
             self._called.set()
 
     async def run(self, client: PeerClient) -> NoReturn:
@@ -86,6 +93,7 @@ class Callers:
                         cluster_id, members = await client.members(url)
                         # Evidence: a server that the peer CA vouches for. Without TLS, any process could pose as one.
                         if cluster_id == self._member.opened.cluster_id and any(one.id == sender for one in members):
+                            _log.error("a member that this one does not know counts it in its cluster", url=url)
                             with suppress(OSError):
                                 write_durably(self._member_dir / _NAME, "")
                             raise _error(self._member_dir)

@@ -88,21 +88,19 @@ class Witnesses:
 
 
 async def refuse_beside_second_cluster(settings: MemberSettings, own: Report, client: PeerClient) -> None:
-    """Raise `StartError` if a host of --initial-cluster runs another cluster with the same ID.
+    """Raise a group with `StartError` as soon as a host of --initial-cluster shows another cluster with the same ID.
 
     After forcing, neither cluster may list the other's members, so they would never meet.
     """
     listed = {*own.peer_urls, *(url for member in own.members for url in member.peer_urls)}
-    reports: list[Report] = []
 
     async def query(url: str) -> None:
         with suppress(PeerError):
-            reports.extend(filter(None, [await fetch_report(client, url)]))
+            _refuse_if_rival(own, filter(None, [await fetch_report(client, url)]))
 
     async with trio.open_nursery() as nursery:
         for url in {str(url) for urls in settings.cluster.initial_cluster.values() for url in urls} - listed:
             nursery.start_soon(query, url)
-    _refuse_if_rival(own, reports)
 
 
 def _refuse_if_rival(own: Report, reports: Iterable[Report]) -> None:

@@ -15,6 +15,7 @@ from dualmode.member.manual.lost_data import Callers
 from dualmode.member.manual.peer_checks import Witnesses, refuse_beside_second_cluster
 from dualmode.member.peering import Peering
 from dualmode.member.server import MemberServer
+from dualmode.member.startup.joining import FIRST_START_QUERY_SECONDS
 from dualmode.member.startup.opening import Opened
 from dualmode.member.startup.relations import Relation, has_admitted, relation, share_cluster
 from dualmode.member.startup.reporter import empty_report, fetch_report, running_report
@@ -30,8 +31,8 @@ from dualmode.status.metrics import Bindings
 from dualmode.urls import is_loopback
 
 _COMPARISON_PAUSE_SECONDS: Final = 1.0
-#: How long a start waits for members that it does not list. Those that list it call ten times per second.
-_OBJECTION_SECONDS: Final = 0.5
+#: How long a sole member with new files listens for members that list it. They call ten times per second.
+_CALLERS_SECONDS: Final = 0.5
 _REJOIN: Final = "move the data directory aside, run `dualmode ctl member add`, and start with the printed options"
 
 _log = log.get("member")
@@ -43,7 +44,7 @@ class Unsupervised:
     def __init__(self, settings: MemberSettings, member: MemberServer, data: Opened, witnesses: Witnesses) -> None:
         self._settings = settings
         self._witnesses = witnesses
-        self._callers = Callers(settings.member_dir, member, data.data_dirs)
+        self._callers = Callers(settings, member, data.data_dirs)
         self._has_no_rival = trio.Event()
         self._replaces_lost_member = settings.cluster.replace_lost_member
         self._member_dir = settings.member_dir
@@ -118,11 +119,11 @@ class Unsupervised:
     async def until_ready(self) -> None:
         """Give other members a moment to show that this data is not current, and otherwise record that it is."""
         self._witnesses.finish()
-        with trio.move_on_after(_OBJECTION_SECONDS):  # Lost hosts often drop packets. A later response still counts.
+        with trio.move_on_after(FIRST_START_QUERY_SECONDS):  # Lost hosts may drop packets. A later response counts too.
             await self._has_no_rival.wait()
         is_reachable = not all(url.is_unix or is_loopback(url.host) for url in self._settings.cluster.peer_urls)
         if is_reachable and self._callers.is_alone and not origin_record.is_confirmed(self._member_dir):
-            await trio.sleep(_OBJECTION_SECONDS)
+            await trio.sleep(_CALLERS_SECONDS)
         async with self._callers.asking:
             pass
         await trio.to_thread.run_sync(origin_record.confirm, self._member_dir)

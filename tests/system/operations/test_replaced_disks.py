@@ -1,10 +1,13 @@
 """What a manual member does on an empty disk or a copy of its files, and that the advice which it prints works."""
 
 import re
+import select
 import shutil
 import socket
+import ssl
 import subprocess
 
+import httpx
 import pytest
 
 from tests.harness.cluster import Cluster
@@ -58,6 +61,13 @@ def expect_refusal(cluster, member):
     return log
 
 
+def request_stream(http, member, cluster_id, urls):
+    """Call `member` as an unknown member at `urls` would."""
+    versions = {"X-Server-Version": "3.6.0", "X-Min-Cluster-Version": "3.0.0"}
+    ids = {"X-Etcd-Cluster-ID": f"{cluster_id:x}", "X-Raft-To": f"{member.id:x}", "X-Server-From": "7"}
+    http.get(f"{member.peer_url}/raft/stream/message/7", headers={**versions, **ids, "X-PeerURLs": urls})
+
+
 def move_to_new_disk(member):
     shutil.copytree(old := member.directory.rename(member.directory.with_suffix(".old")), member.directory)
     shutil.rmtree(old)
@@ -106,6 +116,18 @@ def test_so_it_does_if_its_peer_port_no_longer_admits_the_others_certificates(tm
 
 
 @pytest.mark.full
+def test_an_application_cannot_make_a_sole_member_with_tls_ask_a_plain_server(tmp_path):
+    with LayoutCluster(tmp_path, LAYOUTS["cfssl"]) as cluster, socket.create_server(("127.0.0.1", 0)) as plain:
+        cluster.start_new({"m1": "dualmode"})
+        member, context = cluster.members["m1"], ssl.create_default_context(cafile=cluster.tls.authority)
+        context.load_cert_chain(cluster.application)
+        with socket.create_server(("127.0.0.1", 0)) as secure, httpx.Client(verify=context, trust_env=False) as http:
+            urls = f"http://127.0.0.1:{plain.getsockname()[1]},https://127.0.0.1:{secure.getsockname()[1]}"
+            request_stream(http, member, cluster.connect(member).Status().header.cluster_id, urls)
+            assert select.select([plain, secure], [], [], 30)[0] == [secure]
+
+
+@pytest.mark.full
 def test_the_other_of_two_voters_keeps_its_data_and_can_be_forced(cluster):
     grow(cluster, names="b")
     cluster.kill("a")
@@ -122,16 +144,9 @@ def test_a_request_that_no_member_confirms_does_not_stop_a_sole_member(cluster):
     cluster.start_new({"a": "dualmode"})
     member, asked = cluster.members["a"], socket.create_server(("127.0.0.1", 0))
     with asked:
-        headers = {
-            "X-Etcd-Cluster-ID": cluster.http.get(f"{member.peer_url}/members").headers["X-Etcd-Cluster-ID"],
-            "X-Server-Version": "3.6.0",
-            "X-Min-Cluster-Version": "3.0.0",
-            "X-Raft-To": f"{member.id:x}",
-            "X-Server-From": "7",
-            "X-PeerURLs": f"http://127.0.0.1:{asked.getsockname()[1]}",
-        }
         asked.settimeout(30)
-        cluster.http.get(f"{member.peer_url}/raft/stream/message/7", headers=headers)
+        cluster_id = cluster.connect(member).Status().header.cluster_id
+        request_stream(cluster.http, member, cluster_id, f"http://127.0.0.1:{asked.getsockname()[1]}")
         asked.accept()[0].close()
     put(cluster, "a", "later")
     cluster.stop("a")
