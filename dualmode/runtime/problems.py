@@ -241,7 +241,7 @@ class Problem(StrEnum):
     )
     REPLACED_STATE = (
         "replaced-state", WARNING, "everything-lost", "a member keeps the state that a restore has replaced",
-        "A member keeps its store from before the last restore. A note unless its disk is nearly full",
+        "A member keeps its store from before a restore. A note unless its disk is nearly full",
     )
     WRONG_CLIENT_ADDRESS = (
         "wrong-client-address", NOTE, "membership", "a member advertises only a local address",

@@ -94,8 +94,8 @@ class Transfer:
         """Restore, and pass the result to `report`, even after an interruption. Raises CommandError otherwise."""
         switch = self._switch
         try:
-            begun = await self._patiently(Request(action=Request.BEGIN, size=switch.size, sha256=switch.sha256))
-            switch.id = begun.id
+            begin = Request(action=Request.BEGIN, size=switch.size, sha256=switch.sha256, known_id=switch.known_id)
+            switch.id = (await self._patiently(begin)).id
             completed = await self._until_switched()
         except (CallError, CommandError) as error:
             if (settled := await self._settle()) is None:
@@ -113,8 +113,8 @@ class Transfer:
         if not self._may_have_switched:
             return _UNCHANGED
         return (
-            "The cluster may still complete the restore, and then has the backup's passwords. Run this command again, "
-            "which says so if it has"
+            "The cluster may still complete the restore, and then has the backup's passwords. A preview shows "
+            "when it was last restored"
         )
 
     async def _settle(self) -> Completed | None:

@@ -53,6 +53,7 @@ class DataDirs(Protocol):
         progress: ProgressCallback,
         accepts_lost_end: bool,
         accepts_damaged_keys: bool,
+        is_replaced: bool,
         /,
     ) -> Any:
         """Write the member's data to an etcd snapshot file."""

@@ -15,7 +15,7 @@ from dualmode.member.directory import store_directories
 from dualmode.member.directory.start_checks import StoredState
 from dualmode.member.directory.vote_floor import unused_term
 from dualmode.member.offline.copying import Copied, copy_member
-from dualmode.member.offline.exporting import Exported, export_member
+from dualmode.member.offline.exporting import Exported, export_member, export_replaced
 from dualmode.member.offline.importing import import_data_dir
 from dualmode.member.offline.restoring import ProgressCallback, RestorePlan, restore_snapshot
 from dualmode.storage.backend import Backend
@@ -58,9 +58,12 @@ def export(
     progress: ProgressCallback,
     accepts_lost_end: bool = False,
     accepts_damaged_keys: bool = False,
+    is_replaced: bool = False,
 ) -> Exported:
     """Write a stopped member's data to the etcd snapshot `target`; see `export_member`."""
     with stopped_member(data_dir, wal_dir) as member_dir:
+        if is_replaced:
+            return export_replaced(member_dir, target, progress)
         return export_member(
             member_dir, wal_dir or member_dir / "wal", target, progress, accepts_lost_end, accepts_damaged_keys
         )

@@ -11,12 +11,14 @@ from __future__ import annotations
 
 import hashlib
 import tempfile
+from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from dualmode.config.settings import CoreSettings
 from dualmode.errors import StartError, StorageError
+from dualmode.member.directory import store_directories
 from dualmode.member.directory.kept_version import version_to_pass_on
 from dualmode.member.directory.open_member import OpenMember
 from dualmode.member.log_replay import apply_log
@@ -25,12 +27,15 @@ from dualmode.member.offline.restoring import ProgressCallback, check_file
 from dualmode.member.snapshots.conf_state import encode_conf_state
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.member.state.doubts import Doubts
+from dualmode.raft import ConfState
 from dualmode.runtime import platform
 from dualmode.runtime.directories import sync_directory
+from dualmode.storage.backend import Backend
 from dualmode.storage.bbolt.dump import OLDEST_RESTORING_RELEASE, Dump
 from dualmode.storage.bbolt.files import open_mapped
 from dualmode.storage.bbolt.writer import Writer
 from dualmode.storage.mvcc import rows
+from dualmode.storage.mvcc.store import Store
 
 _APPLYING: Final = "applying the write-ahead log"
 
@@ -63,10 +68,7 @@ def export_member(
     data is damaged or the disk is full. With `accepts_lost_end`, the log may lack its last synced writes. With
     `accepts_damaged_keys`, the records must be readable and complete, but need not match the store's digest.
     """
-    if target.is_dir() or any(
-        target.resolve().is_relative_to(directory.resolve()) for directory in (member_dir, wal_dir)
-    ):
-        raise StartError(f"cannot export to {target}: specify a file outside of {member_dir} and {wal_dir}")
+    _check_target(target, member_dir, wal_dir)
     try:
         with tempfile.TemporaryDirectory(prefix=".export-", dir=target.parent) as scratch:
             file = Path(scratch, "snapshot")
@@ -99,6 +101,30 @@ def export_member(
     return Exported(state.revision, state.record_count, last - applied, last - committed, doubts.is_unconfirmed)
 
 
+def export_replaced(member_dir: Path, target: Path, progress: ProgressCallback) -> Exported:
+    """Write the state that the last restore has replaced to `target`, as `export_member` does with the current one."""
+    _check_target(target, member_dir)
+    if not (kept := store_directories.replaced(member_dir)):
+        raise StartError(f"cannot export a replaced state: {member_dir} has none; try another member")
+    try:
+        with (
+            tempfile.TemporaryDirectory(prefix=".export-", dir=target.parent) as scratch,
+            closing(Backend.open(kept[-1].directory, read_only=True)) as backend,
+        ):
+            store, file = Store(backend), Path(scratch, "snapshot")
+            _write_backend(backend, Membership(store).conf_state(), file, progress, is_snapshot=True)
+            file.replace(target)
+            sync_directory(target.parent)
+    except OSError as error:
+        raise StorageError(f"cannot export to {target}: {error.strerror}") from error
+    return Exported(store.revision, store.state.record_count, 0, 0)
+
+
+def _check_target(target: Path, *directories: Path) -> None:
+    if target.is_dir() or any(target.resolve().is_relative_to(directory.resolve()) for directory in directories):
+        raise StartError(f"cannot export to {target}: specify a file outside of {' and '.join(map(str, directories))}")
+
+
 def _drop_digest(opened: OpenMember) -> None:
     batch = opened.backend.new_batch()
     batch.delete(rows.DIGEST)
@@ -112,14 +138,25 @@ def write_database(
 
     A snapshot ends with its SHA-256, and declares a cluster version that older releases can restore.
     """
+    _write_backend(opened.backend, opened.conf_state, path, progress, is_snapshot, kept_version)
+
+
+def _write_backend(
+    backend: Backend,
+    conf_state: ConfState,
+    path: Path,
+    progress: ProgressCallback,
+    is_snapshot: bool,
+    kept_version: str = "",
+) -> None:
     stage = "writing the snapshot" if is_snapshot else "writing the database"
     progress(stage, None)
     path.touch(mode=0o600)
-    view = opened.backend.view(rows.RECORDS, has_twin=True)
+    view = backend.view(rows.RECORDS, has_twin=True)
     try:
         with path.open("r+b") as file:
             readable_by = OLDEST_RESTORING_RELEASE if is_snapshot else None
-            dump = Dump(view, encode_conf_state(opened.conf_state), readable_by, kept_version)
+            dump = Dump(view, encode_conf_state(conf_state), readable_by, kept_version)
             for _ in dump.write(Writer(file)):
                 progress(stage, dump.records_written)
             if is_snapshot:

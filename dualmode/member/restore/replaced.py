@@ -113,8 +113,9 @@ class ReplacedStores:
         if (kept := self._kept) and kept.revision > FIRST_REVISION and kept.directory.exists():
             yield Condition(
                 Problem.REPLACED_STATE,
-                f"The state from before the last restore takes {kept.size_bytes:,} bytes in {kept.directory}.",
-                f"To undo the restore, run `dualmode snapshot save --replaced {kept.revision} FILE`, and restore that "
+                f"The state that a restore has replaced at revision {kept.revision} takes {kept.size_bytes:,} bytes in "
+                f"{kept.directory}.",
+                f"To return to it, run `dualmode snapshot save --replaced {kept.revision} FILE`, and restore that "
                 "file. To free the space, run `dualmode restore --discard-replaced`, or delete that directory.",
                 is_harmless=self._has_space(),
             )

@@ -17,11 +17,14 @@ from dualmode.errors import StorageError
 from dualmode.member.directory import store_directories
 from dualmode.member.snapshots.file import pause
 from dualmode.member.snapshots.receiver import space_check
+from dualmode.member.state.auth.accounts import Accounts
 from dualmode.runtime import platform
 from dualmode.runtime.directories import sync_directory
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
 
+#: Far above any real revision, and far below the point at which one would overflow.
+MAX_REVISION: Final = 1 << 60
 #: About how many bytes of rows `write_runs` writes between two checks of the space.
 _CHECKED_BYTES: Final = 1 << 20
 
@@ -29,6 +32,16 @@ _CHECKED_BYTES: Final = 1 << 20
 def over_quota(record_bytes: int) -> str:
     """Return the reason for which a member refuses a state of this size."""
     return f"the state has {record_bytes:,} bytes, which exceeds its quota; raise --quota-backend-bytes"
+
+
+def _check_state(store: Store) -> None:
+    """Raise `StorageError` or `DecodeError` for rows that would stop every member once the switch is committed."""
+    accounts = Accounts(store)
+    if max(store.revision, accounts.revision) > MAX_REVISION:
+        raise StorageError("its revision or its auth revision is damaged")
+    users, _, _ = accounts.users(), accounts.roles(), store.leases.all()
+    if accounts.is_enabled and not any(user.name == b"root" and "root" in user.roles for user in users):
+        raise StorageError("it has authentication enabled, but no user root with the role root")
 
 
 class Upload:
@@ -114,5 +127,5 @@ class Upload:
             if loaded.state.record_bytes >= quota_bytes:
                 raise StorageError(over_quota(loaded.state.record_bytes))
             loaded.write_state(backend, 0, 0)
-            Store(backend)  # Rows that a store refuses must fail now, and not after the switch is committed.
+            _check_state(Store(backend))
             backend.flush()

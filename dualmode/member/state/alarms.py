@@ -38,6 +38,13 @@ CHANGES_DATA: Final = frozenset(
 )
 
 
+def clear_alarms(rows: BucketRows) -> None:
+    """Delete all alarms from a store that is about to become a member's."""
+    for key, _ in rows.bucket_rows(_BUCKET):
+        rows.bucket_delete(_BUCKET, key)
+    rows.bucket_delete(*_IN_FORCE)
+
+
 class Alarms:
     """The set of raised (member ID, alarm type) pairs."""
 

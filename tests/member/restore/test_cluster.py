@@ -131,6 +131,7 @@ def test_a_member_that_cannot_take_part_is_named_before_the_upload(tmp_path, thi
         file = make_a_mistake(cluster, b"v" * 100_000)
         if third in ("etcd", V0_12_0):
             assert "the endpoint cannot restore" in run("restore", file, *at(cluster, "m3"), status=1)
+            assert "keeps no replaced" in run("snapshot", "save", "--replaced=2", file, *at(cluster, "m3"), status=5)
         else:
             cluster.root.Compact(revision=4, physical=True)
             cluster.stop("m3")

@@ -115,15 +115,27 @@ def test_a_repeated_command_loses_nothing(site, tmp_path):
     site.put({"later": "1"})
     copy = shutil.copy(site.file, tmp_path / "copy.db")
     assert "loses the 1 revision" in site.run("restore", copy, "--apply", status=1)
-    assert site.run("restore", copy).endswith("--again --apply\n")
-    site.run("snapshot", "save", site.file)  # The same arguments now select another state, as a relative time would.
-    site.put({"last": "1"})
-    assert "add --again" in site.restore("--apply", status=1)
-    assert site.restore().endswith("--again --apply\n")
-    assert keys_of(site.client).keys() == {"a", "later", "last"}
+    preview = site.run("restore", copy)
+    assert "Warning: a restore of the same state" in preview
     assert "--replaced 4 " in site.findings()["replaced-state"]["remedy"]
+    advised = preview.rpartition("again with: ")[2].split()
+    site.restore(*advised)
+    site.put({"last": "1"})
+    site.restore(*advised, status=1)
+    assert keys_of(site.client).keys() == {"a", "last"}
     site.restore("--apply", "--again")
-    assert keys_of(site.client).keys() == {"a", "later"}
+    assert keys_of(site.client) == GOOD
+    assert "meanwhile" in error_of(begin, client=site.client, database=b"from a command that has seen no restore")[1]
+
+
+def test_the_same_arguments_are_a_repetition_for_a_location_but_not_for_a_file(site, tmp_path):
+    site.restore("--apply")
+    site.put({"later": "1"})
+    site.run("snapshot", "save", site.file)
+    site.restore("--apply")
+    for status in (0, 1):
+        site.run("backup", "take", tmp_path / "backups")
+        site.run("restore", tmp_path / "backups", "--apply", status=status)
 
 
 def enable_authentication(client, password):
@@ -143,6 +155,7 @@ def test_only_root_restores_and_no_token_or_permission_survives(site, tmp_path, 
         site.run("restore", secured, "--apply", *login, status=1)
         site.run("restore", "--discard-replaced", *login, status=1)
     assert "--without-authentication" in site.restore("--apply", "--user=root:new", status=1)
+    assert "--accept-other-password" in site.run("restore", secured, "--apply", "--user=root:new", status=1)
     real_step = restore_steps.step
 
     async def losing_the_response(cluster, request):
@@ -151,7 +164,8 @@ def test_only_root_restores_and_no_token_or_permission_survives(site, tmp_path, 
         return await real_step(cluster, request)
 
     monkeypatch.setattr(restore_steps, "step", losing_the_response)
-    assert "Restored 2 keys" in site.run("restore", secured, "--apply", "--user=root:new")
+    assert "Restored 2 keys" in site.run("restore", secured, "--apply", "--user=root:new", "--accept-other-password")
+    site.run("restore", secured, "--user=root:old")
     assert error_of(site.client.Range, key=b"a")[0] is grpc.StatusCode.UNAUTHENTICATED
     site.client.token = ""
     assert not site.client("dualmodepb.Restore/Outcome", id=0).completed.id
@@ -337,3 +351,17 @@ def test_a_file_of_many_chunks_arrives_although_calls_fail(site, monkeypatch):
     site.restore("--apply")
     assert next(calls) > 30
     assert keys_of(site.client) == GOOD
+
+
+def test_the_replaced_state_of_a_stopped_member_is_exported(site, tmp_path):
+    export = ("snapshot", "export", "--replaced", site.data_dir, tmp_path / "bad.db")
+    site.restore("--apply")
+    site.member.stop()
+    assert "up to revision 4" in run(*export)
+    site.member.start()
+    site.run("restore", tmp_path / "bad.db", "--apply")
+    site.run("restore", "--discard-replaced")
+    site.restart()
+    assert keys_of(site.client) == BAD
+    site.member.stop()
+    assert "has none" in run(*export, status=1)

@@ -1,6 +1,7 @@
 """The moments around a switch, on a member without listeners."""
 
 import hashlib
+import io
 import shutil
 from contextlib import asynccontextmanager, closing
 from unittest.mock import patch
@@ -9,11 +10,14 @@ import pytest
 import trio
 
 from dualmode.api import dualmodepb, etcdserverpb
+from dualmode.backups.format.folded_snapshots import row_name
 from dualmode.member.directory import store_directories
 from dualmode.member.directory.store_switch import StoreSwitch
 from dualmode.member.restore import staging
+from dualmode.member.restore.upload import Upload
 from dualmode.member.state import restores
 from dualmode.storage.backend import Backend
+from dualmode.storage.bbolt.writer import Writer
 from dualmode.storage.mvcc.store import Store
 from tests.backups.model_cluster import Cluster
 from tests.harness.waiting import until
@@ -96,3 +100,38 @@ async def test_a_lease_that_expires_during_the_switch_does_not_end_the_restored_
             last_index = member.replica.node.last_index
             await trio.sleep(2)  # Nothing may happen.
             assert member.replica.node.last_index == last_index
+
+
+async def test_no_alarm_stays_in_force(tmp_path):
+    async with staged_member(tmp_path) as (member, switch):
+        for alarm in ("NOSPACE", "CORRUPT"):
+            await submit(member, etcdserverpb.AlarmRequest(action="ACTIVATE", memberID=1, alarm=alarm))
+        await submit(member, switch)
+        assert member.state.alarms.types == member.state.alarms.in_force == set()
+
+
+@pytest.mark.parametrize(
+    "buckets",
+    [
+        {b"auth": [(b"authRevision", b"\xff" * 8)]},
+        {b"authUsers": [(b"root", b"\x0a\x44root")]},
+        {b"authRoles": [(b"app", b"\x0a\x44app")]},
+        {b"auth": [(b"authEnabled", b"\x01")]},
+        {b"lease": [(bytes(8), b"\x08")]},
+        {b"key": [(row_name(1 << 62), b"")]},
+    ],
+    ids=["auth revision", "user", "role", "no root", "lease", "revision"],
+)
+async def test_damage_that_would_stop_all_members_after_the_switch_prevents_it(tmp_path, buckets):
+    writer = Writer(file := io.BytesIO())
+    for name, rows in sorted(({b"key": [], b"meta": []} | buckets).items()):
+        with writer.bucket(name) as bucket:
+            bucket.put_all(rows)
+    writer.finish()
+    data = file.getvalue()
+    upload = Upload(tmp_path, Request(id=1, size=len(data), sha256=hashlib.sha256(data).digest()))
+    upload.append(0, data)
+    upload.load("auto", 1 << 30)
+    assert upload.error.startswith("cannot load the state")
+    assert "hash" not in upload.error
+    assert not store_directories.restore_ids(tmp_path)

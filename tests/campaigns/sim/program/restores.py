@@ -200,7 +200,9 @@ class Restores:
         """Begin a restore, upload that share of the file, and return the fields that name the restore."""
         data = self._file.read_bytes()[:-HASH_BYTES]
         sha256 = hashlib.sha256(data).digest()
-        restore = {"id": (await self._step(action=Request.BEGIN, size=len(data), sha256=sha256)).id, "sha256": sha256}
+        known_id = (await self._step(action=Request.CHECK)).completed.id
+        begun = await self._step(action=Request.BEGIN, size=len(data), sha256=sha256, known_id=known_id)
+        restore = {"id": begun.id, "sha256": sha256}
         await self._step(action=Request.UPLOAD, data=data[: int(share * len(data))], **restore)
         return restore
 
