@@ -48,7 +48,8 @@ class ReplacedStores:
 
     async def run(self) -> None:
         """Find the kept store, and delete those that are no longer wanted, until cancelled."""
-        await self._update()
+        async with self._files:
+            await self._find()
         while True:
             with trio.move_on_after(_CHECK_SECONDS if self._unwanted or self._opened else math.inf):
                 await self._wake.wait()
@@ -58,16 +59,17 @@ class ReplacedStores:
     async def add(self, backend: Backend) -> None:
         """Close the store that a switch has just replaced, and keep it instead of an earlier one."""
         self._opened.append(backend)
-        with trio.CancelScope(shield=True), suppress(NoSpaceError):  # It was flushed before the switch.
-            await self._run_blocking(backend.close)
-        await self._update()
+        with trio.CancelScope(shield=True):
+            async with self._files:  # A call that follows the switch at once must find this store.
+                with suppress(NoSpaceError):  # It was flushed before the switch.
+                    await self._run_blocking(backend.close)
+                await self._find()
 
-    async def _update(self) -> None:
-        async with self._files:
-            found = await self._run_blocking(store_directories.replaced, self._member_dir)
-            self._kept = found.pop() if found else None
-            self._unwanted += [one.directory for one in found]
-            self._wake.set()
+    async def _find(self) -> None:
+        found = await self._run_blocking(store_directories.replaced, self._member_dir)
+        self._kept = found.pop() if found else None
+        self._unwanted += [one.directory for one in found]
+        self._wake.set()
 
     async def discard(self) -> None:
         """Delete the kept store, or have that done when its readers have finished. Raises `OSError`."""

@@ -135,3 +135,10 @@ async def test_damage_that_would_stop_all_members_after_the_switch_prevents_it(t
     assert upload.error.startswith("cannot load the state")
     assert "hash" not in upload.error
     assert not store_directories.restore_ids(tmp_path)
+
+
+async def test_the_replaced_store_is_found_as_soon_as_the_switch_is_acknowledged(tmp_path):
+    async with staged_member(tmp_path) as (member, switch):
+        await submit(member, switch)
+        await member.restoring.replaced.discard()
+        assert not store_directories.replaced(tmp_path / "member")
