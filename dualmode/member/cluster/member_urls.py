@@ -41,8 +41,9 @@ class MemberUrls:
         membership = self._membership
         added = {one: urls for one, urls in self._listed.items() if not membership.is_removed(one)}
         own = membership.get(self._transport.identity.member_id)
-        known = (added | self._peers()).values()
-        return [url for urls in (*known, self._initial_urls if own is None else own.peer_urls) for url in urls]
+        # A single member may have registered the default URL, a plain localhost, which many certificates name.
+        own_urls = self._initial_urls if own is None else [url for url in own.peer_urls if not url.startswith("http:")]
+        return [url for urls in (*(added | self._peers()).values(), own_urls) for url in urls]
 
     def _peers(self) -> dict[int, tuple[str, ...]]:
         # The URLs of a remote are only its own claim.

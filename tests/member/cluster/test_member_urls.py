@@ -29,7 +29,7 @@ async def test_only_members_of_this_cluster_count(nursery, autojump_clock):
     await trio.sleep(10)
     assert (set(listed.current()), asked) == ({"known", "down", "foreign", "initial"}, [])
 
-    joined[1] = Member(1, ("own",))
+    joined[1] = Member(1, ("own", "http://localhost:2380"))
     for _ in range(10):
         refused.set()
         await trio.sleep(0.1)
