@@ -20,7 +20,7 @@ def main():
         is_call = event == "http.client.send" and arguments[1].startswith(b"POST") and b"/list " not in arguments[1]
         is_query = event == "subprocess.Popen" and "show" in arguments[1]
         if (is_call or (event in CHANGES and not is_query)) and next(numbers) == last:
-            print("killed before", event, str(arguments[1])[:100], flush=True)
+            print("killed before", event, str(arguments[1])[:100], file=sys.stderr, flush=True)
             os.kill(os.getpid(), signal.SIGKILL)
 
     sys.addaudithook(audit)
