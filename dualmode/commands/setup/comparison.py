@@ -18,7 +18,7 @@ from dualmode.commands.setup.host.manifest import CONFIGURATION
 from dualmode.commands.setup.outputs import host_contents
 from dualmode.commands.setup.wheels import Wheels
 from dualmode.edge.tls.certificates import PARSE_ERRORS, common_name
-from dualmode.runtime.problems import NOTE
+from dualmode.runtime.problems import CRITICAL
 
 _FILES: Final = {
     "member.yml": "options",
@@ -71,7 +71,7 @@ def differences(deployment: Deployment, wheels: Wheels, host: str, report: Repor
 
 
 def member_problems(deployment: Deployment, wheels: Wheels, host: str, report: Report) -> list[str]:
-    """Return everything about a member that needs the operator or more time."""
+    """Return why a member does not serve as the directory says."""
     if not report.diagnosis:
         return [f"not checked: {report.error}"]
     problems = []
@@ -80,9 +80,13 @@ def member_problems(deployment: Deployment, wheels: Wheels, host: str, report: R
     voters = sorted(one["name"] for one in report.diagnosis["members"] if one["is_voter"])
     if voters != sorted(deployment.settings.hosts):
         problems.append(f"its voters are {', '.join(voters) or 'unknown'}")
-    if findings := dict.fromkeys(one["summary"] for one in report.diagnosis["findings"] if one["severity"] != NOTE):
-        problems.append(f"{'; '.join(findings)} (see `dualmode ctl diagnose`)")
-    return problems
+    return problems + findings(report, CRITICAL)
+
+
+def findings(report: Report, severity: str) -> list[str]:
+    """Return one text for a member's findings of this severity, if it has any."""
+    summaries = [one["summary"] for one in report.diagnosis.get("findings", ()) if one["severity"] == severity]
+    return [f"{severity}: {'; '.join(dict.fromkeys(summaries))} (see `dualmode ctl diagnose`)"] if summaries else []
 
 
 def seen_certificates(deployment: Deployment, reports: Iterable[Report]) -> list[Use]:

@@ -24,6 +24,7 @@ from dualmode.ctl.command_line.flags import UsageError
 from dualmode.ctl.tls.hosts import parse_host
 from dualmode.ctl.tls.renewal import check_user
 from dualmode.errors import ConfigError
+from dualmode.runtime.problems import WARNING
 
 _POLL_SECONDS = 1.0
 
@@ -252,9 +253,10 @@ def _status(job: _Job) -> tuple[list[str], bool]:
     for host, report in reports.items():
         problems = comparison.member_problems(deployment, job.wheels, host, report)
         is_well &= not problems
+        warnings = comparison.findings(report, WARNING)  # A slow disk must not fail every job.
         facts = [report.diagnosis[name] for name in ("state", "release") if name in report.diagnosis]
         result = "up to date" if report.loaded else "this release does not report its options and revocations"
-        lines.append(f"{host}: {', '.join([*facts, '; '.join(problems) or result])}")
+        lines.append(f"{host}: {', '.join([*facts, '; '.join(problems) or result, *warnings])}")
     state = "not checked"
     with suppress(CallError):
         if any(report.diagnosis for report in reports.values()):

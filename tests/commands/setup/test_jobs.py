@@ -231,9 +231,9 @@ def test_status_names_what_differs_and_what_was_not_checked(cluster, capsys):
     del cluster.applied["m3"]
     assert (lines(1)[2], "its voters are m1, m2" in lines(1)[0]) == ("m3: not checked: down", True)
     cluster.apply()
-    for severity, status in (("warning", 1), ("note", 0)):
+    for severity, status in (("critical", 1), ("warning", 0), ("note", 0)):
         cluster.findings = [{"summary": "slow", "severity": severity}]
-        assert ("slow" in lines(status)[0]) == status
+        assert ("slow" in lines(status)[0]) == (severity != "note")
     cluster.is_auth_enabled = False
     assert "Authentication: off" in lines(1)
     cluster.is_auth_enabled = True
