@@ -60,6 +60,8 @@ class State:
     #: A digest of the hosts' files, and when it last changed.
     digest: str = ""
     built_at: int = 0
+    #: A name for each state that the hosts' files have had.
+    history: list[str] = field(default_factory=list)
 
 
 class Deployment:

@@ -55,13 +55,14 @@ def adopt(old: Mapping[str, bytes], has_lost_key: bool, now: datetime.datetime) 
         raise ValueError("--adopt: the directory has no ca-key.pem; copy it there or, if it is lost, pass --new-ca")
     if not (bundle := read_certificates(old["ca.pem"])):
         raise ValueError("--adopt: ca.pem has no PEM certificate")
+    applied = json.loads(old.get("applied.json", "{}"))
     lists = read_lists(old["crl.pem"]) if "crl.pem" in old else []
     files = {
         cluster_file.NAME: old.get(cluster_file.NAME) or _cluster_text(options, old),
         "authorities/00001.pem": pem(bundle) + authority,
         REVOCATIONS: pem(lists) or sign_revocations(signer.certificate.subject, signer.key, (), now),
         STATE: json.dumps(
-            {"is_adopted": True, "built_at": json.loads(old.get("applied.json", "{}")).get("built_at", 0)}
+            {"is_adopted": True} | {name: applied[name] for name in ("built_at", "history") if name in applied}
         ).encode(),
     }
     deployment = Deployment(files, now)
@@ -124,6 +125,7 @@ def _record_certificates(deployment: Deployment, old: Mapping[str, bytes], has_l
                 key = load_pair(content, old[f"{name[:-4]}-key.pem"]).key_pem
             if name == "client-root.pem" and has_lost_key and key:
                 deployment.store(f"issued/{ADMINISTRATOR}", pem(chain) + key)
+                continue
             with suppress(ValueError):
                 user = common_name(content)
                 if (user in MEMBER_NAMES or check_user(user)) and deployment.is_from(0, chain[0]):

@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import datetime
+import shlex
 import sys
 import tempfile
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from importlib import resources
 from pathlib import Path
+from typing import Final
+
+from cryptography import x509
 
 from dualmode.commands.setup import cluster_file, comparison, directory, founding, outputs
 from dualmode.commands.setup.cluster import RunningCluster
@@ -20,13 +24,17 @@ from dualmode.commands.setup.host.program import archive, unpack
 from dualmode.commands.setup.wheels import Wheels
 from dualmode.config.load import load
 from dualmode.config.option import Mode
+from dualmode.ctl.command_line.commands import Invocation
 from dualmode.ctl.command_line.flags import UsageError
+from dualmode.ctl.etcdctl import CTL
 from dualmode.ctl.tls.hosts import parse_host
 from dualmode.ctl.tls.renewal import check_user
 from dualmode.errors import ConfigError
 from dualmode.runtime.problems import WARNING
 
-_POLL_SECONDS = 1.0
+_POLL_SECONDS: Final = 1.0
+#: The flag that the backup job's unit makes of each variable.
+_BACKUP_FLAGS: Final = {"BACKUP_EVERY": "every", "BACKUP_KEEP": "keep", "BACKUP_METRICS_URL": "listen-metrics-urls"}
 
 
 def _now() -> datetime.datetime:
@@ -73,6 +81,7 @@ def _job(path: Path, wheels: Path | None = None, remove: Sequence[str] = ()) -> 
 
 def _check_options(deployment: Deployment) -> None:
     """Raise ValueError if a member would refuse its options. Each host checks again, with its own release."""
+    _check_backup(deployment.settings.backup)
     with tempfile.TemporaryDirectory() as temporary:
         file = Path(temporary, "member.yml")
         file.write_bytes(deployment.settings.member_text(deployment.settings.hosts[0]))
@@ -82,6 +91,21 @@ def _check_options(deployment: Deployment) -> None:
             raise ValueError(
                 f"cluster.yml has invalid options: {str(error).replace(str(file), 'member.yml')}"
             ) from None
+
+
+def _check_backup(variables: Mapping[str, str]) -> None:
+    """Raise ValueError if the backup job would refuse its flags."""
+    line = [f"--{flag}={variables[name]}" for name, flag in _BACKUP_FLAGS.items() if name in variables]
+    known = {*_BACKUP_FLAGS, "BACKUP_LOCATION", "BACKUP_FLAGS"}
+    if unknown := [name for name in variables if name.upper().startswith("BACKUP_") and name not in known]:
+        raise ValueError(f"cluster.yml: the backup job reads no {unknown[0]}, only {', '.join(sorted(known))}")
+    try:
+        invocation = Invocation("", CTL, ["backup", "take", *line, *shlex.split(variables.get("BACKUP_FLAGS", ""))])
+        invocation.find()
+        if words := invocation.flags.parse(invocation.rest).words:
+            raise UsageError(f"{words[0]} is no flag")
+    except (UsageError, ValueError) as error:
+        raise ValueError(f"cluster.yml has invalid variables under `backup`: {error}") from None
 
 
 def _arguments(words: Sequence[str], count: int) -> Sequence[str]:
@@ -168,28 +192,27 @@ def revoke(words: Sequence[str], dir: Path, dry_run: bool, host: bool) -> None: 
     with _job(dir) as job:
         deployment = job.deployment
         found = deployment.issued(f"{'hosts' if host else 'users'}/{name}")
-        if not host and deployment.state.is_adopted and not deployment.state.first_trusted:
-            reports = RunningCluster(deployment).reports()
-            found += [
-                use.certificate
-                for use in comparison.seen_certificates(deployment, reports.values())
-                if use.name == name
-            ]
-            remedy = (
-                "`dualmode setup new-ca` ends all"
-                if name == "root"
-                else f"`dualmode ctl user delete {name}` covers all"
-            )
-            print(
-                f"warning: certificates that neither --adopt nor a member has seen stay valid; {remedy}",
-                file=sys.stderr,
-            )
+        if name == "root" and not deployment.authorities[deployment.hosts_issuer].pair:
+            raise ValueError("the hosts still use root's old certificates; first run `dualmode setup new-ca --finish`")
+        if not host:
+            found += _certificates_seen(deployment, name)
         if not found:
             hint = "; for a host, pass --host" if name in deployment.settings.hosts and not host else ""
             raise ValueError(f"{dir} knows no certificate of {name}{hint}")
         count = deployment.revoke(found)
         job.finish(dry_run)
         print(f"Certificates to revoke: {count}. Each member accepts them until its host has applied its file.")
+
+
+def _certificates_seen(deployment: Deployment, name: str) -> list[x509.Certificate]:
+    """Return a user's certificates that members know, which an adopted directory or an older copy may lack."""
+    reports = RunningCluster(deployment).reports()
+    if unchecked := [host for host, report in reports.items() if not report.loaded]:
+        print(f"warning: not checked for further certificates of {name}: {', '.join(unchecked)}", file=sys.stderr)
+    if deployment.state.is_adopted and not deployment.state.first_trusted:
+        remedy = "`dualmode setup new-ca`" if name == "root" else f"`dualmode ctl user delete {name}`"
+        print(f"warning: certificates that neither --adopt nor a member has seen need {remedy}", file=sys.stderr)
+    return [use.certificate for use in comparison.seen_certificates(deployment, reports.values()) if use.name == name]
 
 
 def new_ca(words: Sequence[str], dir: Path, dry_run: bool, finish: bool, force: bool) -> None:  # noqa: A002
@@ -264,6 +287,7 @@ def _status(job: _Job) -> tuple[list[str], bool]:
     is_well &= state == "on" or (state == "off" and deployment.state.is_adopted)
     uses = comparison.seen_certificates(deployment, reports.values())
     expiry, what = comparison.expiries(deployment, uses)[0]
+    lines.append("Backups: not checked; `systemctl --failed` on a host lists a job that is failing or behind")
     lines += [f"Authentication: {state}", f"Next expiry: {expiry:%F}, {what}"]
     lines += [
         f"{name} has connected with an earlier certificate than that in users/{name}"

@@ -60,6 +60,7 @@ def _host_files(deployment: Deployment, wheels: Wheels, sources: Mapping[str, by
     digest = hashlib.sha256(repr((contents, wheels.digest, state.removed)).encode()).hexdigest()
     if digest != state.digest:
         state.digest, state.built_at = digest, max(int(deployment.now.timestamp()), state.built_at + 1)
+        state.history.append(f"{state.built_at}-{digest[:8]}")
     deployment.save_state()
     every_ca = deployment.bundle(range(deployment.newest + 1))
     manifest = Manifest(
@@ -69,6 +70,7 @@ def _host_files(deployment: Deployment, wheels: Wheels, sources: Mapping[str, by
         settings.client_port,
         settings.peer_port,
         state.built_at,
+        history=state.history,
         authorities=[ca.fingerprint(hashes.SHA256()).hex() for ca in every_ca],
         revoked_serials=sorted(serial for _, serial in deployment.revoked),
         program=wheels.digest,

@@ -125,6 +125,10 @@ def test_init_can_be_repeated_but_replaces_no_directory(members, capsys):
         ("build --remove m9", None, "deleted from cluster.yml"),
         ("build --remove m2,m3", ("m2, m3]", "m4, m5]"), "fewer than half"),
         ("build", ("auto-compaction-retention", "auto-compaction"), "invalid options"),
+        ("build", ("backup:", "backup: {BACKUP_EVERY: hourly}"), "invalid variables"),
+        ("build", ("backup:", "backup: {BACKUP_FLAGS: --continous}"), "unknown flag"),
+        ("build", ("backup:", "backup: {BACKUP_FLAGS: continuous}"), "is no flag"),
+        ("build", ("backup:", "backup: {BACKUP_DIR: /srv}"), "reads no BACKUP_DIR"),
         ("build --wheels deployment", None, "one wheel each"),
         ("user peer --read a", None, "members' own"),
         ("user .. --read a", None, "letters, digits"),
@@ -188,6 +192,23 @@ def test_a_list_that_is_appended_to_the_directorys_counts(cluster):
     with Path("deployment/crl.pem").open("ab") as file:
         file.write(newer)
     assert (setup("build"), revoked()) == (0, serials)
+
+
+def test_an_older_copy_has_another_history_and_revokes_the_certificate_in_use(cluster):
+    shutil.copytree("deployment", "backup")
+    setup("build --renew")
+    applied = manifest("m1")
+    cluster.connect(in_use := user_certificate("anna"))
+    shutil.rmtree("deployment")
+    shutil.copytree("backup", "deployment")
+    assert (setup("revoke anna"), in_use.serial_number in revoked()) == (0, True)
+    assert [one in manifest("m1").history for one in applied.history] == [True, False]
+
+
+def test_the_backup_jobs_variables_reach_the_hosts(cluster):
+    edit("backup:", "backup: {BACKUP_KEEP: '7d,4w', BACKUP_FLAGS: --continuous --encrypt-for /key, AWS_REGION: local}")
+    assert setup("build") == 0
+    assert b"\nBACKUP_FLAGS='--continuous --encrypt-for /key'\nAWS_REGION=local\n" in host_file("m2")["client.env"]
 
 
 def test_aliases_change_only_the_server_certificates(cluster):
@@ -306,12 +327,15 @@ def test_a_lost_directory_is_replaced_with_its_settings_and_revocations(cluster,
     setup("revoke anna")
     serials, settings = revoked(), Path("deployment/cluster.yml").read_bytes()
     copy_host()
+    Path("recovered/manifest.json").rename("recovered/applied.json")
+    history = manifest("m1").history
     shutil.rmtree("deployment")
     assert setup("init --adopt recovered --wheels wheels") == 1
     assert "pass --new-ca" in capsys.readouterr().err
     assert setup("init --adopt recovered --new-ca --wheels wheels") == 0
     assert (revoked(), Path("deployment/cluster.yml").read_bytes()) == (serials, settings)
     assert ("tls/peer.pem" in host_file("m1"), trusted_count()) == (False, 2)
+    assert (setup("revoke root"), set(history) < set(manifest("m1").history)) == (1, True)
     for count in (2, 1):
         assert (setup("new-ca --finish --force"), trusted_count(), revoked()) == (0, count, serials)
         assert "tls/peer.pem" in host_file("m1")

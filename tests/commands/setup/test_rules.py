@@ -155,6 +155,12 @@ def test_a_removed_member_stops_only_if_those_that_stay_are_a_quorum(states, rem
     assert outcome(rules.wait_before_leaving(replace(FILE, removed=removed), survey(states))) == expected
 
 
+@pytest.mark.parametrize(("history", "error"), [(["a"], ""), (["a", "b"], ""), (["a", "c"], "older copy")])
+def test_a_file_from_an_older_copy_of_the_directory_is_refused(history, error):
+    with raises(error):
+        assert rules.check_history(replace(FILE, history=["a", "b"]), replace(FILE, history=history)) is None
+
+
 def test_an_edit_of_the_options_is_noticed():
     text = file_texts.with_checksum("a: 1\n")
     assert [file_texts.is_edited(one) for one in (text, text + "b: 2\n", "a: 1\n")] == [False, True, True]

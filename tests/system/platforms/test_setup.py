@@ -72,7 +72,7 @@ def set_up(admin):
 
 
 def change_an_option(admin):
-    admin.run("cp deployment/hosts/m1.pyz last-month.pyz")
+    admin.run("cp deployment/hosts/m1.pyz last-month.pyz; rm -rf copy; cp -a deployment copy")
     admin.edit("s/^options:/&\\n  quota-backend-bytes: 4000000000/")
     admin.refused(STATUS, "run `dualmode setup build`")
     admin.do(BUILD)
@@ -86,6 +86,9 @@ def change_an_option(admin):
 
 def make_mistakes(admin):
     admin.refused(admin.on("m1", "python3 m1.pyz", "last-month.pyz"), "older than")
+    admin.run("dualmode setup build --dir copy --renew")
+    admin.refused(admin.on("m1", "python3 m1.pyz", "copy/hosts/m1.pyz"), "an older copy")
+    assert "member.yml" in admin.run(admin.on("m1", "python3 m1.pyz --from-older-copy --dry-run", "copy/hosts/m1.pyz"))
     admin.refused(admin.on("m1", "python3 m1.pyz", "deployment/hosts/m3.pyz"), "this machine is m1")
     admin.run("dualmode setup user intern --read billing/; rm -rf intern; cp -r deployment/users/intern intern")
     admin.run(admin.as_user("intern", "get billing/"))

@@ -38,7 +38,10 @@ def user_steps(call: Call, name: str, prefixes: Mapping[str, str]) -> list[Step]
     if not has_user or name not in call("auth/user/get", name=name).get("roles", ()):
         steps.append((f"roles of {name}", "auth/user/grant", {"user": name, "role": name}))
     for prefix, access in prefixes.items():
-        if (permission := _permission(prefix, access)) not in granted:
+        permission = _permission(prefix, access)
+        if any(one == permission | {"permType": "WRITE"} for one in granted):  # A grant replaces the one for its range.
+            permission["permType"] = "READWRITE"
+        if permission not in granted and permission | {"permType": "READWRITE"} not in granted:
             steps.append((f"{access.lower()} on {prefix}", "auth/role/grant", {"name": name, "perm": permission}))
     return steps
 

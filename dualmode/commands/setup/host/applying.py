@@ -105,6 +105,8 @@ class Application:
             self._restart(BACKUP_UNITS[0], self._backup_files())
             self.changes.append("backup job")
         self._wait(partial(self._finish, cluster, time.monotonic()))
+        if not machine.is_running(job := machine.unit_state(BACKUP_UNITS[0])) and not job["Job"]:
+            self._report("warning: the backup job does not run; `journalctl -u dualmode-backup` has the reason")
 
     def _has_new_tls(self) -> bool:
         return any(machine.read(TLS / name) != content for name, content in self._tls.items())

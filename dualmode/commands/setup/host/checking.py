@@ -25,10 +25,12 @@ _READER: Final = "dualmode/commands/setup/host/read_installed.py"
 _REFUSAL_SECONDS: Final = 3.0
 
 
-def check_identity(file: Manifest) -> None:
+def check_identity(file: Manifest, accepts_older_copy: bool) -> None:
     """Raise ValueError if the file is not the newest one for this machine."""
     applied = Manifest.from_json(content) if (content := machine.read(APPLIED)) else None
     rules.check_file(file, applied, _fingerprints(machine.read(TLS / "ca.pem")))
+    if not accepts_older_copy:
+        rules.check_history(file, applied)
     if (not applied or applied.host != file.host) and not machine.has_address(file.host):
         raise ValueError(f"this file is for {file.host}, which resolves to no address of this machine")
 

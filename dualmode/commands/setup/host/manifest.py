@@ -28,6 +28,8 @@ class Manifest:
     peer_port: int = 2380
     #: When the directory last changed, in Unix seconds. It rises even if the clock does not.
     built_at: int = 0
+    #: A name for each state of the directory up to this one. A copy that is built later lacks some.
+    history: list[str] = field(default_factory=list)
     #: The SHA-256 of each CA that the cluster trusts or has trusted.
     authorities: list[str] = field(default_factory=list)
     revoked_serials: list[int] = field(default_factory=list)

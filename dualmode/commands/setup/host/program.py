@@ -54,6 +54,7 @@ def _parser() -> argparse.ArgumentParser:
     )
     parser.add_argument("--dry-run", action="store_true", help="Run the checks, and only list the changes.")
     parser.add_argument("--wait", type=_seconds, default="10m", help="How long to wait for a member (default 10m).")
+    parser.add_argument("--from-older-copy", action="store_true", help="Accept a file from a backup of the directory.")
     parser.add_argument("--in-background", action="store_true", help=argparse.SUPPRESS)
     return parser
 
@@ -67,7 +68,7 @@ def main() -> int:
         os.umask(0o022)  # The member's user must be able to read the program.
         contents = unpack(Path(sys.argv[0]).read_bytes())
         application = Application(contents, flags.wait, flags.in_background)
-        _run(application, contents, flags.dry_run, flags.in_background)
+        _run(application, contents, flags)
     except (UnfinishedError, KeyboardInterrupt) as error:
         reason = f"still waiting for {error}" if str(error) else "interrupted"
         print(f"Unfinished: {reason}. Repeat this command to continue.", file=sys.stderr)
@@ -81,14 +82,15 @@ def main() -> int:
     return 0
 
 
-def _run(application: Application, contents: Mapping[str, bytes], is_dry_run: bool, is_in_background: bool) -> None:
+def _run(application: Application, contents: Mapping[str, bytes], flags: argparse.Namespace) -> None:
+    is_dry_run, is_in_background = flags.dry_run, flags.in_background
     _RUNTIME.mkdir(mode=0o700, exist_ok=True)
     if not is_in_background:  # A run in the background is stopped by the next one instead.
         try:
             fcntl.flock(os.open(_RUNTIME, os.O_RDONLY), fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise ValueError("another host file is being applied on this machine; repeat this afterwards") from None
-    check_identity(application.file)
+    check_identity(application.file, flags.from_older_copy)
     with tempfile.TemporaryDirectory(dir=_RUNTIME) as scratch, tempfile.TemporaryDirectory(dir="/var/tmp") as large:
         application.check(Path(scratch), Path(large, "build") if is_dry_run else None)
     if is_dry_run:

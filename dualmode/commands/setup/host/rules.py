@@ -72,6 +72,16 @@ def check_file(file: Manifest, applied: Manifest | None, trusted: Collection[str
         raise ValueError(f"this file is older than what this machine has applied. {USE_NEWEST}")
 
 
+def check_history(file: Manifest, applied: Manifest | None) -> None:
+    """Raise ValueError if the file was built in a copy of the directory that lacks the last job applied here."""
+    if applied and not set(applied.history[-1:]) <= set(file.history):
+        raise ValueError(
+            "this file comes from an older copy of the directory, and could undo later jobs. Use the current one. If "
+            "that is lost, compare the copy's cluster.yml with /etc/dualmode/cluster.yml and its release with "
+            "`dualmode version`, build, and pass --from-older-copy"
+        )
+
+
 def check_revocations(file: Manifest, in_force: Mapping[str, Collection[int]]) -> None:
     """Raise ValueError if the file lacks a revocation that is in force on one of the hosts."""
     for host, serials in in_force.items():
