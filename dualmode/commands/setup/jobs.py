@@ -192,8 +192,10 @@ def revoke(words: Sequence[str], dir: Path, dry_run: bool, host: bool) -> None: 
     with _job(dir) as job:
         deployment = job.deployment
         found = deployment.issued(f"{'hosts' if host else 'users'}/{name}")
-        if name == "root" and not deployment.authorities[deployment.hosts_issuer].pair:
-            raise ValueError("the hosts still use root's old certificates; first run `dualmode setup new-ca --finish`")
+        if (host or name == "root") and not deployment.authorities[deployment.hosts_issuer].pair:
+            raise ValueError(
+                "the hosts still need the lost CA's certificates; `dualmode setup new-ca --finish` ends all"
+            )
         if not host:
             found += _certificates_seen(deployment, name)
         if not found:
@@ -222,6 +224,7 @@ def new_ca(words: Sequence[str], dir: Path, dry_run: bool, finish: bool, force: 
         raise UsageError("--force requires --finish")
     with _job(dir) as job:
         deployment = job.deployment
+        was_replacing = deployment.is_replacing_ca or not finish
         if not finish:
             deployment.begin_new_ca()
         elif deployment.is_replacing_ca:
@@ -229,7 +232,8 @@ def new_ca(words: Sequence[str], dir: Path, dry_run: bool, finish: bool, force: 
                 _check_new_ca(job)
             deployment.advance_new_ca()
         job.finish(dry_run)
-        print(_next_step(deployment) or "The old CA is gone once all hosts have applied their files.")
+        gone = "The old CA is gone once all hosts have applied their files."
+        print(_next_step(deployment) or (gone if was_replacing else "No new CA is unfinished."))
 
 
 def _check_new_ca(job: _Job) -> None:
@@ -265,7 +269,9 @@ def status(words: Sequence[str], dir: Path, wait: float) -> None:  # noqa: A002
         time.sleep(_POLL_SECONDS)
     print("\n".join(lines))
     if not is_built:
-        raise ValueError("cluster.yml has changed or a certificate is due; run `dualmode setup build`")
+        raise ValueError(
+            "the files are out of date, as after an edit or when a renewal is due; run `dualmode setup build`"
+        )
     if not is_well:
         raise ValueError("the cluster does not match the directory, or has a problem")
 

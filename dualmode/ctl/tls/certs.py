@@ -30,14 +30,19 @@ CERTS: Final = Command(
             "in the last third of their life, and to replace those in crl.pem. Replaced files are kept in replaced/.",
             flags=[
                 Flag("dir", Path, Path("certs"), "Directory for the certificates and keys.", role="output"),
-                text(
-                    "hosts", "Host names and addresses of the server, besides earlier ones.", LOCAL_HOSTS, is_list=True
+                Flag(
+                    "hosts",
+                    str,
+                    None,
+                    f"Hosts of the server, besides earlier ones (at first {LOCAL_HOSTS}).",
+                    is_list=True,
                 ),
                 text("client-cn", "User to create a client certificate for. Can be repeated.", "root", is_list=True),
                 number(
                     "days",
-                    "Validity of the certificates in days. A new CA lasts 10 years longer.",
-                    DEFAULT_DAYS,
+                    f"Validity in days (default {DEFAULT_DAYS}, or the replaced certificate's if that is longer). "
+                    "A new CA lasts 10 years longer.",
+                    0,
                     1,
                     MAX_DAYS,
                 ),
@@ -49,7 +54,7 @@ CERTS: Final = Command(
             revoke,
             "[FILE...]",
             roles=["input"],
-            help="Add certificates to the revocation list crl.pem. Without any, create an empty list.",
+            help="Add certificates, and those that they replaced, to crl.pem. Without any, create an empty list.",
             flags=[Flag("dir", Path, Path("certs"), "Directory with the CA and the list.", role="output")],
         ),
         Command(

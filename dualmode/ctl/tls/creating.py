@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import datetime
 import fcntl
+import glob
 import hashlib
 import os
 import sys
@@ -19,7 +20,18 @@ from typing import Final
 from cryptography import x509
 
 from dualmode.ctl.command_line.flags import UsageError
-from dualmode.ctl.tls.certificates import CA_EXTRA_DAYS, CLIENT, SERVER, Pair, is_issued_by, issue, load_pair, make_ca
+from dualmode.ctl.tls.certificates import (
+    CA_EXTRA_DAYS,
+    CLIENT,
+    DEFAULT_DAYS,
+    MAX_DAYS,
+    SERVER,
+    Pair,
+    is_issued_by,
+    issue,
+    load_pair,
+    make_ca,
+)
 from dualmode.ctl.tls.hosts import hosts_of, parse_host
 from dualmode.ctl.tls.renewal import MEMBER_NAMES, check_user, identity, reason_to_replace
 from dualmode.ctl.tls.revocations import with_revoked
@@ -30,11 +42,18 @@ from dualmode.runtime.directories import make_private_directory, write_durably
 LOCAL_HOSTS: Final = "localhost,127.0.0.1,::1"
 
 
-def create(words: Sequence[str], dir: Path, hosts: str, client_cn: str, days: int, force: bool) -> None:  # noqa: A002
-    """Issue the certificates that `dir` needs. Raises OSError, ValueError or UsageError."""
+def create(
+    words: Sequence[str],
+    dir: Path,  # noqa: A002
+    hosts: str | None,
+    client_cn: str,
+    days: int,
+    force: bool,
+) -> None:
+    """Issue the certificates that `dir` needs. `days` may be 0. Raises OSError, ValueError or UsageError."""
     if words:
         raise UsageError(f"certs create accepts only flags, got {words[0]}")
-    names = [parse_host(host.strip()) for host in hosts.split(",") if host.strip()]
+    names = [parse_host(host.strip()) for host in (LOCAL_HOSTS if hosts is None else hosts).split(",") if host.strip()]
     if not names:
         raise UsageError("--hosts requires at least one host name or address")
     try:
@@ -44,7 +63,7 @@ def create(words: Sequence[str], dir: Path, hosts: str, client_cn: str, days: in
     dir.mkdir(mode=0o700, parents=True, exist_ok=True)
     with _locked(dir):
         issuer = _Issuer(_Files(dir), datetime.datetime.now(datetime.UTC), days, force)
-        issuer.update_members(names, are_requested=hosts != LOCAL_HOSTS)
+        issuer.update_members(names, are_requested=hosts is not None)
         # The proxy's certificate has no common name, or members would treat all its clients as that user.
         issuer.update("proxy", "")
         for user in dict.fromkeys([*users, *issuer.current_users()]):
@@ -52,19 +71,27 @@ def create(words: Sequence[str], dir: Path, hosts: str, client_cn: str, days: in
 
 
 def revoke(words: Sequence[str], dir: Path) -> None:  # noqa: A002
-    """Add the certificates in some files to crl.pem. Raises OSError, ValueError or UsageError."""
+    """Add the certificates in some files, and those that they replaced, to crl.pem.
+
+    Raises OSError, ValueError or UsageError.
+    """
     with _locked(dir):
         files, revoked = _Files(dir), []
         for word in words:
             chain = read_certificates(Path(word).read_bytes())
             if not chain or not any(is_issued_by(ca, chain[0]) and ca != chain[0] for ca in files.certificates("ca")):
                 raise ValueError(f"{word} has no certificate that the CA in {dir} has issued")
-            revoked.append(chain[0])
+            copies = (dir / "replaced").glob(f"*/{glob.escape(Path(word).name)}")
+            earlier_ones = [one for copy in copies for one in read_certificates(copy.read_bytes())[:1]]
+            revoked += [
+                chain[0],
+                *(one for one in earlier_ones if one.not_valid_before_utc <= chain[0].not_valid_before_utc),
+            ]
         file = dir / "crl.pem"
         files.revoked()
         now, earlier = datetime.datetime.now(datetime.UTC), file.read_bytes() if file.exists() else b""
         write_durably(file, with_revoked(earlier, revoked, [files.pair("ca")], now), 0o644)
-        print(f"made {file}")
+        print(f"made {file}; certificates revoked by this command: {len(set(revoked))}")
 
 
 @contextmanager
@@ -133,6 +160,7 @@ class _Issuer:
 
     def __init__(self, files: _Files, now: datetime.datetime, days: int, force: bool) -> None:
         self._files, self._now, self._days, self._force = files, now, days, force
+        days = days or DEFAULT_DAYS
         self._revoked = files.revoked()
         ca_file = files.paths("ca")[0]
         if force or not any(file.exists() for file in (*files.paths("ca"), *self._issued_files())):
@@ -195,7 +223,11 @@ class _Issuer:
         except ValueError:
             reason = "had no matching certificate and key"
         if reason:
-            pair = issue(self._authority, subject, hosts, SERVER if hosts else CLIENT, self._now, self._days)
+            earlier = [
+                (one.not_valid_after_utc - one.not_valid_before_utc).days for one in self._files.certificates(name)[:1]
+            ]
+            days = self._days or min(MAX_DAYS, max([DEFAULT_DAYS, *earlier]))
+            pair = issue(self._authority, subject, hosts, SERVER if hosts else CLIENT, self._now, days)
             self._files.write(name, pair, reason)
         else:
             print(f"kept {self._files.paths(name)[0]}")

@@ -161,6 +161,12 @@ def test_a_file_from_an_older_copy_of_the_directory_is_refused(history, error):
         assert rules.check_history(replace(FILE, history=["a", "b"]), replace(FILE, history=history)) is None
 
 
+@pytest.mark.parametrize(("applied", "error"), [(None, ""), (FILE, ""), (replace(FILE, peer_port=1), "cannot change")])
+def test_the_ports_are_chosen_before_the_first_file_is_applied(applied, error):
+    with raises(error):
+        assert rules.check_ports(FILE, applied) is None
+
+
 def test_an_edit_of_the_options_is_noticed():
     text = file_texts.with_checksum("a: 1\n")
     assert [file_texts.is_edited(one) for one in (text, text + "b: 2\n", "a: 1\n")] == [False, True, True]

@@ -19,12 +19,15 @@ class Simulation(Port):
         self.now, self.lease_until, self.is_full = 1000.0, 0.0, False
         self.members, self.health, self.revoked = list(HOSTS), {}, {}
         self.leader = "m3"
-        self.after_grant = lambda: None
+        self.after_grant = self.during_sleep = lambda: None
 
     def monotonic(self):
         return self.now
 
     time = monotonic
+
+    def sleep(self, seconds):
+        self.during_sleep()
 
     def request(self, host, path, body=None):
         health = self.health.get(host, Response(200))
@@ -98,6 +101,13 @@ def test_a_leader_hands_over_before_it_is_shut_out(world, cut_off, leader):
     m1 = world.host("m1")
     m1.move_leader_from(cut_off, m1.survey())
     assert world.leader == leader
+
+
+@pytest.mark.parametrize("is_lasting", [True, False])
+def test_only_a_lasting_refusal_is_left_to_another_hosts_file(world, is_lasting):
+    world.health["m2"] = Response(0, is_refused=True)
+    world.during_sleep = lambda: world.health.update(m2=Response(0, is_refused=is_lasting))
+    assert world.host("m1").take_turn(False).needs_other_file == is_lasting
 
 
 def test_a_full_cluster_takes_turns_by_the_clock(world):

@@ -90,6 +90,10 @@ def make_mistakes(admin):
     admin.refused(admin.on("m1", "python3 m1.pyz", "copy/hosts/m1.pyz"), "an older copy")
     assert "member.yml" in admin.run(admin.on("m1", "python3 m1.pyz --from-older-copy --dry-run", "copy/hosts/m1.pyz"))
     admin.refused(admin.on("m1", "python3 m1.pyz", "deployment/hosts/m3.pyz"), "this machine is m1")
+    admin.hosts["m1"].run("echo BACKUP_EVERY=never >>/etc/dualmode/client.env; systemctl stop dualmode-backup")
+    assert "the backup job has failed" in admin.attempt(admin.on("m1", "python3 m1.pyz")).stderr
+    admin.hosts["m1"].run("sed -i /never/d /etc/dualmode/client.env")
+    assert admin.run(admin.on("m1", "python3 m1.pyz")) == "changed: backup job\n"
     admin.run("dualmode setup user intern --read billing/; rm -rf intern; cp -r deployment/users/intern intern")
     admin.run(admin.as_user("intern", "get billing/"))
 

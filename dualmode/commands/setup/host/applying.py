@@ -30,6 +30,9 @@ _RELOAD_SECONDS: Final = 1.0
 #: Running members form a quorum in less time, unless something keeps them from it.
 _QUORUM_SECONDS: Final = 30.0
 
+#: A backup job that refuses its settings exits within this time.
+_JOB_START_SECONDS: Final = 10.0
+
 #: The contents and the mode of each file.
 _Files = dict[Path, tuple[bytes, int]]
 
@@ -52,6 +55,7 @@ class Application:
         self._build = machine.BUILDS / machine.build_name(self.file.program)
         self._tls: dict[str, bytes] = {}
         self._cut_off: list[str] = []
+        self._awaits_restore = False
         #: What has changed so far, or would change.
         self.changes: list[str] = []
 
@@ -105,8 +109,8 @@ class Application:
             self._restart(BACKUP_UNITS[0], self._backup_files())
             self.changes.append("backup job")
         self._wait(partial(self._finish, cluster, time.monotonic()))
-        if not machine.is_running(job := machine.unit_state(BACKUP_UNITS[0])) and not job["Job"]:
-            self._report("warning: the backup job does not run; `journalctl -u dualmode-backup` has the reason")
+        if not self._awaits_restore:
+            _check_backup_job(_JOB_START_SECONDS if "backup job" in self.changes else 0.0)
 
     def _has_new_tls(self) -> bool:
         return any(machine.read(TLS / name) != content for name, content in self._tls.items())
@@ -136,7 +140,7 @@ class Application:
         if machine.PROGRAM.resolve() != (self._build / "bin/dualmode").resolve():
             reasons.append("program")
         state = machine.unit_state(unit)
-        is_stopped = state["ActiveState"] in ("inactive", "failed") and not state["Job"]
+        is_stopped = not machine.is_running(state) and not state["Job"]
         return reasons or ["the unit's state"] * (
             is_stopped or state["UnitFileState"] != "enabled" or _restart_due(unit).exists()
         )
@@ -186,6 +190,7 @@ class Application:
             findings = cluster.clients.request(file.host, DIAGNOSIS_PATH).json().get("findings", ())
             if any(one["problem"] == "awaiting-restore" for one in findings):
                 self._report("the cluster is empty, and waits for `dualmode restore`")
+                self._awaits_restore = True
                 return None
             if time.monotonic() - began_at > _QUORUM_SECONDS:  # The other members may need their new options too.
                 return Wait(f"a quorum ({state['StatusText']})", needs_other_file=True)
@@ -236,6 +241,16 @@ class Application:
 
     def _report(self, text: str) -> None:
         print(f"{self.file.host}: {text}", file=sys.stderr, flush=True)
+
+
+def _check_backup_job(wait_seconds: float) -> None:
+    """Raise ValueError if the backup job has exited, or does so before it reports a status or the time is up."""
+    deadline = time.monotonic() + wait_seconds
+    while machine.is_running(state := machine.unit_state(BACKUP_UNITS[0])) or state["Job"]:
+        if (state["StatusText"] and not state["Job"]) or time.monotonic() >= deadline:
+            return
+        time.sleep(_POLL_SECONDS)
+    raise ValueError("the member serves, but the backup job has failed; `journalctl -u dualmode-backup` has the reason")
 
 
 def _restart_due(unit: str) -> Path:

@@ -46,8 +46,8 @@ class Response:
 
     @property
     def summary(self) -> str:
-        """The text on one short line."""
-        return " ".join(self.text.split())[:300]
+        """The first line of the text. A member that is not ready adds its whole diagnosis."""
+        return self.text.strip().partition("\n")[0][:300]
 
     def json(self) -> dict[str, Any]:
         """Return the object in a successful response, and otherwise an empty one."""

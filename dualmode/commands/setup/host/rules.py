@@ -62,7 +62,9 @@ class Survey:
 def check_file(file: Manifest, applied: Manifest | None, trusted: Collection[str]) -> None:
     """Raise ValueError for the file of another host or cluster, or an outdated one. The host trusts those CAs now."""
     if applied and applied.host != file.host and not applied.is_leaving:
-        raise ValueError(f"this file is for {file.host}, but this machine is {applied.host}; use {applied.host}.pyz")
+        raise ValueError(
+            f"this file is for {file.host}, but this machine is {applied.host}; delete it, and use {applied.host}.pyz"
+        )
     if not set(trusted) & set(file.authorities) and trusted:
         raise ValueError(
             "this file is for another cluster, because it knows none of this machine's CAs. To take charge of this "
@@ -70,6 +72,14 @@ def check_file(file: Manifest, applied: Manifest | None, trusted: Collection[str
         )
     if (applied and file.built_at < applied.built_at) or not set(trusted) <= set(file.authorities):
         raise ValueError(f"this file is older than what this machine has applied. {USE_NEWEST}")
+
+
+def check_ports(file: Manifest, applied: Manifest | None) -> None:
+    """Raise ValueError if the file changes a port, on which the other hosts would wait for this one in vain."""
+    if applied and (applied.client_port, applied.peer_port) != (file.client_port, file.peer_port):
+        raise ValueError(
+            f"the ports cannot change; keep client-port {applied.client_port} and peer-port {applied.peer_port}"
+        )
 
 
 def check_history(file: Manifest, applied: Manifest | None) -> None:

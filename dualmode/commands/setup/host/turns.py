@@ -21,6 +21,7 @@ _LEASE_SECONDS: Final = 20
 _CHECK_SECONDS: Final = 8.0
 #: Without a ready member for this long, there is no quorum to lose. An election is much shorter.
 _NO_QUORUM_SECONDS: Final = 10.0
+_STOP_SECONDS: Final = 1.0
 
 
 class Cluster:
@@ -54,8 +55,12 @@ class Cluster:
         return Survey(self._members, health | for_each(unchecked, self._health))
 
     def _health(self, host: str) -> Response:
-        if host != self._file.host and not (peer := self.peers.request(host, "/version")).is_ok:
-            return peer
+        if host != self._file.host:
+            if (peer := self.peers.request(host, "/version")).is_refused:
+                time.sleep(_STOP_SECONDS)  # A member that is stopping closes connections too, but only briefly.
+                peer = self.peers.request(host, "/version")
+            if not peer.is_ok:
+                return peer
         # A member that is waiting to start closes connections too, so only its peer port shows a refusal.
         return replace(self.clients.request(host, "/readyz"), is_refused=False)
 
