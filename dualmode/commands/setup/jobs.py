@@ -196,7 +196,9 @@ def revoke(words: Sequence[str], dir: Path, dry_run: bool, host: bool) -> None: 
             raise ValueError(
                 "the hosts still need the lost CA's certificates; `dualmode setup new-ca --finish` ends all"
             )
-        if not host:
+        is_first_adopted_ca = deployment.state.is_adopted and not deployment.state.first_trusted
+        # In an older copy of the directory, root's unknown certificates may be those of the hosts.
+        if not host and (name != "root" or is_first_adopted_ca):
             found += _certificates_seen(deployment, name)
         if not found:
             hint = "; for a host, pass --host" if name in deployment.settings.hosts and not host else ""

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import datetime
 import fcntl
-import glob
 import hashlib
 import os
 import sys
@@ -77,21 +76,21 @@ def revoke(words: Sequence[str], dir: Path) -> None:  # noqa: A002
     """
     with _locked(dir):
         files, revoked = _Files(dir), []
+        replaced = [one for copy in dir.glob("replaced/*/*.pem") for one in read_certificates(copy.read_bytes())[:1]]
         for word in words:
             chain = read_certificates(Path(word).read_bytes())
             if not chain or not any(is_issued_by(ca, chain[0]) and ca != chain[0] for ca in files.certificates("ca")):
                 raise ValueError(f"{word} has no certificate that the CA in {dir} has issued")
-            copies = (dir / "replaced").glob(f"*/{glob.escape(Path(word).name)}")
-            earlier_ones = [one for copy in copies for one in read_certificates(copy.read_bytes())[:1]]
-            revoked += [
-                chain[0],
-                *(one for one in earlier_ones if one.not_valid_before_utc <= chain[0].not_valid_before_utc),
-            ]
+            revoked += [chain[0], *(one for one in replaced if _preceded(one, chain[0]))]
         file = dir / "crl.pem"
         files.revoked()
         now, earlier = datetime.datetime.now(datetime.UTC), file.read_bytes() if file.exists() else b""
         write_durably(file, with_revoked(earlier, revoked, [files.pair("ca")], now), 0o644)
         print(f"made {file}; certificates revoked by this command: {len(set(revoked))}")
+
+
+def _preceded(earlier: x509.Certificate, later: x509.Certificate) -> bool:
+    return earlier.subject == later.subject and earlier.not_valid_before_utc <= later.not_valid_before_utc
 
 
 @contextmanager

@@ -197,10 +197,12 @@ def test_a_list_that_is_appended_to_the_directorys_counts(cluster):
 def test_an_older_copy_has_another_history_and_revokes_the_certificate_in_use(cluster):
     shutil.copytree("deployment", "backup")
     setup("build --renew")
-    applied = manifest("m1")
+    applied, hosts_own = manifest("m1"), certificate(host_file("m1")["tls/client-root.pem"])
     cluster.connect(in_use := user_certificate("anna"))
     shutil.rmtree("deployment")
     shutil.copytree("backup", "deployment")
+    cluster.connect(hosts_own)
+    assert (setup("revoke root"), hosts_own.serial_number in revoked()) == (0, False)
     assert (setup("revoke anna"), in_use.serial_number in revoked()) == (0, True)
     assert [one in manifest("m1").history for one in applied.history] == [True, False]
 

@@ -161,8 +161,16 @@ def test_a_file_from_an_older_copy_of_the_directory_is_refused(history, error):
         assert rules.check_history(replace(FILE, history=["a", "b"]), replace(FILE, history=history)) is None
 
 
-@pytest.mark.parametrize(("applied", "error"), [(None, ""), (FILE, ""), (replace(FILE, peer_port=1), "cannot change")])
-def test_the_ports_are_chosen_before_the_first_file_is_applied(applied, error):
+@pytest.mark.parametrize(
+    ("applied", "error"),
+    [
+        (None, ""),
+        (FILE, ""),
+        (replace(FILE, peer_port=1), "cannot change"),
+        (replace(FILE, peer_port=1, removed=["m1"]), ""),
+    ],
+)
+def test_a_members_ports_do_not_change(applied, error):
     with raises(error):
         assert rules.check_ports(FILE, applied) is None
 

@@ -330,7 +330,7 @@ def test_a_replaced_certificate_passes_on_its_lifetime_and_is_revoked_with_its_s
     _create(directory, "--hosts", "localhost,127.0.0.1,::1")
     second = _pair(directory, "server").certificate
     assert (len(hosts_of(second)), (second.not_valid_after_utc - first.not_valid_after_utc).days) == (4, 0)
-    main(["revoke", f"--dir={directory}", str(directory / "server.pem")])
+    main(["revoke", f"--dir={directory}", str((directory / "server.pem").rename(directory / "peer.pem"))])
     listed = x509.load_pem_x509_crl((directory / "crl.pem").read_bytes())
     assert {entry.serial_number for entry in listed} == {first.serial_number, second.serial_number}
 

@@ -250,7 +250,7 @@ def _check_backup_job(wait_seconds: float) -> None:
         if (state["StatusText"] and not state["Job"]) or time.monotonic() >= deadline:
             return
         time.sleep(_POLL_SECONDS)
-    raise ValueError("the member serves, but the backup job has failed; `journalctl -u dualmode-backup` has the reason")
+    raise ValueError("the file is applied, but the backup job has failed; see `journalctl -u dualmode-backup`")
 
 
 def _restart_due(unit: str) -> Path:

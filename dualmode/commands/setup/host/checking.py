@@ -29,7 +29,8 @@ def check_identity(file: Manifest, accepts_older_copy: bool) -> None:
     """Raise ValueError if the file is not the newest one for this machine."""
     applied = Manifest.from_json(content) if (content := machine.read(APPLIED)) else None
     rules.check_file(file, applied, _fingerprints(machine.read(TLS / "ca.pem")))
-    rules.check_ports(file, applied)
+    if file_texts.FOUNDED.exists():  # Before the member has served, a port that is taken can be corrected.
+        rules.check_ports(file, applied)
     if not accepts_older_copy:
         rules.check_history(file, applied)
     if (not applied or applied.host != file.host) and not machine.has_address(file.host):

@@ -76,7 +76,9 @@ def check_file(file: Manifest, applied: Manifest | None, trusted: Collection[str
 
 def check_ports(file: Manifest, applied: Manifest | None) -> None:
     """Raise ValueError if the file changes a port, on which the other hosts would wait for this one in vain."""
-    if applied and (applied.client_port, applied.peer_port) != (file.client_port, file.peer_port):
+    if not applied or applied.is_leaving:
+        return
+    if (applied.client_port, applied.peer_port) != (file.client_port, file.peer_port):
         raise ValueError(
             f"the ports cannot change; keep client-port {applied.client_port} and peer-port {applied.peer_port}"
         )
@@ -88,7 +90,8 @@ def check_history(file: Manifest, applied: Manifest | None) -> None:
         raise ValueError(
             "this file comes from an older copy of the directory, and could undo later jobs. Use the current one. If "
             "that is lost, compare the copy's cluster.yml with /etc/dualmode/cluster.yml and its release with "
-            "`dualmode version`, build, and pass --from-older-copy"
+            "`dualmode version`, build, and pass --from-older-copy. Then run `dualmode setup new-ca`, because the "
+            "copy cannot revoke certificates that were issued after it"
         )
 
 
