@@ -25,7 +25,7 @@ _CHUNK_BYTES: Final = 500 * 1024
 _WINDOW_CHUNKS: Final = 6
 _POLL_SECONDS: Final = 0.1
 _CALL_SECONDS: Final = 20.0
-_UNCHANGED: Final = "The cluster's data is unchanged"
+_UNCHANGED: Final = "This command has changed no data. Preview it again before you repeat it"
 
 Request = dualmodepb.RestoreRequest
 Response = dualmodepb.RestoreResponse

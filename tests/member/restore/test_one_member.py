@@ -84,6 +84,7 @@ def site(tmp_path, request):
 def test_a_restore_is_previewed_applied_and_undone(site, tmp_path):
     preview = site.restore()
     assert "has 1 key. It replaces the 2 keys" in preview
+    assert "only when the file was written or copied" in preview
     assert preview.endswith("run this again with: --apply\n")
     assert (keys_of(site.client), restore_files(site.data_dir)) == (BAD, [])
     term, watch = (
@@ -116,7 +117,7 @@ def test_a_repeated_command_loses_nothing(site, tmp_path):
     copy = shutil.copy(site.file, tmp_path / "copy.db")
     assert "loses the 1 revision" in site.run("restore", copy, "--apply", status=1)
     preview = site.run("restore", copy)
-    assert "Warning: a restore of the same state" in preview
+    assert "Warning: this may be a repetition" in preview
     assert "--replaced 4 " in site.findings()["replaced-state"]["remedy"]
     advised = preview.rpartition("again with: ")[2].split()
     site.restore(*advised)
@@ -133,6 +134,8 @@ def test_the_same_arguments_are_a_repetition_for_a_location_but_not_for_a_file(s
     site.put({"later": "1"})
     site.run("snapshot", "save", site.file)
     site.restore("--apply")
+    site.run("snapshot", "save", other := tmp_path / "other.db")
+    assert "add --again=" in site.run("restore", other, "--apply", "--again=5", status=1)
     for status in (0, 1):
         site.run("backup", "take", tmp_path / "backups")
         site.run("restore", tmp_path / "backups", "--apply", status=status)
@@ -170,6 +173,7 @@ def test_only_root_restores_and_no_token_or_permission_survives(site, tmp_path, 
     site.client.token = ""
     assert not site.client("dualmodepb.Restore/Outcome", id=0).completed.id
     site.restore("--apply", "--user=root:old", "--without-authentication")
+    assert "--accept-other-password" in site.run("restore", secured, "--apply", status=1)
     assert keys_of(site.client) == GOOD
 
 
