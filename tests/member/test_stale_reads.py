@@ -11,8 +11,8 @@ from dualmode.rpc.calls import Kind
 from dualmode.rpc.local_calls import LocalCall
 from tests.member.cluster.group import outcome, running_group
 
-#: These respond without a quorum. All but PrefixUsage, which etcd lacks, do so in etcd too.
-LOCAL = {"Defragment", "Hash", "HashKV", "LeaseLeases", "PrefixUsage", "Status"}
+#: These respond without a quorum. All but Outcome and PrefixUsage, which etcd lacks, do so in etcd too.
+LOCAL = {"Defragment", "Hash", "HashKV", "LeaseLeases", "Outcome", "PrefixUsage", "Status"}
 #: One request for each way in which a method reads. Other methods get an empty request.
 REQUESTS = {
     "Range": [pb.RangeRequest(key=b"a"), pb.RangeRequest(key=b"a", range_end=b"b")],
