@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner
@@ -12,11 +13,18 @@ from benchmarks import guard
 
 
 @pytest.mark.parametrize(
-    ("factor", "job_bytes", "per_byte", "code"),
-    [(1.0, 200, 2, 0), (1.5, 200, 2, 0), (2.0, 200, 2, 1), (1.0, 9000, 2, 1), (1.0, 200, 10, 1)],
+    ("factor", "job_bytes", "per_byte", "requests", "code"),
+    [
+        (1.0, 200, 2, 2, 0),
+        (1.5, 200, 2, 2, 0),
+        (2.0, 200, 2, 2, 1),
+        (1.0, 9000, 2, 2, 1),
+        (1.0, 200, 10, 2, 1),
+        (1.0, 200, 2, 3, 1),
+    ],
 )
-def test_the_performance_guard_fails_on_a_twofold_slowdown_or_on_excess_disk_writes(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, factor: float, job_bytes: int, per_byte: int, code: int
+def test_the_performance_guard_fails_on_a_twofold_slowdown_or_on_excess_disk_writes_or_requests(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, factor, job_bytes, per_byte, requests, code
 ) -> None:
     """The guard compares CPU costs with recorded baselines. Here, one workload costs `factor` times its baseline."""
     recorded = dict.fromkeys(
@@ -28,6 +36,7 @@ def test_the_performance_guard_fails_on_a_twofold_slowdown_or_on_excess_disk_wri
     )
     monkeypatch.setattr(guard.queue_writes, "bytes_per_job", lambda queue, megabytes, jobs: job_bytes)
     monkeypatch.setattr(guard.flush_writes, "bytes_per_byte", lambda updates: per_byte)
+    monkeypatch.setattr(guard.contention, "measure", lambda *_: SimpleNamespace(requests=requests))
     guard.RECORD.write_text(json.dumps(recorded))
     result = CliRunner().invoke(guard.main, [])
     assert result.exit_code == code

@@ -17,7 +17,7 @@ MIB = 1 << 20
 RESERVE_BYTES = 10_000
 
 
-@pytest.mark.parametrize(("spare_bytes", "fits"), [(3 * MIB, True), (3 * MIB - 1, False), (MIB, False)])
+@pytest.mark.parametrize(("spare_bytes", "fits"), [(3 * MIB, True), (3 * MIB - 1, False), (2 * MIB, False)])
 async def test_a_database_of_many_chunks_never_takes_more_than_the_disk_can_spare(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, spare_bytes: int, fits: bool
 ) -> None:

@@ -160,8 +160,8 @@ BUGS: Final = (
     Bug(
         "transaction-gives-up-at-its-first-conflict",
         "client/recipes/stm.py",
-        "if monotonic() + delay_seconds >= deadline:",
-        "if monotonic() + delay_seconds <= deadline:",
+        "if monotonic() >= deadline:",
+        "if monotonic() <= deadline:",
         (2, _CALM | {"applications": ("counters",), "pause_seconds": 0.02, "calm_seconds": 3.0}),
     ),
     # Nor does the timeout of the wait for witnesses.

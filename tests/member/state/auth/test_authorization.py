@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from dualmode import errors
+from dualmode.api import dualmodepb
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
 from dualmode.member.state import requests
@@ -197,7 +198,7 @@ def test_nothing_is_checked_while_authentication_is_disabled(auth: AuthHarness) 
     assert not isinstance(auth.apply(requests.PUT, put(b"s1")), RpcError)
 
 
-@pytest.mark.parametrize("kind", sorted(ROOT_KINDS), ids=lambda kind: MESSAGE_NAMES[kind])
+@pytest.mark.parametrize("kind", sorted(MESSAGE_NAMES), ids=lambda kind: MESSAGE_NAMES[kind])
 def test_auth_management_requires_root(auth: AuthHarness, kind: int) -> None:
     before = (auth.accounts.revision, auth.accounts.is_enabled)
     assert auth.change(kind, auth.as_user("alice")) == DENIED
@@ -206,6 +207,12 @@ def test_auth_management_requires_root(auth: AuthHarness, kind: int) -> None:
     assert (auth.accounts.revision, auth.accounts.is_enabled) == before
 
 
-def test_exactly_the_entries_that_manage_users_roles_and_authentication_require_root() -> None:
+def test_a_restore_requires_root(auth: AuthHarness) -> None:
+    for caller, error in ((auth.as_user("alice"), DENIED), (ANONYMOUS, errors.USER_EMPTY)):
+        request = dualmodepb.RestoreRequest()
+        assert auth.harness.apply(requests.RESTORE, request, dualmodepb.RestoreResponse, caller) == error
+
+
+def test_exactly_the_entries_that_manage_users_roles_and_authentication_or_restore_require_root() -> None:
     """MESSAGE_NAMES lists the log entry kinds that change users or roles or toggle authentication."""
-    assert set(MESSAGE_NAMES) == ROOT_KINDS
+    assert {*MESSAGE_NAMES, requests.RESTORE} == ROOT_KINDS
