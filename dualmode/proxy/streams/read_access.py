@@ -80,10 +80,10 @@ class ReadAccess:
         """Check the streams until cancelled."""
         while True:
             await trio.sleep_until(next_multiple(CHECK_SECONDS))
-            self._is_etcd = {one: is_etcd for one, is_etcd in self._is_etcd.items() if not one.ended.is_set()}
             by_connection: dict[UpstreamConnection, list[Readers]] = {}
             for connection, readers in (pair for source in self.sources for pair in source()):
                 by_connection.setdefault(connection, []).append(readers)
+            self._is_etcd = {one: is_etcd for one, is_etcd in self._is_etcd.items() if one in by_connection}
             earlier, self._refusals = self._refusals, {}
             async with trio.open_nursery() as nursery:
                 for connection, groups in by_connection.items():

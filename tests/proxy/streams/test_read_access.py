@@ -25,7 +25,6 @@ class Member:
     target, has_free_stream = parse_url("http://m1:2379"), True
 
     def __init__(self, own_method=Code.UNIMPLEMENTED):
-        self.ended = trio.Event()
         self.own_method = RpcError(own_method, "")
         self.refused: dict[bytes, RpcError] = {}
         self.paths: list[bytes] = []
