@@ -76,6 +76,17 @@ def test_the_end_of_a_block_releases_what_the_block_has_acquired_again(client) -
     assert lock.acquire(timeout=0)
 
 
+def test_a_lock_that_a_block_has_regained_twice_can_be_acquired_again(client) -> None:
+    with (lock := client.lock("name")):
+        for _ in range(2):
+            client.delete(lock.key)
+            assert lock.wait_lost(60)
+            lock.acquire()
+    for _ in range(3):
+        assert lock.acquire(timeout=0)
+        lock.release()
+
+
 def test_a_failed_attempt_does_not_hide_what_on_lost_has_regained(client) -> None:
     regained = []
     with (lock := client.lock("name", on_lost=lambda: regained.append(lock.acquire()))):
