@@ -91,8 +91,9 @@ class Callers:
                 for url in urls[:4]:
                     with suppress(PeerError):
                         cluster_id, members = await client.members(url)
+                        is_listed = any(one.id == sender != self._member.opened.member_id for one in members)
                         # Evidence: a server that the peer CA vouches for. Without TLS, any process could pose as one.
-                        if cluster_id == self._member.opened.cluster_id and any(one.id == sender for one in members):
+                        if cluster_id == self._member.opened.cluster_id and is_listed:
                             _log.error("a member that this one does not know counts it in its cluster", url=url)
                             with suppress(OSError):
                                 write_durably(self._member_dir / _NAME, "")

@@ -61,10 +61,10 @@ def expect_refusal(cluster, member):
     return log
 
 
-def request_stream(http, member, cluster_id, urls):
+def request_stream(http, member, cluster_id, urls, sender=7):
     """Call `member` as an unknown member at `urls` would."""
     versions = {"X-Server-Version": "3.6.0", "X-Min-Cluster-Version": "3.0.0"}
-    ids = {"X-Etcd-Cluster-ID": f"{cluster_id:x}", "X-Raft-To": f"{member.id:x}", "X-Server-From": "7"}
+    ids = {"X-Etcd-Cluster-ID": f"{cluster_id:x}", "X-Raft-To": f"{member.id:x}", "X-Server-From": f"{sender:x}"}
     http.get(f"{member.peer_url}/raft/stream/message/7", headers={**versions, **ids, "X-PeerURLs": urls})
 
 
@@ -146,7 +146,8 @@ def test_a_request_that_no_member_confirms_does_not_stop_a_sole_member(cluster):
     with asked:
         asked.settimeout(30)
         cluster_id = cluster.connect(member).Status().header.cluster_id
-        request_stream(cluster.http, member, cluster_id, f"http://127.0.0.1:{asked.getsockname()[1]}")
+        urls = f"{member.peer_url},http://127.0.0.1:{asked.getsockname()[1]}"  # It must not confirm the call itself.
+        request_stream(cluster.http, member, cluster_id, urls, member.id)
         asked.accept()[0].close()
     put(cluster, "a", "later")
     cluster.stop("a")
