@@ -9,6 +9,7 @@ import trio
 from dualmode.config.option import Mode
 from dualmode.config.settings import MemberSettings
 from dualmode.datadir import claim
+from dualmode.member.directory import origin_record
 from dualmode.member.directory.open_member import Bootstrap, OpenMember, open_member
 from dualmode.member.replica.free_space import WAL_SMALLEST_SEGMENT_BYTES, segment_bytes
 from dualmode.member.startup import revision_raising
@@ -51,6 +52,8 @@ async def open_data(
     # Verifying a store can take minutes, during which an unattended member responds to its liveness probe.
     member = await trio.to_thread.run_sync(open_it) if cluster.unattended else open_it()
     try:
+        if member.is_new and (joined or len(bootstrap.members) > 1):  # Others may count on it before it is ready.
+            origin_record.confirm(settings.member_dir)
         if revision_raising.is_due(settings.member_dir):
             await trio.to_thread.run_sync(revision_raising.complete, settings, member)
         if record.is_fresh:

@@ -1,45 +1,24 @@
-"""When --force-new-cluster takes effect on a data directory."""
+"""A member's files can be recognised as a copy from the moment at which other members may count on them."""
 
-from __future__ import annotations
-
-import os
-from pathlib import Path
+import shutil
 
 import pytest
 
-from dualmode.config.load import load
-from dualmode.config.option import Mode
-from dualmode.errors import CorruptionError
-from dualmode.member.startup.opening import Opened, open_data
+from dualmode.member.directory import origin_record
+from dualmode.member.directory.open_member import Bootstrap, JoinedCluster
+from dualmode.member.startup.opening import open_data
 from dualmode.peer.client import PeerClient
-from dualmode.raft import Entry
-from tests.member.harness import BOOTSTRAP
+from tests.member.directory.creation_times import needs_creation_times, wait_for_later_creation_times
+from tests.member.startup.test_revision_raising import settings_of
 
-FORCE = "--force-new-cluster"
-
-
-async def start(data_dir: Path, *flags: str) -> Opened:
-    settings = load("member", [f"--data-dir={data_dir}", "--wal-segment-bytes=1", *flags], {}).settings(Mode.MEMBER)
-    return await open_data(settings, PeerClient(None), BOOTSTRAP)
+pytestmark = [pytest.mark.slow, needs_creation_times]
+JOINING = Bootstrap("a", {}, "", JoinedCluster(1, 2, ()))
+FOUNDING = Bootstrap("a", {"a": ("http://a:2380",), "b": ("http://b:2380",)}, "")
 
 
-def lose_log_end(opened: Opened, data_dir: Path) -> None:
-    wal = opened.member.wal
-    wal.append([Entry(term=9, index=wal.last_index + 1, data=b"acknowledged")])
-    wal.sync()
-    opened.member.close()
-    (segment,) = (data_dir / "member" / "wal").glob("*.wal")
-    os.truncate(segment, segment.read_bytes().index(b"acknowledged"))
-
-
-@pytest.mark.slow
-async def test_a_failed_start_without_the_force_flag_lets_it_take_effect_again(tmp_path: Path) -> None:
-    """A member whose log has lost its end can start only with the flag."""
-    (await start(tmp_path)).member.close()
-    lose_log_end(await start(tmp_path, FORCE), tmp_path)
-    for flags in ([FORCE], []):
-        with pytest.raises(CorruptionError):
-            await start(tmp_path, *flags)
-    opened = await start(tmp_path, FORCE)
-    opened.member.close()
-    assert opened.is_forced
+@pytest.mark.parametrize("bootstrap", [JOINING, FOUNDING], ids=["joining", "founding"])
+async def test_a_copy_from_before_the_member_was_ready_is_recognised(tmp_path, bootstrap):
+    (await open_data(settings_of(tmp_path / "data"), PeerClient(None), bootstrap)).member.close()
+    wait_for_later_creation_times()
+    assert not origin_record.is_copy(tmp_path / "data" / "member")
+    assert origin_record.is_copy(shutil.copytree(tmp_path / "data" / "member", tmp_path / "copy"))
