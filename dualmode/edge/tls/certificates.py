@@ -14,7 +14,7 @@ from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.x509.oid import NameOID
 
-from dualmode.edge.tls.host_names import is_valid_for
+from dualmode.edge.tls.name_matching import is_valid_for
 from dualmode.edge.tls.pem import describe_skipped, split
 
 #: What `cryptography` raises for malformed input. It parses lazily, so reading an attribute can raise them too.

@@ -6,18 +6,15 @@ Kubernetes and Docker Compose produce: `*.SERVICE`, an underscore under a wildca
 
 from __future__ import annotations
 
-import ipaddress
-import re
 import ssl
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from typing import Any, Final, cast
 
+from dualmode.edge.tls.name_matching import is_valid_for, normalized_address
 from dualmode.edge.tls.peer_chain import PeerChain
 from dualmode.edge.tls.trust import Trust
 from dualmode.errors import PeerError
 
-_LABEL: Final = r"[a-z0-9_][a-z0-9_-]*"
-_HOST_NAME: Final = re.compile(rf"{_LABEL}(\.{_LABEL})*", re.ASCII | re.IGNORECASE)
 #: OpenSSL's X509_V_ERR_HOSTNAME_MISMATCH and X509_V_ERR_IP_ADDRESS_MISMATCH.
 _HOSTNAME_MISMATCH: Final = 62
 _ADDRESS_MISMATCH: Final = 64
@@ -27,36 +24,6 @@ _UNTRUSTED: Final = 27
 _BAD_CERTIFICATE_ALERT: Final = b"\x15\x03\x03\x00\x02\x02\x2a"
 #: The number of a certificate's names that an error lists.
 _LISTED_NAMES: Final = 8
-
-
-def normalized_address(host: str) -> str | None:
-    """Return the canonical text of an IP address without its zone, or None if `host` is not one.
-
-    An IPv4-mapped address such as ::ffff:10.0.0.1 equals its IPv4 address.
-    """
-    try:
-        address = ipaddress.ip_address(host.strip().removeprefix("[").removesuffix("]").partition("%")[0])
-    except ValueError:
-        return None
-    return str(getattr(address, "ipv4_mapped", None) or address)
-
-
-def is_valid_for(host: str, names: Iterable[str], addresses: Iterable[str]) -> bool:
-    """Return whether a certificate for the DNS `names` and the IP `addresses` is valid for `host`."""
-    if address := normalized_address(host):
-        return address in map(normalized_address, addresses)
-    return any(_matches(name, host) for name in names)
-
-
-def _matches(pattern: str, host: str) -> bool:
-    """Match a host name without regard to ASCII case. `*` stands for exactly the first label."""
-    if not (host.isascii() and pattern.isascii() and host.strip(".")):
-        return False
-    pattern, host = pattern.lower(), host.lower()
-    name = host.removesuffix(".")
-    if not _HOST_NAME.fullmatch(name):
-        return pattern == host
-    return pattern in (host, name) or ("." in name and pattern == "*." + name.partition(".")[2])
 
 
 def alternative_names(certificate: Mapping[str, Any], kind: str) -> list[str]:

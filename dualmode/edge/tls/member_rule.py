@@ -16,7 +16,7 @@ from dualmode.runtime.waking import WakeUp
 from dualmode.urls import parse_url
 
 if TYPE_CHECKING:
-    from dualmode.edge.tls import ClientTls, ServerTls
+    from dualmode.edge.tls.contexts import ClientTls, ServerTls
     from dualmode.edge.tls.session import TlsSession
 
 _LISTED_HOSTS: Final = 4

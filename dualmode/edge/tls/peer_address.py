@@ -15,7 +15,8 @@ from typing import Any, Final
 
 import trio
 
-from dualmode.edge.tls.host_names import alternative_names, is_valid_for, normalized_address
+from dualmode.edge.tls.host_names import alternative_names
+from dualmode.edge.tls.name_matching import is_valid_for, normalized_address
 from dualmode.errors import PeerError
 
 #: Threads for DNS lookups. Peers keep retrying while DNS is down, and must not exhaust trio's shared threads.
