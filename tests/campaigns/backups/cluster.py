@@ -245,6 +245,7 @@ class Connection:
     """A stand-in for the client's `Cluster`."""
 
     timeout = 5.0
+    servers = ("one endpoint", "another")
 
     def __init__(self, server, link):
         self._server, self.link = server, link

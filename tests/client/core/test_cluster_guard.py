@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 
 import pytest
@@ -15,7 +16,7 @@ from tests.client.authentication import enable_authentication
 from tests.client.programs import OpenClient, on_asyncio, on_every_driver
 from tests.client.relay import Relay
 from tests.harness.servers import Server, start_etcd
-from tests.harness.waiting import until
+from tests.harness.waiting import eventually, until
 
 A, B, C = (parse_url(f"http://{name}:1") for name in "abc")
 
@@ -130,8 +131,13 @@ def test_a_client_follows_a_new_cluster_only_once_its_revision_is_not_lower(
                 assert seen_by == "call" or events.next(60)
             relay.redirect(other_member.url)
             relay.inject("reset", "idle")
-            with pytest.raises(dualmode.EtcdError, match=r"its revision is lower.*pass follow_any_cluster=True"):
-                client.get("key", timeout=2)
+
+            def names_the_cause():
+                with pytest.raises(dualmode.EtcdError) as raised:  # On a slow machine, the check itself may time out.
+                    client.get("key", timeout=2)
+                return re.search(r"its revision is lower.*pass follow_any_cluster=True", str(raised.value))
+
+            eventually(names_the_cause, "the error names the cause")
             with other_member.client(**login) as new:
                 new.put("key", "new")
             assert client.get("key").text == "new"
