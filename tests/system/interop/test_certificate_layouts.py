@@ -74,6 +74,7 @@ def test_an_unattended_cluster_grows_or_says_what_to_add(tmp_path, layout, needs
                 start_unattended(cluster, member.name, THREE, 2)
                 member.running.wait_ready()
         eventually(lambda: is_healthy(cluster, "m3"), "the newcomer is healthy", 60)
+        eventually(lambda: not any(one["isLearner"] for one in cluster.list("m1")), "the newcomer is promoted")
         cluster.learn_ids()
         assert_renews_everywhere(cluster)
         assert not cluster.admits("m1", cluster.application)
