@@ -92,7 +92,13 @@ def make_mistakes(admin):
     admin.refused(admin.on("m1", "python3 m1.pyz", "deployment/hosts/m3.pyz"), "this machine is m1")
     admin.hosts["m1"].run("echo BACKUP_EVERY=never >>/etc/dualmode/client.env; systemctl stop dualmode-backup")
     assert "the backup job has failed" in admin.attempt(admin.on("m1", "python3 m1.pyz")).stderr
-    admin.hosts["m1"].run("sed -i /never/d /etc/dualmode/client.env")
+    # Nothing listens on this port of the machine, so the job runs, but cannot store a backup.
+    admin.hosts["m1"].run("""sed -i /never/d /etc/dualmode/client.env; systemctl stop dualmode-backup
+        printf '%s\\n' BACKUP_LOCATION=s3://missing/backups AWS_ENDPOINT_URL=http://127.0.0.1:9 AWS_ALLOW_HTTP=true \\
+            AWS_ACCESS_KEY_ID=wrong AWS_SECRET_ACCESS_KEY=wrong AWS_REGION=us-east-1 >>/etc/dualmode/client.env""")
+    result = admin.attempt(admin.on("m1", "python3 m1.pyz --wait 3m"))
+    assert (result.returncode, "the backup job has failed: " in result.stderr) == (1, True)
+    admin.hosts["m1"].run("sed -i '/^AWS_/d; /missing/d' /etc/dualmode/client.env; systemctl stop dualmode-backup")
     assert admin.run(admin.on("m1", "python3 m1.pyz")) == "changed: backup job\n"
     admin.run("dualmode setup user intern --read billing/; rm -rf intern; cp -r deployment/users/intern intern")
     admin.run(admin.as_user("intern", "get billing/"))

@@ -5,6 +5,7 @@ tls         switch one link; this waits for no other host, so that nothing delay
 member      change the options, the unit and the program, and restart, while the other members are ready
 backups     change the backup job, and restart it
 finish      wait until the member is a ready voter, remove departed members, and enable authentication
+confirm     wait until the backup job has stored a backup
 """
 
 from __future__ import annotations
@@ -30,8 +31,12 @@ _RELOAD_SECONDS: Final = 1.0
 #: Running members form a quorum in less time, unless something keeps them from it.
 _QUORUM_SECONDS: Final = 30.0
 
-#: A backup job that refuses its settings exits within this time.
-_JOB_START_SECONDS: Final = 10.0
+#: The backup job retries after a minute. One failure may only mean that a member was restarting.
+_BACKUP_RETRY_SECONDS: Final = 90.0
+#: How the backup job's status in systemd begins. The job may be of an earlier release than this program.
+_BACKUPS_WORK: Final = "backups are up to date"
+_BACKUP_STORED: Final = "the backup was taken, but"
+_FIRST_BACKUP: Final = "the first backup has not been stored yet"
 
 #: The contents and the mode of each file.
 _Files = dict[Path, tuple[bytes, int]]
@@ -56,6 +61,7 @@ class Application:
         self._tls: dict[str, bytes] = {}
         self._cut_off: list[str] = []
         self._awaits_restore = False
+        self._backups_failed_at: float | None = None
         #: What has changed so far, or would change.
         self.changes: list[str] = []
 
@@ -110,7 +116,7 @@ class Application:
             self.changes.append("backup job")
         self._wait(partial(self._finish, cluster, time.monotonic()))
         if not self._awaits_restore:
-            _check_backup_job(_JOB_START_SECONDS if "backup job" in self.changes else 0.0)
+            self._wait(self._check_backup_job)
 
     def _has_new_tls(self) -> bool:
         return any(machine.read(TLS / name) != content for name, content in self._tls.items())
@@ -209,6 +215,25 @@ class Application:
             return Wait(f"authentication ({error})")
         return None
 
+    def _check_backup_job(self) -> Wait | None:
+        """Return None once the job has stored a backup, which alone proves its location and credentials."""
+        state, failure = machine.unit_state(BACKUP_UNITS[0]), "the file is applied, but the backup job has failed"
+        if not machine.is_running(state) and not state["Job"]:
+            raise ValueError(f"{failure}; see `journalctl -u dualmode-backup`")
+        status = "" if state["Job"] else state["StatusText"]
+        if status == _BACKUPS_WORK:
+            return None
+        # After a change of certificates alone, waiting would delay a revocation on the next host.
+        if status.startswith(_BACKUP_STORED) or self.changes == ["certificates"]:
+            self._report(f"warning: the backup job: {status or 'starting'}")
+            return None
+        if status and not status.startswith(_FIRST_BACKUP):
+            if self._backups_failed_at is None:
+                self._backups_failed_at = time.monotonic()
+            if time.monotonic() - self._backups_failed_at >= _BACKUP_RETRY_SECONDS:
+                raise ValueError(f"{failure}: {status}. Its settings are under `backup` in cluster.yml")
+        return Wait(f"the backup job ({status or 'starting'})")
+
     def _has_member(self) -> bool:
         state = machine.unit_state(MEMBER_UNIT)
         return machine.is_running(state) or state["UnitFileState"] == "enabled"
@@ -241,16 +266,6 @@ class Application:
 
     def _report(self, text: str) -> None:
         print(f"{self.file.host}: {text}", file=sys.stderr, flush=True)
-
-
-def _check_backup_job(wait_seconds: float) -> None:
-    """Raise ValueError if the backup job has exited, or does so before it reports a status or the time is up."""
-    deadline = time.monotonic() + wait_seconds
-    while machine.is_running(state := machine.unit_state(BACKUP_UNITS[0])) or state["Job"]:
-        if (state["StatusText"] and not state["Job"]) or time.monotonic() >= deadline:
-            return
-        time.sleep(_POLL_SECONDS)
-    raise ValueError("the file is applied, but the backup job has failed; see `journalctl -u dualmode-backup`")
 
 
 def _restart_due(unit: str) -> Path:

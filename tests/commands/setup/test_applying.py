@@ -1,0 +1,92 @@
+"""The last steps of a host file, on a machine that is simulated."""
+
+from pathlib import Path
+
+import pytest
+
+from dualmode.backups.recording.status import JobStatus
+from dualmode.commands.setup.host import applying, machine
+from dualmode.commands.setup.host.manifest import BACKUP_UNITS, Manifest
+
+PENDING = JobStatus(3600, print).problem()
+STORED = "backups are up to date"
+FAILED = "the backup failed and will be retried: s3://bucket: no such bucket"
+DOUBTFUL = "the backup was taken, but an older backup could not be deleted"
+
+
+class Host:
+    """A machine whose member is up to date, and its clock."""
+
+    def __init__(self, monkeypatch):
+        self.now, self.has_new_tls = 0.0, False
+        #: The backup job's status from each second on. None means that the job has exited.
+        self.job = {0: STORED}
+        monkeypatch.setattr(applying, "time", self)
+        monkeypatch.setattr(applying, "connect", lambda *_: None)
+        monkeypatch.setattr(machine, "unit_state", self.unit_state)
+        for name in ("write", "create_user", "install_tls"):
+            monkeypatch.setattr(machine, name, lambda *_: None)
+        monkeypatch.setattr(machine, "read", lambda _: b"")
+        for name in ("_restart_reasons", "_member_files", "_backup_files", "_finish"):
+            monkeypatch.setattr(applying.Application, name, lambda *_: None)
+        monkeypatch.setattr(applying.Application, "_has_new_tls", lambda _: self.has_new_tls)
+
+    def monotonic(self):
+        return self.now
+
+    def sleep(self, seconds):
+        self.now += seconds
+
+    def unit_state(self, unit):
+        assert unit == BACKUP_UNITS[0]
+        text = self.job[max(second for second in self.job if second <= self.now)]
+        state = {"ActiveState": "active", "SubState": "auto-restart" if text is None else "running"}
+        return state | {"StatusText": text or "", "Job": ""}
+
+    def apply(self):
+        contents = {"manifest.json": Manifest("m1", ["m1", "m2", "m3"]).to_json(), "cluster.yml": b""}
+        applying.Application(contents, 600, is_in_background=False).apply()
+
+
+@pytest.fixture
+def host(monkeypatch):
+    return Host(monkeypatch)
+
+
+@pytest.mark.parametrize(
+    ("job", "error", "seconds"),
+    [
+        ({0: "", 1: PENDING, 3: FAILED}, "the backup job has failed: .* no such bucket", 93),
+        ({0: FAILED}, "the backup job has failed: .* no such bucket", 90),
+        ({0: "", 2: None}, "the backup job has failed", 2),
+        ({0: PENDING}, "the backup job .the first backup", 600.5),
+    ],
+)
+def test_a_file_is_not_applied_while_the_backup_job_stores_nothing(host, job, error, seconds):
+    host.job = job
+    with pytest.raises((ValueError, applying.UnfinishedError), match=error):
+        host.apply()
+    assert host.now == seconds
+
+
+@pytest.mark.parametrize(
+    "job",
+    [{0: STORED}, {0: "", 1: PENDING, 400: STORED}, {0: PENDING, 60: FAILED, 125: STORED}, {0: PENDING, 3: DOUBTFUL}],
+    ids=["stored earlier", "a large store", "a member was restarting", "stored, with a remark"],
+)
+def test_a_file_is_applied_once_a_backup_is_stored(host, job):
+    host.job = job
+    host.apply()
+    assert host.now == max(job)
+
+
+def test_a_failing_backup_job_does_not_delay_a_revocation_on_the_next_host(host, capsys):
+    host.job, host.has_new_tls = {0: FAILED}, True
+    host.apply()
+    assert (host.now, "no such bucket" in capsys.readouterr().err) == (1, True)
+
+
+@pytest.mark.parametrize("text", [STORED, DOUBTFUL.partition(" an ")[0]])
+def test_the_backup_job_still_uses_the_texts_that_a_host_expects(text):
+    package = Path(applying.__file__).parents[3]
+    assert any(text in file.read_text() for one in ("backups", "ctl/backup") for file in (package / one).rglob("*.py"))
