@@ -114,6 +114,11 @@ class Deployment:
         return self.state.first_trusted < self.newest
 
     @property
+    def is_dropping_ca(self) -> bool:
+        """Whether the hosts' files replace their certificates, and then drop the old CA without a further file."""
+        return self.is_replacing_ca and self.state.hosts_issuer == self.newest
+
+    @property
     def hosts_issuer(self) -> int:
         return self.newest if self._cross_signed(self.newest) else self.state.hosts_issuer
 
@@ -186,7 +191,7 @@ class Deployment:
 
     def administrator(self) -> Stored:
         """Return a certificate for root that all members accept, whichever step of a new CA they have reached."""
-        for issuer in (self.state.first_trusted, self.hosts_issuer):
+        for issuer in (self.state.hosts_issuer, self.hosts_issuer):
             if found := self._current(ADMINISTRATOR, issuer, "root", (), renew=False):
                 return found
         return self._under(f"issued/{ADMINISTRATOR}")[-1]

@@ -226,7 +226,7 @@ def new_ca(words: Sequence[str], dir: Path, dry_run: bool, finish: bool, force: 
         raise UsageError("--force requires --finish")
     with _job(dir) as job:
         deployment = job.deployment
-        was_replacing = deployment.is_replacing_ca or not finish
+        was_replacing, is_dropped = deployment.is_replacing_ca or not finish, deployment.is_dropping_ca and not force
         if not finish:
             deployment.begin_new_ca()
         elif deployment.is_replacing_ca:
@@ -234,7 +234,7 @@ def new_ca(words: Sequence[str], dir: Path, dry_run: bool, finish: bool, force: 
                 _check_new_ca(job)
             deployment.advance_new_ca()
         job.finish(dry_run)
-        gone = "The old CA is gone once all hosts have applied their files."
+        gone = "The old CA is gone" + ("." if is_dropped and finish else " once all hosts have applied their files.")
         print(_next_step(deployment) or (gone if was_replacing else "No new CA is unfinished."))
 
 

@@ -7,11 +7,12 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Final
 
+from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 
 from dualmode.commands.setup import cluster_file
 from dualmode.commands.setup.deployment import REVOCATIONS, Deployment, Stored, pem
-from dualmode.commands.setup.host.manifest import TLS, Manifest
+from dualmode.commands.setup.host.manifest import INTERIM_CAS, TLS, Manifest
 from dualmode.commands.setup.host.program import archive
 from dualmode.commands.setup.wheels import Wheels
 
@@ -31,6 +32,8 @@ def host_contents(deployment: Deployment, host: str) -> dict[str, bytes]:
         "tls/ca.pem": pem(deployment.trusted),
         "tls/crl.pem": deployment.files[REVOCATIONS],
     }
+    if deployment.is_dropping_ca:
+        contents |= {INTERIM_CAS: contents["tls/ca.pem"], "tls/ca.pem": pem(deployment.bundle([deployment.newest]))}
     for name, stored in deployment.host_certificates(host).items():
         contents |= _pair_files(f"tls/{name}", stored)
     return contents
@@ -73,6 +76,7 @@ def _host_files(deployment: Deployment, wheels: Wheels, sources: Mapping[str, by
         history=state.history,
         authorities=[ca.fingerprint(hashes.SHA256()).hex() for ca in every_ca],
         revoked_serials=sorted(serial for _, serial in deployment.revoked),
+        awaited_key_id=_awaited_key_id(deployment),
         program=wheels.digest,
         release=wheels.release,
         oldest_peer=wheels.oldest_peer,
@@ -91,6 +95,14 @@ def _host_files(deployment: Deployment, wheels: Wheels, sources: Mapping[str, by
         )
         for host in (*settings.hosts, *state.removed)
     }
+
+
+def _awaited_key_id(deployment: Deployment) -> str:
+    """Return the new CA's key identifier if an application of root could not yet be told from a host."""
+    if not deployment.is_dropping_ca or deployment.authorities[deployment.state.first_trusted].pair:
+        return ""
+    extensions = deployment.authorities[-1].certificate.extensions
+    return extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value.digest.hex()
 
 
 def _pair_files(name: str, stored: Stored) -> dict[str, bytes]:

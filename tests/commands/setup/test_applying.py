@@ -1,5 +1,8 @@
 """The last steps of a host file, on a machine that is simulated."""
 
+import json
+from base64 import b64encode
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
@@ -7,6 +10,7 @@ import pytest
 from dualmode.backups.recording.status import JobStatus
 from dualmode.commands.setup.host import applying, machine
 from dualmode.commands.setup.host.manifest import BACKUP_UNITS, Manifest
+from dualmode.commands.setup.host.members import Response
 
 PENDING = JobStatus(3600, print).problem()
 STORED = "backups are up to date"
@@ -22,9 +26,13 @@ class Host:
         #: The backup job's status from each second on. None means that the job has exited.
         self.job = {0: STORED}
         monkeypatch.setattr(applying, "time", self)
-        monkeypatch.setattr(applying, "connect", lambda *_: None)
+        #: The CA files that were installed, and the response of each host to a caller that trusts only the new CA.
+        self.installed, self.responses = [], {}
+        self.peers = self.clients = self
+        monkeypatch.setattr(applying, "connect", lambda *_: self)
+        monkeypatch.setattr(machine, "install_tls", lambda files: self.installed.append(files["ca.pem"]))
         monkeypatch.setattr(machine, "unit_state", self.unit_state)
-        for name in ("write", "create_user", "install_tls"):
+        for name in ("write", "create_user"):
             monkeypatch.setattr(machine, name, lambda *_: None)
         monkeypatch.setattr(machine, "read", lambda _: b"")
         for name in ("_restart_reasons", "_member_files", "_backup_files", "_finish"):
@@ -43,9 +51,23 @@ class Host:
         state = {"ActiveState": "active", "SubState": "auto-restart" if text is None else "running"}
         return state | {"StatusText": text or "", "Job": ""}
 
-    def apply(self):
-        contents = {"manifest.json": Manifest("m1", ["m1", "m2", "m3"]).to_json(), "cluster.yml": b""}
-        applying.Application(contents, 600, is_in_background=False).apply()
+    def request_all(self, hosts, path):
+        return {host: self.responses.get(host, listing()) for host in hosts}
+
+    def apply(self, cas=b"new", **fields):
+        file = Manifest("m1", ["m1", "m2", "m3"], **fields)
+        contents = {"manifest.json": file.to_json(), "cluster.yml": b"", "tls/ca.pem": b"new"}
+        application = applying.Application(contents, 600, is_in_background=False)
+        application._tls = {"ca.pem": cas}
+        application.apply()
+
+
+def listing(**is_connected):
+    """Return a member's report of clients, whose certificates are the keywords."""
+    clients = [
+        {"certificate": b64encode(one.encode()).decode(), "is_connected": is_connected[one]} for one in is_connected
+    ]
+    return Response(200, json.dumps({"clients": clients}))
 
 
 @pytest.fixture
@@ -90,3 +112,23 @@ def test_a_failing_backup_job_does_not_delay_a_revocation_on_the_next_host(host,
 def test_the_backup_job_still_uses_the_texts_that_a_host_expects(text):
     package = Path(applying.__file__).parents[3]
     assert any(text in file.read_text() for one in ("backups", "ctl/backup") for file in (package / one).rglob("*.py"))
+
+
+@pytest.mark.parametrize(
+    ("responses", "key_id", "awaited"),
+    [
+        ({}, b"", ""),
+        ({"m3": Response(0, is_refused=True)}, b"", "m3 to present"),
+        ({"m2": Response(0)}, b"", "m2 to present"),
+        ({"m2": listing(old=True)}, b"", ""),
+        ({"m2": listing(old=False, from_new=True)}, b"new", ""),
+        ({"m2": listing(old=True, from_new=True)}, b"new", "a client of m2"),
+        ({"m1": Response(503)}, b"new", "m1 to list"),
+    ],
+)
+def test_the_file_with_the_new_certificates_drops_the_old_ca_once_it_is_unused(host, responses, key_id, awaited):
+    host.responses, host.has_new_tls = responses, True
+    with pytest.raises(applying.UnfinishedError, match=awaited) if awaited else nullcontext() as raised:
+        host.apply(b"old, new", awaited_key_id=key_id.hex())
+    assert host.installed == [b"old, new", b"new"][: 1 if awaited else 2]
+    assert not awaited or raised.value.wait.needs_other_file

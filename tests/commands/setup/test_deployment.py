@@ -8,6 +8,7 @@ import pytest
 
 from dualmode.commands.setup import comparison, founding, outputs
 from dualmode.commands.setup.deployment import Deployment, pem
+from dualmode.commands.setup.host.manifest import INTERIM_CAS
 from dualmode.commands.setup.host.program import unpack
 from dualmode.commands.setup.wheels import Wheels
 from dualmode.edge.tls import ClientTls, ClientTlsOptions, ServerTls, TlsOptions
@@ -31,10 +32,13 @@ def deployment_with(kind):
     return Deployment(deployment.files, NOW)
 
 
-def save(deployment, directory):
+def save(deployment, directory, is_interim=False):
     """Write the files that m1, a user and the administrator have at this step."""
     (directory / "tls").mkdir(parents=True)
-    for name, content in outputs.host_contents(deployment, "m1").items():
+    contents = outputs.host_contents(deployment, "m1")
+    if is_interim:
+        contents["tls/ca.pem"] = contents[INTERIM_CAS]
+    for name, content in contents.items():
         (directory / name).write_bytes(content)
     for name, stored in (("user", deployment.user_certificate("anna")), ("administrator", deployment.administrator())):
         (directory / f"tls/{name}.pem").write_bytes(pem(stored.chain))
@@ -64,9 +68,15 @@ def test_each_step_of_a_new_ca_works_with_the_one_before(tmp_path, kind, steps):
     saved = [save(deployment, tmp_path / "before")]
     deployment.begin_new_ca()
     saved.append(save(deployment, tmp_path / "begun"))
-    while deployment.is_replacing_ca:
-        deployment.advance_new_ca()
-        saved.append(save(deployment, tmp_path / str(len(saved))))
+    deployment.advance_new_ca()
+    if deployment.is_dropping_ca:
+        saved.append(save(deployment, tmp_path / "interim", is_interim=True))
+    saved.append(save(deployment, tmp_path / "second file"))
+    deployment.advance_new_ca()
+    assert not deployment.is_replacing_ca
+    assert all(
+        one.read_bytes() == (saved[-1] / one.name).read_bytes() for one in save(deployment, tmp_path / "end").iterdir()
+    )
     assert len(saved) == 1 + steps
     for earlier, later in itertools.pairwise(saved):
         for one, other in ((earlier, later), (later, earlier)):

@@ -11,6 +11,7 @@ import pytest
 import yaml
 
 from dualmode.commands.setup import directory, jobs
+from dualmode.commands.setup.host.manifest import INTERIM_CAS
 from dualmode.ctl.tls import certs
 from dualmode.ctl.tls.hosts import hosts_of
 from dualmode.edge.tls.revocation import RevocationList
@@ -338,8 +339,10 @@ def test_a_lost_directory_is_replaced_with_its_settings_and_revocations(cluster,
     assert (revoked(), Path("deployment/cluster.yml").read_bytes()) == (serials, settings)
     assert ("tls/peer.pem" in host_file("m1"), trusted_count()) == (False, 2)
     assert (setup("revoke root"), set(history) < set(manifest("m1").history)) == (1, True)
-    for count in (2, 1):
-        assert (setup("new-ca --finish --force"), trusted_count(), revoked()) == (0, count, serials)
+    for is_waiting in (True, False):
+        assert (setup("new-ca --finish --force"), trusted_count(), revoked()) == (0, 1, serials)
+        key_id, root = bytes.fromhex(manifest("m1").awaited_key_id), user_certificate("root").tbs_certificate_bytes
+        assert (INTERIM_CAS in host_file("m1"), bool(key_id), key_id in root) == (is_waiting, is_waiting, True)
         assert "tls/peer.pem" in host_file("m1")
 
 

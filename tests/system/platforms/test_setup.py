@@ -166,7 +166,7 @@ def roll_back_and_upgrade(admin):
     assert previous not in admin.hosts["m1"].run("ps -ww -o args -u dualmode")
 
 
-def replace_the_ca(admin, steps=1):
+def replace_the_ca(admin):
     with admin.application("new CA"):
         admin.run("rm -rf before; cp -r application before")
         if "A new CA is unfinished" not in admin.attempt(STATUS).stdout:
@@ -175,13 +175,18 @@ def replace_the_ca(admin, steps=1):
         admin.apply()
         admin.refused(FINISH_CA, "billing is connected, or was last, with a certificate from the old CA")
     with admin.application("the end of the old CA"):
-        for _ in range(steps):
-            admin.run(FINISH_CA)
-            admin.apply()
-    assert "unfinished" not in admin.run(STATUS)
+        end_the_old_ca(admin)
     admin.run("cp deployment/ca.pem before")
     admin.refused(admin.as_user("before", "get billing/"), "")
-    assert admin.hosts["m1"].run("grep -c BEGIN /etc/dualmode/tls/ca.pem") == "1"
+
+
+def end_the_old_ca(admin):
+    """Apply the files a second time, which is the last for every kind of CA."""
+    admin.run(FINISH_CA)
+    admin.apply()
+    assert [one.run("grep -c BEGIN /etc/dualmode/tls/ca.pem") for one in admin.hosts.values()] == ["1"] * 3
+    admin.run(FINISH_CA)
+    assert "unfinished" not in admin.run(STATUS)
 
 
 def renew_after_an_expiry(admin):
@@ -207,9 +212,7 @@ def lose_the_directory(admin):
         admin.refused(FINISH_CA, "intern has not connected")
         admin.run(admin.as_user("deployment/users/root", "user delete intern"))
     with admin.application("the end of the lost CA"):
-        for _ in range(2):
-            admin.run(FINISH_CA)
-            admin.apply()
+        end_the_old_ca(admin)
     assert "5000000000" in admin.hosts["m2"].run("cat /etc/dualmode/member.yml")
 
 
@@ -279,4 +282,4 @@ def test_a_cluster_that_was_set_up_by_hand_is_adopted(enclosure, admin):
         admin.apply()
     admin.refused(admin.as_user("old-intern", "get billing/"), "may be revoked")
     m1.run("ps -ww -o args -u dualmode | grep -e '--every 2h'")
-    replace_the_ca(admin, steps=2)
+    replace_the_ca(admin)

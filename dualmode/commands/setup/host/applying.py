@@ -5,12 +5,14 @@ tls         switch one link; this waits for no other host, so that nothing delay
 member      change the options, the unit and the program, and restart, while the other members are ready
 backups     change the backup job, and restart it
 finish      wait until the member is a ready voter, remove departed members, and enable authentication
+old CA      stop trusting it, once all hosts present certificates from the new one
 confirm     wait until the backup job has stored a backup
 """
 
 from __future__ import annotations
 
 import sys
+import tempfile
 import time
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -20,7 +22,7 @@ from typing import Final
 from dualmode.commands.setup.host import accounts, file_texts, machine, rules
 from dualmode.commands.setup.host.checking import APPLIED, OPTIONS, VARIABLES, Checks, connect
 from dualmode.commands.setup.host.manifest import BACKUP_UNITS, CONFIGURATION, MEMBER_UNIT, TLS, Manifest
-from dualmode.commands.setup.host.members import DIAGNOSIS_PATH, CallError
+from dualmode.commands.setup.host.members import DIAGNOSIS_PATH, LOADED_PATH, CallError
 from dualmode.commands.setup.host.rules import Wait
 from dualmode.commands.setup.host.turns import Cluster
 
@@ -85,7 +87,7 @@ class Application:
             self.changes += ["stop the member"] * self._has_member()
             wait = self._wait_before_leaving()
         else:
-            self.changes += ["certificates"] * self._has_new_tls()
+            self.changes += ["certificates"] * self._has_new_tls() + ["old CA"] * self._has_old_ca()
             restart = self._restart_reasons(MEMBER_UNIT, self._member_files())
             self.changes += [*restart, "restart"] if restart else []
             self.changes += ["backup job"] * bool(self._restart_reasons(BACKUP_UNITS[0], self._backup_files()))
@@ -115,6 +117,8 @@ class Application:
             self._restart(BACKUP_UNITS[0], self._backup_files())
             self.changes.append("backup job")
         self._wait(partial(self._finish, cluster, time.monotonic()))
+        if self._has_old_ca():
+            self._drop_old_ca()
         if not self._awaits_restore:
             self._wait(self._check_backup_job)
 
@@ -125,9 +129,30 @@ class Application:
         if self._cut_off and TLS.exists():
             cluster = connect(self.file, TLS)
             cluster.move_leader_from(self._cut_off, cluster.survey())
+        if self.file.awaited_key_id:  # The job's open connections would look like an application of root.
+            machine.write(_restart_due(BACKUP_UNITS[0]), b"", 0o644)
         machine.install_tls(self._tls)
         self.changes.append("certificates")
         time.sleep(_RELOAD_SECONDS)  # The next host checks its certificates against the ones that this member uses.
+
+    def _has_old_ca(self) -> bool:
+        return self._tls["ca.pem"] != self._contents["tls/ca.pem"]
+
+    def _drop_old_ca(self) -> None:
+        file, tls = self.file, self._tls | {"ca.pem": self._contents["tls/ca.pem"]}
+        with tempfile.NamedTemporaryFile(buffering=0) as new_ca:
+            new_ca.write(tls["ca.pem"])
+            cluster = connect(file, TLS, Path(new_ca.name))
+
+        def attempt() -> Wait | None:
+            peers = cluster.peers.request_all((host for host in file.hosts if host != file.host), "/version")
+            reports = cluster.clients.request_all(file.hosts if file.awaited_key_id else (), LOADED_PATH)
+            return rules.wait_before_dropping_ca(file, peers, reports)
+
+        self._wait(attempt)
+        machine.install_tls(tls)
+        self.changes.append("old CA")
+        time.sleep(_RELOAD_SECONDS)
 
     def _member_files(self) -> _Files:
         return {
@@ -224,7 +249,7 @@ class Application:
         if status == _BACKUPS_WORK:
             return None
         # After a change of certificates alone, waiting would delay a revocation on the next host.
-        if status.startswith(_BACKUP_STORED) or self.changes == ["certificates"]:
+        if status.startswith(_BACKUP_STORED) or (self.changes and set(self.changes) <= {"certificates", "old CA"}):
             self._report(f"warning: the backup job: {status or 'starting'}")
             return None
         if status and not status.startswith(_FIRST_BACKUP):

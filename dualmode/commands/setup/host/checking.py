@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from dualmode.commands.setup.host import file_texts, machine, rules
-from dualmode.commands.setup.host.manifest import CONFIGURATION, MEMBER_UNIT, PAIRS, TLS, Manifest
+from dualmode.commands.setup.host.manifest import CONFIGURATION, INTERIM_CAS, MEMBER_UNIT, PAIRS, TLS, Manifest
 from dualmode.commands.setup.host.members import DIAGNOSIS_PATH, LOADED_PATH, Port, Response, for_each
 from dualmode.commands.setup.host.turns import Cluster
 
@@ -37,11 +37,11 @@ def check_identity(file: Manifest, accepts_older_copy: bool) -> None:
         raise ValueError(f"this file is for {file.host}, which resolves to no address of this machine")
 
 
-def connect(file: Manifest, directory: Path) -> Cluster:
-    """Return the cluster as seen with the TLS files in `directory`."""
+def connect(file: Manifest, directory: Path, ca: Path | None = None) -> Cluster:
+    """Return the cluster as seen with the TLS files in `directory`. `ca` replaces its CA file."""
 
     def port(number: int, name: str) -> Port:
-        return Port(number, directory / "ca.pem", directory / f"{name}.pem", directory / f"{name}-key.pem")
+        return Port(number, ca or directory / "ca.pem", directory / f"{name}.pem", directory / f"{name}-key.pem")
 
     return Cluster(file, port(file.client_port, "client-root"), port(file.peer_port, "peer"))
 
@@ -61,6 +61,8 @@ class Checks:
         #: The TLS files to install. While the CA's key is lost, a host keeps its certificates.
         self.tls = {name: machine.read(path) for name, path in self._in_use.items()}
         self.tls |= {name.removeprefix("tls/"): one for name, one in contents.items() if name.startswith("tls/")}
+        if INTERIM_CAS in contents and machine.read(TLS / "ca.pem") != self.tls["ca.pem"]:
+            self.tls["ca.pem"] = contents[INTERIM_CAS]
         self._has_new_pairs = "tls/peer.pem" in contents
 
     def run(self) -> list[str]:

@@ -12,6 +12,8 @@ CONFIGURATION: Final = Path("/etc/dualmode")
 TLS: Final = CONFIGURATION / "tls"
 #: The certificates of a host. Each has the files NAME.pem and NAME-key.pem.
 PAIRS: Final = ("server", "peer", "client-root")
+#: The entry of a host file with the CAs that are trusted until all hosts present certificates from the new one.
+INTERIM_CAS: Final = "interim-ca.pem"
 MEMBER_UNIT: Final = "dualmode.service"
 BACKUP_UNITS: Final = ("dualmode-backup.service", "dualmode-backup-check.service", "dualmode-backup-check.timer")
 
@@ -33,6 +35,8 @@ class Manifest:
     #: The SHA-256 of each CA that the cluster trusts or has trusted.
     authorities: list[str] = field(default_factory=list)
     revoked_serials: list[int] = field(default_factory=list)
+    #: If the old CA stays until every connected client has left it, the key identifier of the new one, in hexadecimal.
+    awaited_key_id: str = ""
     #: A digest of the wheels.
     program: str = ""
     release: str = ""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from base64 import b64decode
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
@@ -181,6 +182,24 @@ def wait_before_restart(file: Manifest, survey: Survey) -> Wait | None:
     if unready:
         return survey.wait_for(unready[0])
     return Wait(f"{', '.join(host for host in file.hosts if host not in survey.voters)} to join", needs_other_file=True)
+
+
+def wait_before_dropping_ca(
+    file: Manifest, peers: Mapping[str, Response], reports: Mapping[str, Response]
+) -> Wait | None:
+    """Return why the old CA is still needed. The members' responses are from connections that trust only the new one.
+
+    `setup new-ca --finish` has checked the users. This evidence for root is wrong for a client that is not connected.
+    """
+    if behind := [host for host, response in peers.items() if not response.is_ok]:
+        return Wait(f"{', '.join(behind)} to present a certificate from the new CA", needs_other_file=True)
+    for host, response in reports.items():
+        if not response.is_ok:
+            return Wait(f"{host} to list its clients ({response.summary})", needs_other_file=True)
+        connected = [b64decode(one["certificate"]) for one in response.json()["clients"] if one["is_connected"]]
+        if not all(bytes.fromhex(file.awaited_key_id) in certificate for certificate in connected):
+            return Wait(f"a client of {host} to restart with its new directory, probably root's", needs_other_file=True)
+    return None
 
 
 def wait_before_leaving(file: Manifest, survey: Survey) -> Wait | None:
