@@ -20,10 +20,8 @@ _SECTIONS: Final = ("real-networks", "failover", "reference", "kubernetes")
 _BUILDS: Final = ("Compiled", "Plain")
 
 #: For each of the README's labels, the row in Benchmarks. The braces stand for etcd's figure.
-_LOADS: Final = {
-    "A put by a single client (etcd: {} ms)": "1 writer: Put, ms",
-    "Puts by 32 concurrent clients (etcd: {} per second)": "32 writers: Puts/s",
-}
+_LATENCIES: Final = {"A put by a single client (etcd: {} ms)": "1 writer: Put, ms"}
+_RATES: Final = {"Puts by 32 concurrent clients (etcd: {} per second)": "32 writers: Puts/s"}
 _NETWORK: Final = "3 members, RTT 1 ms, sync 2 ms"
 _FAILURES: Final = {
     "Outage if the leader is killed (etcd: {})": "leader killed",
@@ -86,10 +84,14 @@ def _speed_rows(section: str, etcd: str) -> Iterator[list[str]]:
     head, *rows = parse_table(section)
     names = [row[0] for row in rows]
     cells = [row[head.index(_NETWORK)] for row in rows]
-    for label, name in _LOADS.items():
+    for label, name in (_LATENCIES | _RATES).items():
         etcd_row = names.index(f"{name}: {etcd}")
-        ratios = (cells[names.index(f"{build}, ratio", etcd_row)] for build in _BUILDS)
-        yield [label.format(cells[etcd_row]), *(speed_in_words(float(ratio)) for ratio in ratios)]
+        ratios = (float(cells[names.index(f"{build}, ratio", etcd_row)]) for build in _BUILDS)
+        if label in _LATENCIES:  # The ratios have two or three digits, so a second decimal would mean nothing.
+            speeds = [f"{number_in(cells[etcd_row]) / ratio:.1f} ms" for ratio in ratios]
+        else:
+            speeds = [speed_in_words(ratio) for ratio in ratios]
+        yield [label.format(cells[etcd_row]), *speeds]
 
 
 def _failover_rows(section: str, etcd: str) -> Iterator[list[str]]:

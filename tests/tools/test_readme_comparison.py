@@ -41,6 +41,12 @@ def test_a_speed_is_given_beside_etcds_figure_for_the_same_disk() -> None:
     assert re.findall(r"single client \(etcd: (\S+) ms\)", with_comparison(README, benchmarks)) == ["3.00"]
 
 
+def test_a_puts_latency_is_given_in_milliseconds() -> None:
+    rows = r"(1 writer: Put, ms: etcd [\d.]+\*\* \|)[^|]+(.*\n.*?ratio \|)[^|]+(.*\n.*?ratio \|)[^|]+"
+    benchmarks = re.sub(rows, r"\1 3.00 \2 2.00 \3 0.75 ", BENCHMARKS)
+    assert "single client (etcd: 3.00 ms) | 1.5 ms | 4.0 ms |" in with_comparison(README, benchmarks)
+
+
 def test_a_failover_is_given_as_the_median_in_seconds() -> None:
     etcd = re.search(r"compared with (etcd [\d.]+)", README)[1]
     outages_ms = {
