@@ -5,23 +5,21 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
-from dualmode.runtime.problems import Problem
+from dualmode.runtime.problems import CRITICAL, NOTE, WARNING, Problem
 
-_HEAD: Final = "| `problem` | Severity | Reported when |\n| --- | --- | --- |\n"
+_HEAD: Final = "| Severity | `problem` |\n| --- | --- |\n"
 
 
 def with_table(page: str) -> str:
     """Return the text of the page, with the rows of its table replaced by the catalogue's."""
     before, rest = page.split(_HEAD)
     after = rest[rest.index("\n\n") :]
-    return before + _HEAD + "\n".join(map(_row, Problem)) + after
+    return before + _HEAD + "\n".join(map(_row, (CRITICAL, WARNING, NOTE))) + after
 
 
-def _row(problem: Problem) -> str:
-    text = problem.trigger
-    if problem.explains:
-        text += ". Explains " + ", ".join(f"`{other}`" for other in problem.explains)
-    return f"| [`{problem}`](recover/{problem.page}.md) | {problem.severity.title()} | {text} |"
+def _row(severity: str) -> str:
+    links = (f"[`{one}`](recover/{one.page}.md)" for one in Problem if one.severity == severity)
+    return f"| {severity.title()} | {', '.join(links)} |"
 
 
 if __name__ == "__main__":

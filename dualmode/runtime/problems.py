@@ -25,7 +25,7 @@ class Problem(StrEnum):
     #: The name of its page in docs/recover.
     page: str
     summary: str
-    #: When it is reported, for the manual.
+    #: When it is reported, for `dualmode help problems`.
     trigger: str
     #: The problems that it causes at the same member, which are therefore not reported beside it. None is graver.
     explains: tuple[str, ...]
@@ -217,7 +217,7 @@ class Problem(StrEnum):
     AUTH_DIFFERS = (
         "auth-differs", WARNING, "corruption", "a member's users and roles differ from the others'",
         "The corruption check found another auth revision, while authentication is disabled. Or the members reject "
-        "[each other's tokens](recover/settings.md#the-members-reject-each-others-tokens)",
+        "each other's tokens",
     )
     CLOCK_SKEW = (
         "clock-skew", WARNING, "settings", "the members' clocks differ",

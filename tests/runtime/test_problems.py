@@ -18,6 +18,13 @@ def test_the_table_in_the_manual_is_generated():
     assert page == with_table(page), "run `python -m tools.diagnosis_page`"
 
 
+def test_the_list_says_when_each_problem_is_reported_and_what_it_explains(capsys):
+    assert main(["help", "problems"], {}) == 0
+    printed = " ".join(capsys.readouterr().out.split())
+    assert [one for one in Problem if f"{one.summary} {one.trigger}." not in printed] == []
+    assert "A member has no leader. Explains endpoint-down." in printed
+
+
 def test_leaving_out_symptoms_cannot_lower_the_exit_status():
     TopologicalSorter({problem: problem.explains for problem in Problem}).prepare()  # This raises for a cycle.
     for cause in Problem:
