@@ -83,12 +83,21 @@ def document() -> str:
                 "These etcd options are accepted but have no effect. Setting one is logged at start-up.\n",
                 "| Option | Reason |",
                 "| --- | --- |",
-                *(f"| {_names(option)} | {option.ignored} |" for option in OPTIONS if option.ignored),
+                *_ignored_rows(),
                 "",
             ]
         )
     )
     return "\n".join(parts)
+
+
+def _ignored_rows() -> list[str]:
+    """Return one row for each reason to ignore an option."""
+    names: dict[str, list[str]] = {}
+    for option in OPTIONS:
+        if option.ignored:
+            names.setdefault(option.ignored, []).append(_names(option))
+    return [f"| {', '.join(options)} | {reason} |" for reason, options in names.items()]
 
 
 def _section(option: Option) -> str:
