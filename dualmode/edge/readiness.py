@@ -1,4 +1,8 @@
-"""Readiness checks that fail while a server drains, so that load balancers stop sending it new clients."""
+"""Readiness checks that fail while a server drains, so that load balancers stop sending it new clients.
+
+`/livez` and `/health?serializable=true` still pass. A `Health/Watch` stream reports the drain only on a member. Through
+a proxy it ends when the listeners close, as watches and keep-alive streams do.
+"""
 
 from __future__ import annotations
 
