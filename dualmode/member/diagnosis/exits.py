@@ -1,7 +1,9 @@
 """Report to the configured peers why this process exits.
 
 A member in a crash loop cannot be queried, and its peers see only refused connections. With the notice, their diagnosis
-has the error. Sending it is best effort, and changes neither the error nor the exit code.
+has the error. Sending it is best effort, and changes neither the error nor the exit code. Nothing arrives if the
+options or the peer certificate are invalid, if no peer is running, or if the process is killed. Peers ignore a process
+whose `--initial-cluster-token` or peers are those of another cluster.
 """
 
 from __future__ import annotations
