@@ -152,7 +152,7 @@ def draw(seed: int) -> Day:
 
 
 def _with_advised_memory(settings: Settings, steps: Iterable[Step]) -> Settings:
-    """Return `settings` with the limit that docs/deploying.md advises behind HAProxy, if the usual one is too low."""
+    """Return `settings` with the limit that conf/haproxy-tls.cfg advises, if the usual one is too low."""
     bursts_bytes = [step.arguments["count"] * step.arguments["size_bytes"] for step in steps if step.name == "burst"]
     advised_mib = 4 * math.ceil(max(bursts_bytes) / 2**20)
     is_raised = settings.path == "haproxy" and advised_mib > RECOMMENDED_MIB
