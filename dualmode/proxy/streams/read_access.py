@@ -2,7 +2,10 @@
 
 etcd authorizes such a stream only when it is created, whereas a dualmode member ends it. So the proxy keeps asking etcd
 whether it would allow each client's reads, with the client's own token. That also keeps a simple token from expiring,
-so one that etcd rejects has been invalidated. An expired JSON Web Token proves nothing, and its stream continues.
+so one that etcd rejects has been invalidated.
+
+etcd rejects every expired JSON Web Token, but lets its streams continue. So the proxy does not ask with such a token
+while it knows that no user or role has changed since the login. Any change also invalidates a token before its expiry.
 
 A stream ends with UNAVAILABLE. Its client reopens it, and etcd then decides as for any new one.
 """
@@ -15,6 +18,7 @@ import time
 from collections.abc import Awaitable, Callable, Hashable, Iterable, Mapping
 from contextlib import suppress
 from enum import Enum, auto
+from functools import partial
 from typing import Final, NamedTuple
 
 import trio
@@ -29,6 +33,7 @@ from dualmode.proxy.forwarding.retry_rule import is_stale_token
 from dualmode.proxy.observability.containment import contained
 from dualmode.proxy.streams.identities import Identity, metadata_of, token_in
 from dualmode.runtime.waking import next_multiple
+from dualmode.urls import Url
 
 CHECK_SECONDS: Final = 1.5
 #: A stream ends at this many refusals in a row, so 3 to 4.5 s after the change. A permission is reduced by revoking it
@@ -58,6 +63,8 @@ class Reader(NamedTuple):
 
 #: Returns the streams on one connection, each under a key that stays the same while it is open.
 Readers = Callable[[], Mapping[Hashable, Reader]]
+#: Returns the revision of an endpoint's users and roles, or None if it is unknown.
+AuthRevision = Callable[[Url], Awaitable[int | None]]
 
 
 class _Verdict(Enum):
@@ -76,7 +83,7 @@ class ReadAccess:
         self._refusals: dict[Hashable, int] = {}
         self._slots = trio.Semaphore(_CONCURRENT_QUESTIONS)
 
-    async def run(self) -> None:
+    async def run(self, auth_revision: AuthRevision) -> None:
         """Check the streams until cancelled."""
         while True:
             await trio.sleep_until(next_multiple(CHECK_SECONDS))
@@ -87,10 +94,14 @@ class ReadAccess:
             earlier, self._refusals = self._refusals, {}
             async with trio.open_nursery() as nursery:
                 for connection, groups in by_connection.items():
-                    nursery.start_soon(self._check_connection, connection, groups, earlier)
+                    nursery.start_soon(self._check_connection, connection, groups, earlier, auth_revision)
 
     async def _check_connection(
-        self, connection: UpstreamConnection, groups: list[Readers], earlier: Mapping[Hashable, int]
+        self,
+        connection: UpstreamConnection,
+        groups: list[Readers],
+        earlier: Mapping[Hashable, int],
+        auth_revision: AuthRevision,
     ) -> None:
         if connection not in self._is_etcd:
             error = await self._call(connection, _OWN_METHOD, (None,) * 5, b"")
@@ -101,10 +112,21 @@ class ReadAccess:
         by_identity: dict[Identity, dict[Hashable, Reader]] = {}
         for key, reader in (pair for readers in groups for pair in readers().items()):
             by_identity.setdefault(reader.identity, {})[key] = reader
+        expired, current = [], None
         async with trio.open_nursery() as nursery:
             for identity, of_identity in by_identity.items():
-                if not _has_expired(token_in(identity)) or any(one.renew for one in of_identity.values()):
-                    nursery.start_soon(self._check_identity, connection, identity, of_identity, earlier)
+                check = partial(self._check_identity, connection, identity, of_identity, earlier)
+                revision = _revision_if_expired(token_in(identity))
+                if revision is None or any(one.renew for one in of_identity.values()):
+                    nursery.start_soon(check)
+                else:
+                    expired.append((revision, check))
+            if expired:
+                with trio.move_on_after(CHECK_SECONDS):
+                    current = await auth_revision(connection.target)
+            for revision, check in expired:
+                if revision != current:
+                    nursery.start_soon(check)
 
     async def _check_identity(
         self,
@@ -159,10 +181,11 @@ class ReadAccess:
         return CallError(Code.DEADLINE_EXCEEDED, "no response")
 
 
-def _has_expired(token: str) -> bool:
-    """Return whether `token` is a JSON Web Token that has expired. A member has verified its signature earlier."""
+def _revision_if_expired(token: str) -> int | None:
+    """Return the revision of users and roles in an expired JSON Web Token, whose signature a member has verified."""
     try:
-        _, claims, _ = token.split(".")
-        return bool(json.loads(base64.urlsafe_b64decode(f"{claims}=="))["exp"] <= time.time())
-    except (ValueError, KeyError, TypeError, RecursionError):
-        return False
+        _, encoded, _ = token.split(".")
+        claims = json.loads(base64.urlsafe_b64decode(f"{encoded}=="))
+        return int(claims["revision"]) if claims["exp"] <= time.time() else None
+    except (ValueError, KeyError, TypeError, OverflowError, RecursionError):
+        return None

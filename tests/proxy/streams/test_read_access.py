@@ -27,6 +27,7 @@ class Member:
     def __init__(self, own_method=Code.UNIMPLEMENTED):
         self.own_method = RpcError(own_method, "")
         self.refused: dict[bytes, RpcError] = {}
+        self.revision, self.fetches = 7, 0
         self.paths: list[bytes] = []
         self.readers: dict[str, Reader] = {}
         self.ended_at: dict[str, float] = {}
@@ -66,12 +67,17 @@ class Member:
     def check_in(self, nursery):
         access = ReadAccess()
         access.sources.add(lambda: [(self, self.readers.copy)])
-        nursery.start_soon(access.run)
+        nursery.start_soon(access.run, self.auth_revision)
         return self
+
+    async def auth_revision(self, target):
+        self.fetches += 1
+        return await trio.sleep_forever() if self.revision is SILENCE else self.revision
 
 
 def web_token(expires_at):
-    return f"head.{base64.urlsafe_b64encode(json.dumps({'exp': expires_at}).encode()).decode().rstrip('=')}.signature"
+    claims = json.dumps({"exp": expires_at, "revision": 7})
+    return f"head.{base64.urlsafe_b64encode(claims.encode()).decode().rstrip('=')}.signature"
 
 
 @pytest.mark.parametrize(
@@ -98,6 +104,33 @@ async def test_only_a_refusal_ends_a_stream_and_within_5_seconds(
     member.refused[subject] = error
     await trio.sleep(60)
     assert member.ended_at == ({"affected": 7.5} if is_ended else {})
+
+
+@pytest.mark.parametrize(
+    ("revision", "error", "is_ended"),
+    [
+        (7, errors.INVALID_AUTH_TOKEN, False),
+        (8, errors.INVALID_AUTH_TOKEN, True),
+        (None, errors.INVALID_AUTH_TOKEN, True),
+        (SILENCE, errors.INVALID_AUTH_TOKEN, True),
+        pytest.param(SILENCE, SILENCE, False, id="a frozen member"),
+        pytest.param(8, None, False, id="authentication was disabled"),
+    ],
+)
+async def test_an_expired_web_token_counts_while_users_and_roles_are_unchanged(
+    nursery, autojump_clock, revision, error, is_ended
+):
+    member = Member().check_in(nursery)
+    member.add("of another login", "b.2", b"other")
+    await trio.sleep(2)
+    for number in (1, 2):
+        member.add(str(number), web_token(number), b"key")
+        member.refused[web_token(number).encode()] = error
+    await trio.sleep(1.01)
+    assert member.fetches == 1
+    member.revision = revision
+    await trio.sleep(60 if revision is SILENCE or not is_ended else 5)
+    assert sorted(member.ended_at) == ["1", "2"] * is_ended
 
 
 @pytest.mark.parametrize("phase_seconds", [0.01, 0.7, 1.49])

@@ -16,8 +16,9 @@ from dualmode.proxy.streams.read_access import CHECK_SECONDS
 from tests.edge.certificates import write_pair
 from tests.harness.cluster import Cluster
 from tests.harness.grpc_client import connect, error_of
-from tests.harness.servers import make_certificates, start_dualmode, start_etcd, start_proxy
+from tests.harness.servers import make_certificates, start_dualmode, start_etcd, start_member, start_proxy
 from tests.harness.waiting import eventually
+from tests.member.conversion.sites import ETCD_PROGRAM
 
 pytestmark = pytest.mark.full
 
@@ -85,25 +86,31 @@ def test_a_proxy_ends_the_streams_of_exactly_those_who_have_lost_their_access(tm
         assert observers["kept"].is_active()
 
 
-def test_in_front_of_etcd_an_expired_web_token_keeps_its_watch_and_an_outdated_one_resumes(tmp_path):
+def test_in_front_of_etcd_an_expired_web_token_keeps_its_watch_until_a_user_changes(tmp_path):
     (tmp_path / "key").write_text(secrets.token_hex(32))
+    tls = make_certificates(tmp_path / "certs").without_user()
     flags = ("--bcrypt-cost=4", f"--auth-token=jwt,priv-key={tmp_path / 'key'},sign-method=HS256,ttl=8s")
     with ExitStack() as stack:
-        member = stack.enter_context(start_etcd(tmp_path, flags=flags))
-        proxy = stack.enter_context(start_proxy(tmp_path, member.url))
+        member = stack.enter_context(start_member(ETCD_PROGRAM, "etcd", tmp_path, tls, flags))
+        proxy = stack.enter_context(start_proxy(tmp_path, member.url, flags=tuple(tls.client_flags())))
         root = stack.enter_context(connect(member))
-        add_users(root, "anna")
-        expiring = stack.enter_context(connect(proxy)).log_in("anna", "p")
+        add_users(root, "anna", "ben")
+        etcd = stack.enter_context(dualmode.Client(proxy.url, user="anna", password="p"))
+        resuming = iter(stack.enter_context(etcd.watch("app/k")))
+        direct = watch(stack.enter_context(connect(member)).log_in("anna", "p"))
+        expiring = stack.enter_context(connect(proxy)).log_in("ben", "p")
         expired = watch(expiring)
         eventually(lambda: error_of(expiring.Range, key=b"app/k"), "the token expires")
+        time.sleep(4 * CHECK_SECONDS)  # Nothing shows that a stream has passed the checks.
+        root.log_in("root", "p").Put(key=b"app/k", value=b"expired")
+        assert next(direct).events == next(expired).events
+
         outdated = watch(stack.enter_context(connect(proxy)).log_in("anna", "p"))
-        etcd = stack.enter_context(dualmode.Client(proxy.url, user="anna", password="p"))
-        resuming = stack.enter_context(etcd.watch("app/k"))
-        root.log_in("root", "p").RoleAdd(name="unrelated")
+        root.UserDelete(name="ben")
+        assert_ends(expired)
         assert_ends(outdated)
         root.log_in("root", "p").Put(key=b"app/k", value=b"later")
-        assert next(expired).events
-        assert next(iter(resuming)).value == b"later"
+        assert [next(resuming).value for _ in range(2)] == [b"expired", b"later"]
 
 
 @pytest.mark.parametrize("start", [start_etcd, start_dualmode])
