@@ -28,5 +28,6 @@ For example, m1 of a manual cluster is started with --force-new-cluster, and its
 5. The operator adds m2 again, and starts it empty. `joining.join` gets its new ID from m1's member list.
 
 Read `starter_interface` first. Then `reports`, `relations`, `survey` and `witnesses`, which have no I/O; `reporter`
-and `replay_preview`, which build reports; and `opening`, `data_dir_tracker`, `joining` and `forcing`, which act.
+and `replay_preview`, which build reports; `forcing_checks`, which refuses a harmful forcing; and `opening`,
+`data_dir_tracker`, `joining` and `forcing`, which act.
 """

@@ -17,7 +17,8 @@ import pytest
 from dualmode.config.load import load
 from dualmode.config.option import Mode
 from dualmode.diagnosis.waits import WaitKind
-from dualmode.member.startup.forcing import begin_epoch, begun_epoch, better_survivor, inspect_data
+from dualmode.member.startup.forcing import begin_epoch, begun_epoch, inspect_data
+from dualmode.member.startup.forcing_checks import better_survivor
 from dualmode.member.startup.relations import fork_of, succeeds
 from dualmode.member.startup.reports import State
 from dualmode.member.startup.survey import Survey

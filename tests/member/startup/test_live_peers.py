@@ -12,7 +12,8 @@ from dualmode.config.load import load
 from dualmode.config.option import Mode
 from dualmode.errors import StartError
 from dualmode.member.directory import origin_record
-from dualmode.member.startup.forcing import is_flag_pending, refuse_if_clone, refuse_if_harmful, set_flag_used
+from dualmode.member.startup.forcing import is_flag_pending, set_flag_used
+from dualmode.member.startup.forcing_checks import refuse_if_clone, refuse_if_harmful
 from dualmode.raft.log_end import LogEnd
 from tests.member.directory.creation_times import needs_creation_times, wait_for_later_creation_times
 from tests.member.startup.fake_peers import Peers, etcd
