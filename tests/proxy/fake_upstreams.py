@@ -82,6 +82,7 @@ class FakeUpstreams:
     target = Url("http", "127.0.0.1", 2379)
 
     def __init__(self) -> None:
+        self.pool = self
         self.is_available = True
         self.can_open_stream = True
         self.is_retired = self.is_retired_by_server = False

@@ -34,6 +34,7 @@ class FakeUpstreams:
     """Upstreams that have no endpoint until `finish_round` is called."""
 
     def __init__(self) -> None:
+        self.pool = self
         self.ready: Any = None
         self._waiting: list[Any] = []
 

@@ -32,6 +32,7 @@ class FakeMember:
 
     def __init__(self) -> None:
         self.ready: FakeMember | None = self
+        self.pool = self
         self.has_capacity = True
         self.sink: Any = None
         #: (body, end) of each stream that was opened, then what followed.
