@@ -14,6 +14,7 @@ from dualmode.backups.locations.directory import Directory
 from dualmode.backups.locations.interface import Location
 from dualmode.errors import StartError
 from dualmode.runtime.installation import install_command
+from dualmode.storage.bbolt.files import refuse_pipe
 
 _URL: Final = re.compile(r"([A-Za-z][A-Za-z0-9+]*)://([^/]*)/*(.*?)/*", re.DOTALL)
 _SCHEMES: Final = ("s3", "gs", "az")
@@ -57,10 +58,11 @@ def open_source(text: str) -> tuple[Location, str]:
 
     What is stored there decides. If nothing is known to be, a path counts as a file, and so does a URL that ends like
     the name of a backup: a missing file must not pass for a location without backups.
-    Raises StartError and LocationError.
+    Raises StartError, LocationError and StorageError.
     """
     location, url = open_location(text), _URL.fullmatch(text)
     if path := location.path:
+        refuse_pipe(path)
         return (location, "") if os.path.isdir(path) else (Directory(path.parent), path.name)
     parent, _, name = text.rpartition("/")
     if not (url and url[3] and name):

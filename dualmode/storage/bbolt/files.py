@@ -12,7 +12,7 @@ import hashlib
 import mmap
 import os
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO, Final
 
@@ -58,12 +58,20 @@ def has_hash(size: int) -> bool:
     return size % _SECTOR_BYTES == HASH_BYTES
 
 
+def refuse_pipe(path: Path) -> None:
+    """Raise `StorageError` if a snapshot would come from a pipe, which can be read only once and only in order."""
+    with suppress(OSError):  # Opening the file reports that.
+        if path.is_fifo() or path.is_socket():
+            raise StorageError(f"{path} is a pipe, but a snapshot must be a regular file; save it to a file first")
+
+
 @contextmanager
 def open_mapped(path: Path, lock: bool = False) -> Iterator[MappedFile]:
     """Map a bbolt file for reading. With `lock`, fail if a running etcd holds the file.
 
     Raises `StorageError` if the file is missing, unreadable, in use, or not a bbolt database.
     """
+    refuse_pipe(path)
     try:
         file = path.open("rb")
     except IsADirectoryError:
