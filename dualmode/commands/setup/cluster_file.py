@@ -165,9 +165,9 @@ def _hosts(value: Any, name: str) -> list[str]:
 
 
 def _number(value: Any, name: str, most: int) -> int:
-    if type(value) is not int or not 1 <= value <= most:
+    if not re.fullmatch(r"[1-9][0-9]{0,9}", str(value)) or int(value) > most:  # Templates put numbers in quotes.
         raise ValueError(f"{name} must be an integer from 1 to {most}")
-    return value
+    return int(value)
 
 
 def _variables(value: Any) -> dict[str, str]:

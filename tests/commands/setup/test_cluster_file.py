@@ -42,6 +42,10 @@ def test_a_mistake_is_named(text, error):
         parse(text.encode())
 
 
+def test_a_number_may_be_in_quotes():
+    assert parse(f'{HOSTS}certificate-days: "90"'.encode()).certificate_days == 90
+
+
 def test_addresses_and_ports_reach_the_members_options():
     options = parse(b"hosts: ['fd00::2', 'fd00::1', m3]\npeer-port: 7001").member_options("fd00::2")
     assert options["cluster-hosts"] == "[fd00::1]:7001,[fd00::2]:7001,m3:7001"
