@@ -2,7 +2,9 @@
 
 The file contains its own creation time, which no program can set. That time survives a reboot, a remount, a new owner
 and a rename. Each write creates a new file, so an older record that is copied over it in place differs too. A snapshot
-of a block device or of a file system keeps the time, and some network file systems report none: neither is recognised.
+of a block device or of a file system keeps the time. ext4 with 128-byte inodes and some network file systems report
+none. Neither case is recognised. A file in an overlay's lower layer belongs to an image, and counts as a copy once its
+owner is changed, which copies it to the upper layer.
 """
 
 from __future__ import annotations
