@@ -80,8 +80,8 @@ def _host_files(deployment: Deployment, wheels: Wheels, sources: Mapping[str, by
         program=wheels.digest,
         release=wheels.release,
         oldest_peer=wheels.oldest_peer,
+        directories=[str(settings.options[name]) for name in ("data-dir", "wal-dir") if settings.options.get(name)],
         enables_auth=not state.is_adopted,
-        awaits_restore=str(settings.options.get("await-restore")).lower() == "true",
     )
     program = {"__main__.py": _MAIN} | {f"{package}/__init__.py": b"" for package in _PACKAGES}
     program |= {f"{_PACKAGES[-1]}/host/{name}": source for name, source in sources.items()}

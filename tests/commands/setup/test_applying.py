@@ -34,6 +34,8 @@ class Host:
         monkeypatch.setattr(machine, "unit_state", self.unit_state)
         for name in ("write", "create_user"):
             monkeypatch.setattr(machine, name, lambda *_: None)
+        for name in ("run", "link"):
+            monkeypatch.setattr(machine, name, lambda *words: pytest.fail(f"the real machine would get {words}"))
         monkeypatch.setattr(machine, "read", lambda _: b"")
         for name in ("_restart_reasons", "_member_files", "_backup_files", "_finish"):
             monkeypatch.setattr(applying.Application, name, lambda *_: None)

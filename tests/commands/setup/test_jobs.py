@@ -11,6 +11,7 @@ import pytest
 import yaml
 
 from dualmode.commands.setup import directory, jobs
+from dualmode.commands.setup.host import file_texts
 from dualmode.commands.setup.host.manifest import INTERIM_CAS
 from dualmode.ctl.tls import certs
 from dualmode.ctl.tls.hosts import hosts_of
@@ -413,3 +414,10 @@ def test_a_cluster_that_would_lose_something_is_not_adopted(by_hand, capsys, cha
         Path("tls", missing).unlink()
     assert (setup("init --adopt tls --wheels wheels"), Path("deployment").exists()) == (1, False)
     assert error in capsys.readouterr().err
+
+
+def test_a_member_starts_only_once_the_disks_of_its_directories_are_mounted(cluster):
+    assert "RequiresMountsFor" not in file_texts.drop_in(manifest("m1").directories)
+    edit("options:", "options:\n  data-dir: /srv/our data\n  wal-dir: /mnt/100%")
+    assert setup("build") == 0
+    assert '[Unit]\nRequiresMountsFor="/srv/our data" "/mnt/100%%"\n' in file_texts.drop_in(manifest("m1").directories)

@@ -158,7 +158,7 @@ class Application:
         return {
             OPTIONS: (self._contents["member.yml"], machine.GROUP_READS),
             machine.UNITS / MEMBER_UNIT: (self._contents[f"units/{MEMBER_UNIT}"], 0o644),
-            machine.UNITS / f"{MEMBER_UNIT}.d/setup.conf": (file_texts.DROP_IN.encode(), 0o644),
+            machine.UNITS / f"{MEMBER_UNIT}.d/setup.conf": (file_texts.drop_in(self.file.directories).encode(), 0o644),
         }
 
     def _backup_files(self) -> _Files:

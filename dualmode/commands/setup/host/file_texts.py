@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import re
+from collections.abc import Sequence
 from typing import Final
 
 from dualmode.commands.setup.host.manifest import CONFIGURATION
@@ -15,12 +16,18 @@ FOUNDED: Final = CONFIGURATION / "founded.env"
 FORBID_EMPTY: Final = "DUALMODE_CLUSTER_FORBID_EMPTY=true"
 #: The unit is started once the member serves, which shows that the cluster exists. That may be long after the host file
 #: was applied, so the unit records it.
-DROP_IN: Final = f"""\
+_DROP_IN: Final = f"""\
 # Written by `dualmode setup`. Once this member has served, it never takes part in founding an empty cluster.
 [Service]
 EnvironmentFile=-{FOUNDED}
 ExecStartPost=-+/bin/sh -c 'test -s {FOUNDED} || (echo {FORBID_EMPTY} >{FOUNDED}; sync {FOUNDED})'
 """
+
+
+def drop_in(directories: Sequence[str]) -> str:
+    """Return the addition to the member's unit. Without the disks of `directories`, the member would start empty."""
+    quoted = ['"' + re.sub(r'(["\\])', r"\\\1", one).replace("%", "%%") + '"' for one in directories]
+    return _DROP_IN + (f"[Unit]\nRequiresMountsFor={' '.join(quoted)}\n" if quoted else "")
 
 
 def with_checksum(options: str) -> str:

@@ -41,8 +41,9 @@ class Manifest:
     program: str = ""
     release: str = ""
     oldest_peer: str = ""
+    #: The data directory and that of the log, if they are not the default ones.
+    directories: list[str] = field(default_factory=list)
     enables_auth: bool = True
-    awaits_restore: bool = False
 
     @property
     def is_leaving(self) -> bool:
