@@ -199,3 +199,21 @@ async def test_a_real_etcd_leader_renews_a_full_batch(tmp_path: Path) -> None:
             assert await renew(client, url, [5, 6] * (MAX_LEASES // 2)) == [600, NOT_FOUND] * (MAX_LEASES // 2)
             assert (await client.time_to_live(url, 5, False)).grantedTTL == 600
         await client.close()
+
+
+async def test_chunks_share_a_connection_until_another_request_ends_their_series() -> None:
+    async with etcd_leader(kind=BatchLeader) as (leader, client):
+        for number in range(3):
+            assert await client.post_chunk(leader.url, "/chunk", bytes([number]) * 9) == (200, bytes([number]) * 9)
+        assert leader.connections == 1
+        assert await client.post(leader.url, "/step", b"end") == (200, b"end")
+        await client.post_chunk(leader.url, "/chunk", b"next")
+        assert leader.connections == 3
+
+
+async def test_a_chunk_times_out_at_a_silent_peer() -> None:
+    [listener] = await trio.open_tcp_listeners(0, host="127.0.0.1")
+    url = f"http://127.0.0.1:{listener.socket.getsockname()[1]}"
+    async with listener:
+        with pytest.raises(PeerError, match=r"/chunk: no response within 0\.05 s"):
+            await PeerClient(None, 0.05).post_chunk(url, "/chunk", b"x")
