@@ -30,7 +30,7 @@ An example: `full_backup.take` stores a backup at revision 100, and a `Follower`
 121-150. An operator then runs `dualmode restore --to 130`. `Past` lists the location, `Histories` groups the files, and
 `Plan` finds the route from 100 to 150, on which `Finder` selects revision 130. `Reader` verifies the three files. If
 one is damaged, `Past` plans again without it. `Replay` reduces the segments to the last write of each key, and
-`state_file.write_state` writes the result, which the command uploads. The next backup supersedes the old history.
+`state_file.compressed_state` writes the result, which the command uploads. The next backup supersedes the old history.
 
 Read `format/names.py` first, then `histories.py`, `routes.py` and `plan.py` in `planning/`, then `restoring/past.py`,
 and last `full_backup.py` and `follower.py` in `recording/`. docs/internals/backup-format.md has the rules.

@@ -1,18 +1,21 @@
-"""Write a past state to a snapshot file, and leave a member on the same disk its space."""
+"""Write a past state to a file, and leave a member on the same disk its space."""
 
 from __future__ import annotations
 
 import errno
+import os
 import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from functools import partial
+from io import BufferedReader
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from dualmode.backups.errors import LocationError
+from dualmode.backups.format.compressed_databases import CompressingFile
 from dualmode.backups.format.encryption import encrypt
-from dualmode.backups.format.folded_snapshots import KeyCounts
+from dualmode.backups.format.folded_snapshots import KeyCounts, write_database, write_folded
 from dualmode.backups.format.verification import verify_snapshot
 from dualmode.backups.locations.directory import Directory
 from dualmode.backups.locations.scratch import private_file, scratch_in
@@ -21,10 +24,29 @@ from dualmode.backups.planning.routes import PastState
 from dualmode.backups.restoring.past import Past
 
 
-def write_state(past: Past, state: PastState, revision: int, file: Path, reserve_bytes: int | None) -> KeyCounts:
-    """Write `state` at `revision` to `file`, and leave the reserve of `require_space` free. Raises StorageError."""
-    with _writing_to(file.parent):
-        return past.write(state, revision, file, partial(require_space, file.parent, reserve_bytes=reserve_bytes))
+class CompressedState(NamedTuple):
+    """A state in the form in which it is sent to the members."""
+
+    file: BufferedReader
+    database_bytes: int
+    database_checksum: int
+    keys: KeyCounts
+
+
+@contextmanager
+def compressed_state(past: Past, state: PastState, reserve_bytes: int | None) -> Iterator[CompressedState]:
+    """Provide `state` in an open file, and leave the reserve of `require_space` free. Raises StorageError.
+
+    The file has no name, so even a kill leaves no plain text behind.
+    """
+    with ExitStack() as stack:
+        with private_file() as path, _writing_to(path.parent):
+            with open(os.open(path, os.O_WRONLY | os.O_CREAT, 0o600), "wb") as written:
+                output = CompressingFile(written)
+                check_space = partial(require_space, path.parent, reserve_bytes=reserve_bytes)
+                keys = write_database(past.folded(state, state.revision), output, past.progress, check_space)
+            file = stack.enter_context(path.open("rb"))
+        yield CompressedState(file, output.size_bytes, output.checksum, keys)
 
 
 def export_state(
@@ -37,9 +59,10 @@ def export_state(
     *,
     is_dry_run: bool = False,
 ) -> KeyCounts:
-    """Do what `write_state` does, but verify the file, encrypt it for any `recipients`, and create `output` atomically.
+    """Write `state` at `revision` as a snapshot, verify and encrypt it for any `recipients`, and create `output`.
 
-    A dry run does the same work, and discards the file. Raises StorageError, OSError and the errors of `Past`.
+    That last step is atomic, and the reserve of `require_space` stays free. A dry run does the same work, and discards
+    the file. Raises StorageError, OSError and the errors of `Past`.
     """
     directory = output.parent if output else None
     with ExitStack() as stack:
@@ -47,7 +70,9 @@ def export_state(
             beside = stack.enter_context(scratch_in(directory))
         # Plaintext must never be written beside encrypted files, even temporarily.
         file = stack.enter_context(private_file()) if recipients else beside / "snapshot"
-        keys = write_state(past, state, revision, file, reserve_bytes)
+        with _writing_to(file.parent):
+            check_space = partial(require_space, file.parent, reserve_bytes=reserve_bytes)
+            keys = write_folded(past.folded(state, revision), file, past.progress, check_space)
         verify_snapshot(file, past.progress)
         require_space(beside, file.stat().st_size if recipients else 0, reserve_bytes)
         if recipients:

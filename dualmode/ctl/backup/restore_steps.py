@@ -81,7 +81,7 @@ class Transfer:
     def __init__(
         self, session: Session, cluster: Cluster, file: IO[bytes], switch: Request, wait_seconds: float
     ) -> None:
-        """`switch` is the request for the last step, except for its ID, and has the size and the hash of `file`."""
+        """`switch` is the request for the last step, except for its ID, and has the sizes and the hash of `file`."""
         self._session = session
         self._cluster = cluster
         self._file = file
@@ -95,6 +95,7 @@ class Transfer:
         switch = self._switch
         try:
             begin = Request(action=Request.BEGIN, size=switch.size, sha256=switch.sha256, known_id=switch.known_id)
+            begin.database_bytes = switch.database_bytes
             switch.id = (await self._patiently(begin)).id
             completed = await self._until_switched()
         except (CallError, CommandError) as error:
@@ -147,7 +148,8 @@ class Transfer:
             if switch.size - offset > _WINDOW_CHUNKS * _CHUNK_BYTES:
                 offset = self._stream_from(offset)
             elif offset == switch.size and loaded_bytes:
-                self._progress("bytes loaded by the slowest member", min(loaded_bytes))
+                what = f"bytes decompressed and loaded by the slowest member, of about {2 * switch.database_bytes}"
+                self._progress(what, min(loaded_bytes))
                 await BLOCKING_LINK.pause(_POLL_SECONDS)
             request = self._chunk_at(offset) if loaded_bytes else switch
             self._may_have_switched |= request is switch

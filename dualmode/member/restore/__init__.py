@@ -1,7 +1,8 @@
 """Restoring a backup into the running cluster, for `dualmode restore`.
 
-1. A BEGIN entry names a database by its SHA-256. Its index is the restore's ID, and it ends any earlier restore.
-2. The client uploads the database in chunks to any member, which passes each on to all (`service.py`).
+1. A BEGIN entry names a compressed database by its SHA-256. Its index is the restore's ID, and it ends any earlier
+   restore.
+2. The client uploads that file in chunks to any member, which passes each on to all (`service.py`).
 3. Each member verifies its copy and builds a second store from it, while it serves from the first (`staging.py`,
    `upload.py`). That store is then *staged*.
 4. A SWITCH entry lists the members that have done so. It has no effect unless the restore is still the begun one, and

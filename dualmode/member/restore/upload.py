@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import os
 import shutil
+from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 from typing import Final
@@ -44,10 +45,26 @@ def _check_state(store: Store) -> None:
         raise StorageError("it has authentication enabled, but no user root with the role root")
 
 
-class Upload:
-    """A database that is received and then turned into the staged store.
+def _decompress(source: Path, target: Path, before_write: Callable[[int], None]) -> None:
+    """Write the database that `source` holds. `before_write` receives the size of each block, and can raise."""
+    from dualmode.backups.format.compressed_databases import read_blocks  # Imported late: few members ever restore.
 
-    A member that restarts before it has that store receives the database again, so a power cut cannot damage it.
+    dirty_bytes = 0
+    with source.open("rb") as compressed, open(os.open(target, os.O_WRONLY | os.O_CREAT, 0o600), "wb") as file:
+        for offset, block in read_blocks(compressed):
+            before_write(len(block))
+            file.seek(offset)
+            dirty_bytes += file.write(block)
+            # This is faster than most disks, and the syncs of the log would wait behind all that is unwritten.
+            if dirty_bytes >= limits.SNAPSHOT_SYNC_BYTES:
+                platform.sync_data(file.fileno())
+                dirty_bytes = 0
+
+
+class Upload:
+    """A compressed database that is received and then turned into the staged store.
+
+    A member that restarts before it has that store receives the file again, so a power cut cannot damage it.
     """
 
     def __init__(self, member_dir: Path, restore: dualmodepb.RestoreRequest) -> None:
@@ -102,7 +119,6 @@ class Upload:
                 raise StorageError("its copy of the file has another hash")
             shutil.rmtree(loading, ignore_errors=True)
             self._fill(loading, engine, quota_bytes)
-            self._file.unlink()
             loading.rename(store_directories.staged(self._member_dir, self.restore.id))
             self.was_staged = True
         except (StorageError, OSError, DecodeError) as error:
@@ -114,16 +130,20 @@ class Upload:
         from dualmode.storage.bbolt.load import load
         from dualmode.storage.bbolt.record_tables import write_runs
 
-        with open_mapped(self._file) as mapped, closing(Backend.open(directory, new_engine=engine)) as backend:
-            check(mapped.bbolt, lambda count: pause())
-            check_space = space_check(directory)
+        with closing(Backend.open(directory, new_engine=engine)) as backend:
+            check_space, database = space_check(directory), directory / "database"
 
-            def between_rows() -> None:
+            def between_writes(size_bytes: int = _CHECKED_BYTES) -> None:
                 pause()
                 check_space()
-                self.loaded_bytes += _CHECKED_BYTES
+                self.loaded_bytes += size_bytes
 
-            loaded = load(mapped.bbolt, backend, write_runs(mapped.bbolt, backend, check_space=between_rows))
+            _decompress(self._file, database, between_writes)
+            self._file.unlink()
+            with open_mapped(database) as mapped:
+                check(mapped.bbolt, lambda count: pause())
+                loaded = load(mapped.bbolt, backend, write_runs(mapped.bbolt, backend, check_space=between_writes))
+            database.unlink()
             if loaded.state.record_bytes >= quota_bytes:
                 raise StorageError(over_quota(loaded.state.record_bytes))
             loaded.write_state(backend, 0, 0)

@@ -6,7 +6,9 @@ import io
 import re
 
 from dualmode.api import dualmodepb
+from dualmode.backups.format.compressed_databases import CompressingFile
 from dualmode.main import main
+from dualmode.storage.bbolt.files import HASH_BYTES
 from tests.harness.waiting import eventually
 
 Request = dualmodepb.RestoreRequest
@@ -35,6 +37,12 @@ def restore_files(data_dir):
     return sorted(path.name.partition("-")[0] for path in (data_dir / "member").glob("store.*"))
 
 
+def compressed(snapshot):
+    """Return the form in which the contents of a snapshot file are uploaded."""
+    CompressingFile(file := io.BytesIO()).write(snapshot[:-HASH_BYTES])
+    return file.getvalue()
+
+
 def begin(client, database):
     """Begin a restore, and return the fields that name it."""
     sha256 = hashlib.sha256(database).digest()
@@ -55,7 +63,7 @@ def upload(client, restore, data):
 
 def stage(client, file):
     """Have every member stage a snapshot file, and return the fields that name the restore."""
-    database = file.read_bytes()[:-32]
+    database = compressed(file.read_bytes())
     restore = begin(client, database)
     assert all(one.is_staged for one in upload(client, restore, database))
     return restore

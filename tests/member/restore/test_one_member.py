@@ -11,6 +11,7 @@ import httpx
 import pytest
 
 import dualmode
+from dualmode.backups.format import compressed_databases
 from dualmode.client.status import CallError
 from dualmode.ctl.backup import restore_steps
 from dualmode.errors import Code
@@ -22,6 +23,7 @@ from tests.member.restore.commands import (
     STEP,
     Request,
     begin,
+    compressed,
     failing_switch,
     keys_of,
     replaced_revision,
@@ -111,8 +113,9 @@ def test_a_restore_is_previewed_applied_and_undone(site, tmp_path):
     assert "keeps no" in site.run("restore", "--discard-replaced")
 
 
-def test_a_repeated_command_loses_nothing(site, tmp_path):
+def test_a_repeated_command_loses_nothing(site, tmp_path, monkeypatch):
     site.restore("--apply")
+    monkeypatch.setattr(compressed_databases, "BLOCK_BYTES", 5000)  # Another machine may compress differently.
     site.put({"later": "1"})
     copy = shutil.copy(site.file, tmp_path / "copy.db")
     assert "loses the 1 revision" in site.run("restore", copy, "--apply", status=1)
@@ -213,20 +216,26 @@ def test_an_empty_cluster_is_live_but_serves_nothing_until_it_is_restored(site):
 
 
 def test_a_file_that_cannot_be_staged_changes_nothing_and_is_deleted(site):
-    database = site.file.read_bytes()[:-32]
-    for announced, sent, reason in ((database, bytes(len(database)), "hash"), (b"x" * 9999, b"x" * 9999, "invalid")):
+    database = compressed(site.file.read_bytes())
+    for announced, sent, reason in (
+        (database, bytes(len(database)), "hash"),
+        (b"x" * 9999, b"x" * 9999, "invalid compressed block"),
+        (compressed(b"x" * 9999), compressed(b"x" * 9999), "invalid database"),
+    ):
         restore = begin(site.client, announced)
         assert reason in upload(site.client, restore, sent)[0].error
         assert not site.client(STEP, action=Request.SWITCH, **restore).completed.id
         assert (keys_of(site.client), restore_files(site.data_dir)) == (BAD, [])
     assert "--quota-backend-bytes" in site.client(STEP, record_bytes=10**12).members[0].error
-    assert "its disk can spare" in site.client(STEP, size=10**15).members[0].error
+    assert "its disk can spare" in site.client(STEP, database_bytes=10**15).members[0].error
+    too_large = {"action": Request.BEGIN, "size": 1, "sha256": bytes(32), "database_bytes": 10**15}
+    assert "its disk can spare" in error_of(lambda: site.client(STEP, **too_large))[1]
     for fields in ({"action": Request.BEGIN, "size": 1}, {"action": Request.SWITCH}, {"action": 9, "id": 1}):
         assert error_of(lambda fields=fields: site.client(STEP, **fields))[0] is grpc.StatusCode.INVALID_ARGUMENT
 
 
 def test_chunks_may_be_repeated_or_early_and_a_restart_begins_the_file_again(site):
-    database = site.file.read_bytes()[:-32]
+    database = compressed(site.file.read_bytes())
     restore = begin(site.client, database)
 
     def send(offset, end):
@@ -350,7 +359,7 @@ def test_a_file_of_many_chunks_arrives_although_calls_fail(site, monkeypatch):
         return await real_step(cluster, request)
 
     monkeypatch.setattr(restore_steps, "step", failing_sometimes)
-    monkeypatch.setattr(restore_steps, "_CHUNK_BYTES", 300)
+    monkeypatch.setattr(restore_steps, "_CHUNK_BYTES", 12)
     monkeypatch.setattr(restore_steps, "_WINDOW_CHUNKS", 2)
     site.restore("--apply")
     assert next(calls) > 30

@@ -22,6 +22,7 @@ from dualmode.storage.mvcc.store import Store
 from tests.backups.model_cluster import Cluster
 from tests.harness.waiting import until
 from tests.member.harness import running_member, submit
+from tests.member.restore.commands import compressed
 
 Request = dualmodepb.RestoreRequest
 
@@ -30,7 +31,7 @@ Request = dualmodepb.RestoreRequest
 async def staged_member(directory, **options):
     """Provide a member that has staged a store with the key `a`, and the entry that switches to it."""
     (source := Cluster(1, 7, 1)).write(b"a", 1)
-    data = source.snapshot()[:-32]
+    data = compressed(source.snapshot())
     async with running_member(directory, **options) as member:
         await submit(member, Request(action=Request.BEGIN, size=len(data), sha256=hashlib.sha256(data).digest()))
         begun = restores.begun(member.store)

@@ -23,7 +23,7 @@ from dualmode.backups.format.folded_snapshots import live_rows
 from dualmode.client.status import CallError
 from dualmode.main import main as dualmode_main
 from dualmode.member.directory.store_switch import StoreSwitch
-from dualmode.storage.bbolt.files import HASH_BYTES, open_mapped
+from dualmode.storage.bbolt.files import open_mapped
 from dualmode.storage.mvcc.keyvalue import key_of
 from tests.campaigns.sim.program.faults import Faults
 from tests.campaigns.sim.program.liveness import QUORUM_SECONDS, NotYetError, keep_trying
@@ -32,6 +32,7 @@ from tests.campaigns.sim.program.revisions import check_is_compacted
 from tests.campaigns.sim.program.system.kernel import KERNEL, Process
 from tests.campaigns.sim.program.world import Machine, World, until
 from tests.campaigns.sim.trace import Violation
+from tests.member.restore.commands import compressed
 
 Request = dualmodepb.RestoreRequest
 
@@ -84,7 +85,7 @@ class Restores:
         with (
             patch.object(StoreSwitch, "run", observe),
             patch("dualmode.member.restore.staging.ABANDONED_SECONDS", _ABANDONED_SECONDS),
-            patch("dualmode.ctl.backup.restore_steps._CHUNK_BYTES", 8000),
+            patch("dualmode.ctl.backup.restore_steps._CHUNK_BYTES", 400),
             patch("dualmode.ctl.backup.restore_steps._WINDOW_CHUNKS", 1000),  # Thread pools are not simulated.
         ):
             yield
@@ -198,7 +199,7 @@ class Restores:
 
     async def _upload(self, share: float = 1.0) -> dict[str, Any]:
         """Begin a restore, upload that share of the file, and return the fields that name the restore."""
-        data = self._file.read_bytes()[:-HASH_BYTES]
+        data = compressed(self._file.read_bytes())
         sha256 = hashlib.sha256(data).digest()
         known_id = (await self._step(action=Request.CHECK)).completed.id
         begun = await self._step(action=Request.BEGIN, size=len(data), sha256=sha256, known_id=known_id)
