@@ -68,7 +68,7 @@ class SimpleTokens:
         """A constant, because every member learns these tokens from the log."""
         return "simple"
 
-    def sign(self, username: str, auth_revision: int) -> str | None:
+    def sign(self, caller: Caller) -> str | None:
         """Return None: a simple token is not signed but created by a log entry (see `assign`)."""
         return None
 

@@ -79,10 +79,10 @@ def make_tokens(options_text: str) -> JwtTokens:
 @pytest.mark.parametrize("method", METHODS)
 def test_a_signed_token_is_accepted(key_dir: Path, method: str) -> None:
     tokens = make_tokens(token_options(key_dir, method))
-    token = tokens.sign("alice", 7)
+    token = tokens.sign(Caller("alice", 7))
     claims = jwt.decode(token, options={"verify_signature": False})
     assert jwt.get_unverified_header(token)["alg"] == method
-    assert set(claims) == {"username", "revision", "exp"}
+    assert set(claims) == {"username", "revision", "exp", "login"}
     assert (claims["username"], claims["revision"]) == ("alice", 7)
     assert claims["exp"] == pytest.approx(time.time() + 300, abs=5)
     # The token carries its own auth revision, regardless of the current one.
@@ -95,16 +95,16 @@ def test_a_signed_token_is_accepted(key_dir: Path, method: str) -> None:
 
 @pytest.mark.parametrize("method", [method for method in METHODS if not method.startswith("HS")])
 def test_a_member_with_only_the_public_key_verifies_but_does_not_sign(key_dir: Path, method: str) -> None:
-    token = make_tokens(token_options(key_dir, method, public=False)).sign("alice", 7)
+    token = make_tokens(token_options(key_dir, method, public=False)).sign(Caller("alice", 7))
     verifier = make_tokens(token_options(key_dir, method, private=False))
     assert verifier.caller_of(token, 7) == Caller("alice", 7)
     with pytest.raises(errors.TOKENS_NOT_SIGNED_HERE) as caught:
-        verifier.sign("alice", 7)
+        verifier.sign(Caller("alice", 7))
     assert caught.value == errors.TOKENS_NOT_SIGNED_HERE
 
 
 def test_the_public_key_may_come_in_a_certificate(key_dir: Path) -> None:
-    token = make_tokens(f"sign-method=RS256,priv-key={key_dir}/cert.key").sign("alice", 7)
+    token = make_tokens(f"sign-method=RS256,priv-key={key_dir}/cert.key").sign(Caller("alice", 7))
     assert make_tokens(f"sign-method=RS256,pub-key={key_dir}/cert.pem").caller_of(token, 7) == Caller("alice", 7)
 
 
@@ -117,7 +117,7 @@ def test_any_bytes_are_a_shared_secret(key_dir: Path, tmp_path: Path, secret: st
     secret = secret if isinstance(secret, bytes) else (key_dir / secret).read_bytes()
     (tmp_path / "secret").write_bytes(secret)
     tokens = make_tokens(token_options(tmp_path, f"HS{bits}"))
-    token = tokens.sign("alice", 7)
+    token = tokens.sign(Caller("alice", 7))
     signed, _, signature = token.rpartition(".")
     assert base64.urlsafe_b64decode(signature + "==") == hmac.digest(secret, signed.encode(), f"sha{bits}")
     assert tokens.caller_of(token, 7) == Caller("alice", 7)
@@ -217,7 +217,7 @@ def test_invalid_tokens_are_rejected(key_dir: Path) -> None:
 def test_a_cached_token_still_expires(key_dir: Path) -> None:
     clock = [time.time()]
     tokens = JwtTokens(read_keys(token_options(key_dir, "ES256", ttl="1h")), lambda: clock[0])
-    token = tokens.sign("alice", 7)
+    token = tokens.sign(Caller("alice", 7))
     assert tokens.caller_of(token, 7) is not None
     clock[0] += 3601
     assert tokens.caller_of(token, 7) is None
@@ -226,7 +226,7 @@ def test_a_cached_token_still_expires(key_dir: Path) -> None:
 def test_the_token_cache_is_bounded(key_dir: Path) -> None:
     tokens = JwtTokens(read_keys(token_options(key_dir, "HS256")), time.time, most_checked=2)
     for name in ("a", "b", "c"):
-        tokens.caller_of(tokens.sign(name, 7), 7)
+        tokens.caller_of(tokens.sign(Caller(name, 7)), 7)
     assert len(tokens._checked) == 2
 
 
@@ -237,7 +237,7 @@ def test_log_entries_neither_issue_nor_revoke_a_jwt(key_dir: Path) -> None:
     """
     tokens = make_tokens(token_options(key_dir, "HS256"))
     assert tokens.assign("alice", 7, "prefix", 5) == ""
-    token = tokens.sign("alice", 7)
+    token = tokens.sign(Caller("alice", 7))
     tokens.forget_user("alice")
     tokens.clear()
     assert tokens.caller_of(token, 8) == Caller("alice", 7), "the token keeps its outdated auth revision"
@@ -294,7 +294,7 @@ def test_the_fingerprint_depends_only_on_the_verifying_key(key_dir: Path, method
 
 def test_the_signature_of_a_token_in_use_is_verified_only_once(key_dir: Path) -> None:
     tokens = make_tokens(token_options(key_dir, "RS256"))
-    token = tokens.sign("alice", 7)
+    token = tokens.sign(Caller("alice", 7))
     with mock.patch.object(jwt.PyJWS, "decode", autospec=True, side_effect=jwt.PyJWS.decode) as decode:
         assert [tokens.caller_of(token, 7) for _ in range(4)] == [Caller("alice", 7)] * 4
     assert decode.call_count == 1

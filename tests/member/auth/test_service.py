@@ -269,6 +269,24 @@ async def test_a_jwt_needs_no_log_entry_and_is_invalidated_by_auth_changes(tmp_p
         assert await Client(member, root.token).error("KV.Range", key=b"r1") == errors.AUTH_OLD_REVISION
 
 
+async def test_a_jwt_administers_until_its_users_password_changes(tmp_path: Path) -> None:
+    (tmp_path / "secret").write_bytes(b"s" * 32)
+    options = AuthSettings(f"jwt,sign-method=HS256,priv-key={tmp_path}/secret", bcrypt_cost=4)
+    async with running_member(tmp_path, auth=options) as member:
+        root = await set_up_users(Client(member))
+        await root("Auth.UserChangePassword", name="alice", password="other")
+        await root("Auth.RoleAdd", name="another")
+        await root("Auth.UserChangePassword", name="root", password="new")
+        for name, fields in (
+            ("Auth.UserChangePassword", {"name": "root", "password": "stolen"}),
+            ("Auth.AuthDisable", {}),
+            ("Auth.UserList", {}),
+            ("Maintenance.Defragment", {}),
+        ):
+            assert await root.error(name, **fields) == errors.AUTH_OLD_REVISION
+        assert (await (await Client(member).log_in("root", "new"))("Auth.UserList")).users
+
+
 # --- Queries -----------------------------------------------------------------------------------------------------
 
 

@@ -180,6 +180,29 @@ def test_only_root_restores_and_no_token_or_permission_survives(site, tmp_path, 
     assert keys_of(site.client) == GOOD
 
 
+def test_a_jwt_does_not_outlive_the_restore_of_another_password(tmp_path):
+    (secret := tmp_path / "secret").write_bytes(b"s" * 32)
+    options = {"auth_token": f"jwt,sign-method=HS256,priv-key={secret}", "bcrypt_cost": 4}
+    with dualmode.Member(**options) as member, Client(f"{member.host}:{member.port}") as client:
+        enable_authentication(client, "old")
+        run("snapshot", "save", file := tmp_path / "old.db", "--user=root:old", "--endpoints", member.url)
+        client.UserChangePassword(name="root", password="an intruder's")
+        client.log_in("root", "an intruder's")
+        run(
+            "restore",
+            file,
+            "--apply",
+            "--user=root:an intruder's",
+            "--accept-other-password",
+            "--endpoints",
+            member.url,
+        )
+        refusal = error_of(client.UserChangePassword, name="root", password="again")
+        assert refusal == (grpc.StatusCode.INVALID_ARGUMENT, "etcdserver: revision of auth store is old")
+        client.log_in("root", "old")
+        assert client.UserList().users == ["app", "root"]
+
+
 def test_restored_leases_expire_and_others_are_gone(site):
     site.client.Put(key=b"leased", lease=site.client.LeaseGrant(TTL=2, ID=7).ID)
     site.run("snapshot", "save", site.file)

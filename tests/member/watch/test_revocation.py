@@ -58,7 +58,7 @@ async def test_enabling_authentication_makes_a_client_reconnect_unless_its_certi
     permissions: Any = SimpleNamespace(
         enabled_revision=0,
         name_of=lambda call: "",
-        password_of=lambda user: b"",
+        password_of=lambda user: "",
         may_read=lambda user, key, end: user == "alice",
     )
     watches = WatchHarness()
@@ -106,12 +106,12 @@ async def test_a_new_password_ends_only_the_streams_of_earlier_logins(tmp_path):
 
 async def test_a_new_password_does_not_concern_a_client_with_a_certificate():
     permissions: Any = SimpleNamespace(
-        enabled_revision=5, name_of=lambda call: "alice", password_of=lambda user: b"old", may_read=lambda *_: True
+        enabled_revision=5, name_of=lambda call: "alice", password_of=lambda user: "old", may_read=lambda *_: True
     )
     watches = WatchHarness()
     revoker = WatchRevoker(watches.hub, permissions)
     watches.create(watches.open()[1], key=b"a")
-    permissions.enabled_revision, permissions.password_of = 6, lambda user: b"new"
+    permissions.enabled_revision, permissions.password_of = 6, lambda user: "new"
     await revoker.check()
     assert watches.hub.watchers == 1
 
@@ -128,7 +128,7 @@ async def test_a_new_password_does_not_concern_a_client_with_a_certificate():
 async def test_a_watch_outlasts_its_permission_for_as_long_as_granting_it_again_takes(
     autojump_clock, allowed_at, is_cancelled
 ):
-    permissions: Any = SimpleNamespace(enabled_revision=5, name_of=lambda call: "alice", password_of=lambda user: b"")
+    permissions: Any = SimpleNamespace(enabled_revision=5, name_of=lambda call: "alice", password_of=lambda user: "")
     watches = WatchHarness()
     revoker = WatchRevoker(watches.hub, permissions)
     watches.create(watches.open()[1], key=b"a")
@@ -146,7 +146,7 @@ async def test_a_pending_cancellation_spares_a_new_watch_with_the_same_id(autoju
     permissions: Any = SimpleNamespace(
         enabled_revision=5,
         name_of=lambda call: "alice",
-        password_of=lambda user: b"",
+        password_of=lambda user: "",
         may_read=lambda user, key, end: key == b"kept",
     )
     watches = WatchHarness()

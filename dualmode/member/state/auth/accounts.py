@@ -11,6 +11,7 @@ until the auth revision changes.
 
 from __future__ import annotations
 
+import hashlib
 from typing import Final, TypeVar
 
 from google.protobuf.message import Message
@@ -40,6 +41,7 @@ class Accounts:
         self.is_enabled = False
         self.revision = _FIRST_REVISION
         self._permissions: dict[str, UserPermissions] = {}
+        self._password_digests: dict[str, str] = {}
         self.load()
 
     def load(self) -> None:
@@ -47,7 +49,7 @@ class Accounts:
         self.is_enabled = self._rows.bucket_get(_AUTH, _ENABLED_ROW) == b"\x01"
         stored = self._rows.bucket_get(_AUTH, _REVISION_ROW)
         self.revision = int.from_bytes(stored, "big") if stored else _FIRST_REVISION
-        self._permissions = {}
+        self._permissions, self._password_digests = {}, {}
 
     # --- Reading ---------------------------------------------------------------------------------------------
 
@@ -83,6 +85,19 @@ class Accounts:
             permissions = self._permissions[name] = permissions_of(user, found)
         return permissions
 
+    def password_digest(self, name: str) -> str | None:
+        """Return a text that differs after each change of a user's password, or None for an unknown user.
+
+        It helps nobody to guess the password, because it covers the secret salt too.
+        """
+        digest = self._password_digests.get(name)
+        if digest is None:
+            user = self.user(name)
+            if user is None:
+                return None
+            digest = self._password_digests[name] = hashlib.sha256(user.password).hexdigest()[:16]
+        return digest
+
     def may_differ_on_etcd(self, caller: Caller) -> bool:
         """Return whether etcd members might have other permissions for `caller` (`member.mixed.withdrawn_access`)."""
         permissions = self.user_permissions(caller.username)
@@ -114,7 +129,7 @@ class Accounts:
     def advance(self) -> None:
         """Increment the auth revision and clear the cached permissions, after a change to a user or role."""
         self.revision += 1
-        self._permissions = {}
+        self._permissions, self._password_digests = {}, {}
         self._rows.bucket_put(_AUTH, _REVISION_ROW, self.revision.to_bytes(8, "big"))
 
 

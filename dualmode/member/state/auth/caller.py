@@ -17,11 +17,13 @@ class Caller:
     This is not a frozen dataclass, whose constructor would be a significant part of the cost of a small request.
     """
 
-    __slots__ = ("auth_revision", "username")
+    __slots__ = ("auth_revision", "password_digest", "username")
 
-    def __init__(self, username: str, auth_revision: int) -> None:
+    def __init__(self, username: str, auth_revision: int, password_digest: str = "") -> None:
         self.username: Final = username
         self.auth_revision: Final = auth_revision
+        #: The `Accounts.password_digest` at the time of the login, if its token names one. No proposal carries it.
+        self.password_digest: Final = password_digest
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, Caller) and (self.username, self.auth_revision) == (

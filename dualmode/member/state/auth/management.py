@@ -35,7 +35,7 @@ class Tokens(Protocol):
     def fingerprint(self) -> str:
         """A value that is equal on members that accept each other's tokens."""
 
-    def sign(self, username: str, auth_revision: int) -> str | None:
+    def sign(self, caller: Caller) -> str | None:
         """Return a token for an authenticated user, or None if tokens are created through the log."""
 
     def assign(self, username: str, auth_revision: int, prefix: str, index: int) -> str:
