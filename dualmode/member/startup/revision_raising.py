@@ -25,6 +25,7 @@ from dualmode.member.directory.open_member import Bootstrap, OpenMember, open_me
 from dualmode.member.directory.vote_floor import unused_term
 from dualmode.member.log_replay import apply_log
 from dualmode.member.replica.free_space import segment_bytes
+from dualmode.member.restore.awaiting import FIRST_REVISION
 from dualmode.member.startup.replay_preview import preview_replay
 from dualmode.peer.codec import encode_conf_state
 from dualmode.raft import HardState
@@ -109,9 +110,13 @@ def _raise_revision(settings: MemberSettings, opened: OpenMember) -> None:
     opened.wal.append([], hard_state)
     opened.wal.save_snapshot(base.index, base.term, encode_conf_state(base.conf_state))
     last_revision = store.revision
-    skip_to(store, new_revision([last_revision], time.time()))
+    # A raise would open the gate of --await-restore to an empty store. The restore raises the revision instead.
+    awaits_restore = settings.core.awaits_restore and last_revision == FIRST_REVISION
+    if not awaits_restore:
+        skip_to(store, new_revision([last_revision], time.time()))
     store.begin_batch()
-    store.compact(store.revision)
+    if not awaits_restore:
+        store.compact(store.revision)
     base.write(store)
     store.end_batch(base.index, base.term)
     store.backend.flush()
@@ -121,8 +126,9 @@ def _raise_revision(settings: MemberSettings, opened: OpenMember) -> None:
     storage.set_hard_state(hard_state)
     storage.set_applied_conf_state(base.conf_state)
     opened.log_snapshot = base
-    _log.warning(
-        "raised the revision and compacted the history, because later writes may be lost",
-        last_revision=last_revision,
-        revision=store.revision,
-    )
+    if not awaits_restore:
+        _log.warning(
+            "raised the revision and compacted the history, because later writes may be lost",
+            last_revision=last_revision,
+            revision=store.revision,
+        )

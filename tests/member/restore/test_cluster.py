@@ -9,9 +9,10 @@ from pathlib import Path
 
 import pytest
 
+import dualmode
 from tests.campaigns.comparison.programs import oracle
 from tests.harness.cluster import Cluster
-from tests.harness.grpc_client import try_put
+from tests.harness.grpc_client import error_of, try_put
 from tests.harness.namespaces import require_own_namespaces, run_in_namespaces
 from tests.harness.servers import make_certificates
 from tests.harness.waiting import eventually
@@ -112,6 +113,24 @@ def test_a_manual_cluster_that_is_founded_again_passes_its_old_term_and_revision
         cluster.kill("m3")
         eventually(lambda: try_put(cluster.root, "later"), "a write")
         assert_all_have(cluster, "good", "later")
+
+
+def test_a_forced_member_still_awaits_its_restore(tmp_path):
+    with Cluster(tmp_path) as cluster:
+        cluster.start_new(THREE, ["--await-restore"])
+        for name in THREE:
+            cluster.kill(name)
+        (member := cluster.members["m1"]).flags += ("--force-new-cluster",)
+        cluster.launch(member)
+        member.running.wait_ready()
+        client = cluster.connect(member)
+        assert "waits for `dualmode restore" in error_of(client.Range, key=b"a")[1]
+        with dualmode.Member() as lost, lost.client() as etcd:
+            etcd.put("good", "1")
+            etcd.snapshot(file := tmp_path / "good.db")
+        run("restore", file, "--apply", *at(cluster))
+        assert keys_of(client) == {"good": "1"}
+        assert client.Range(key=b"a").header.revision > 10**12
 
 
 @pytest.mark.parametrize(
