@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from dualmode.backups.recording.status import JobStatus
-from dualmode.commands.setup.host import applying, machine
-from dualmode.commands.setup.host.manifest import BACKUP_UNITS, Manifest
+from dualmode.commands.setup.host import applying, checking, machine
+from dualmode.commands.setup.host.manifest import BACKUP_UNITS, INTERIM_CAS, TLS, Manifest
 from dualmode.commands.setup.host.members import Response
 
 PENDING = JobStatus(3600, print).problem()
@@ -29,17 +29,22 @@ class Host:
         #: The CA files that were installed, and the response of each host to a caller that trusts only the new CA.
         self.installed, self.responses = [], {}
         self.peers = self.clients = self
-        monkeypatch.setattr(applying, "connect", lambda *_: self)
+        monkeypatch.setattr(applying, "connect", self.connect)
         monkeypatch.setattr(machine, "install_tls", lambda files: self.installed.append(files["ca.pem"]))
         monkeypatch.setattr(machine, "unit_state", self.unit_state)
-        for name in ("write", "create_user"):
-            monkeypatch.setattr(machine, name, lambda *_: None)
+        self.written = []
+        monkeypatch.setattr(machine, "write", lambda file, content, mode: self.written.append(file.name))
+        monkeypatch.setattr(machine, "create_user", lambda: None)
         for name in ("run", "link"):
             monkeypatch.setattr(machine, name, lambda *words: pytest.fail(f"the real machine would get {words}"))
         monkeypatch.setattr(machine, "read", lambda _: b"")
         for name in ("_restart_reasons", "_member_files", "_backup_files", "_finish"):
             monkeypatch.setattr(applying.Application, name, lambda *_: None)
         monkeypatch.setattr(applying.Application, "_has_new_tls", lambda _: self.has_new_tls)
+
+    def connect(self, file, directory, ca=None):
+        self.trusted = ca.read_bytes() if ca else b"installed"
+        return self
 
     def monotonic(self):
         return self.now
@@ -54,6 +59,7 @@ class Host:
         return state | {"StatusText": text or "", "Job": ""}
 
     def request_all(self, hosts, path):
+        assert self.trusted == b"new"
         return {host: self.responses.get(host, listing()) for host in hosts}
 
     def apply(self, cas=b"new", **fields):
@@ -104,10 +110,11 @@ def test_a_file_is_applied_once_a_backup_is_stored(host, job):
     assert host.now == max(job)
 
 
-def test_a_failing_backup_job_does_not_delay_a_revocation_on_the_next_host(host, capsys):
+@pytest.mark.parametrize(("cas", "seconds"), [(b"new", 1), (b"old, new", 2)])
+def test_a_failing_backup_job_does_not_delay_a_revocation_on_the_next_host(host, capsys, cas, seconds):
     host.job, host.has_new_tls = {0: FAILED}, True
-    host.apply()
-    assert (host.now, "no such bucket" in capsys.readouterr().err) == (1, True)
+    host.apply(cas)
+    assert (host.now, "no such bucket" in capsys.readouterr().err) == (seconds, True)
 
 
 @pytest.mark.parametrize("text", [STORED, DOUBTFUL.partition(" an ")[0]])
@@ -134,3 +141,13 @@ def test_the_file_with_the_new_certificates_drops_the_old_ca_once_it_is_unused(h
         host.apply(b"old, new", awaited_key_id=key_id.hex())
     assert host.installed == [b"old, new", b"new"][: 1 if awaited else 2]
     assert not awaited or raised.value.wait.needs_other_file
+    assert (f".restart-{BACKUP_UNITS[0]}" in host.written) == bool(key_id)
+
+
+@pytest.mark.parametrize(("installed", "expected"), [(b"", b"old, new"), (b"old, new", b"old, new"), (b"new", b"new")])
+def test_the_old_ca_is_kept_at_first_but_never_trusted_again(monkeypatch, tmp_path, installed, expected):
+    monkeypatch.setattr(machine, "run", lambda *_, **__: '{"installed": {}}')
+    monkeypatch.setattr(machine, "unit_state", lambda _: {"ActiveState": "inactive"})
+    monkeypatch.setattr(machine, "read", lambda file: installed if file == TLS / "ca.pem" else b"")
+    contents = {"member.yml": b"", checking._READER: b"", "tls/ca.pem": b"new", INTERIM_CAS: b"old, new"}
+    assert checking.Checks(Manifest("m1", []), contents, tmp_path, tmp_path).tls["ca.pem"] == expected

@@ -345,6 +345,7 @@ def test_a_lost_directory_is_replaced_with_its_settings_and_revocations(cluster,
         key_id, root = bytes.fromhex(manifest("m1").awaited_key_id), user_certificate("root").tbs_certificate_bytes
         assert (INTERIM_CAS in host_file("m1"), bool(key_id), key_id in root) == (is_waiting, is_waiting, True)
         assert "tls/peer.pem" in host_file("m1")
+        assert ("is unfinished" if is_waiting else "gone once all hosts") in capsys.readouterr().out.splitlines()[-1]
 
 
 @pytest.fixture
@@ -417,7 +418,7 @@ def test_a_cluster_that_would_lose_something_is_not_adopted(by_hand, capsys, cha
 
 
 def test_a_member_starts_only_once_the_disks_of_its_directories_are_mounted(cluster):
-    assert "RequiresMountsFor" not in file_texts.drop_in(manifest("m1").directories)
+    assert file_texts.drop_in(manifest("m1").directories).endswith("'\n")
     edit("options:", "options:\n  data-dir: /srv/our data\n  wal-dir: /mnt/100%")
     assert setup("build") == 0
     assert '[Unit]\nRequiresMountsFor="/srv/our data" "/mnt/100%%"\n' in file_texts.drop_in(manifest("m1").directories)
