@@ -77,6 +77,12 @@ def test_a_refusal_begins_with_the_remedies_for_a_member_and_lists_the_hosts(tmp
     assert refusal.endswith("It is for m3, 10.0.0.9")
 
 
+def test_a_manual_cluster_may_list_a_url_that_cannot_be_dialled(tmp_path):
+    port, rule = peer_port(tmp_path)
+    rule.configured_urls = ()
+    assert not port.refusal(issue("m4", ISSUING), ISSUING)
+
+
 def test_a_unix_socket_stands_for_localhost(tmp_path):
     port, rule = peer_port(tmp_path)
     rule.member_urls = lambda: ["unixs://m2:0"]

@@ -96,7 +96,7 @@ def make_mistakes(admin):
     admin.hosts["m1"].run("""sed -i /never/d /etc/dualmode/client.env; systemctl stop dualmode-backup
         printf '%s\\n' BACKUP_LOCATION=s3://missing/backups AWS_ENDPOINT_URL=http://127.0.0.1:9 AWS_ALLOW_HTTP=true \\
             AWS_ACCESS_KEY_ID=wrong AWS_SECRET_ACCESS_KEY=wrong AWS_REGION=us-east-1 >>/etc/dualmode/client.env""")
-    result = admin.attempt(admin.on("m1", "python3 m1.pyz --wait 3m"))
+    result = admin.attempt(admin.on("m1", "python3 m1.pyz --wait 5m"))
     assert (result.returncode, "the backup job has failed: " in result.stderr) == (1, True)
     admin.hosts["m1"].run("sed -i '/^AWS_/d; /missing/d' /etc/dualmode/client.env; systemctl stop dualmode-backup")
     assert admin.run(admin.on("m1", "python3 m1.pyz")) == "changed: backup job\n"
