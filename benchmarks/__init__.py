@@ -5,6 +5,7 @@ from typing import Final
 #: The module and summary of each command. A module's `main` is its click command.
 BENCHMARKS: Final = {
     "reference": ("reference.cpu", "CPU per operation of three members with mutual TLS and authentication"),
+    "idle-and-bulk": ("idle_and_bulk", "CPU of a nearly idle cluster, and of transactions with many puts"),
     "real-networks": ("networks.latency", "Latency with slow disks and delayed links"),
     "large-store": ("large_store", "Costs of a Kubernetes-shaped store of gigabytes"),
     "kubernetes": ("kubernetes", "CPU and memory of three members under a real Kubernetes control plane"),

@@ -29,7 +29,7 @@ from tests.harness.servers import Server
 
 
 @contextlib.contextmanager
-def _logged_in(member: Server) -> Iterator[str]:
+def logged_in(member: Server) -> Iterator[str]:
     """Enable authentication during the block, and provide the token of a user who may use only the workloads' keys."""
     with connect(member) as client:
         if not client.UserList().users:
@@ -70,7 +70,7 @@ class Workload:
         connections, streams = map(int, shape.split("x"))
         if self.is_json:  # HTTP/1.1 has one request in flight on a connection.
             connections, streams = connections * streams, 1
-        login = _logged_in(member) if self.has_authentication else contextlib.nullcontext("")
+        login = logged_in(member) if self.has_authentication else contextlib.nullcontext("")
         with (
             login as token,
             Session(

@@ -34,6 +34,7 @@ LOADS: Final = {
     "Keep-alive at a follower, 100 clients": Load("renew", 100, "follower"),
     "New TLS connection": Load("connect", 1, "all"),
 }
+IDLE: Final = "Idle cluster, CPU ms per second"
 _ATTEMPTS: Final = 3
 
 #: The rows that count toward the median as "loads", and the rest as "others".
@@ -59,10 +60,10 @@ def main(
     sync_ms: float,
 ) -> Measured:
     """Measure the CPU time per operation of three members with mutual TLS and authentication."""
-    names, go_program = selected(list(LOADS), only), find_generator(generator)
+    loads, go_program = {name: LOADS[name] for name in selected(list(LOADS), only)}, find_generator(generator)
     source = "etcd's Go client" if go_program else "the Python generator"
     click.echo(f"The load comes from {source}.", err=True)
-    figures = [_run(programs, names, seconds, repetitions, go_program, sync_ms) for _ in range(runs)]
+    figures = [measure_clusters(programs, loads, seconds, repetitions, go_program, sync_ms) for _ in range(runs)]
     syncs = f"syncs of {sync_ms:g} ms" if sync_ms else "the machine's disk"
     return figures, f"load from {source}; {syncs}; a run takes the median of {repetitions} samples of {seconds:g} s"
 
@@ -75,10 +76,15 @@ def _disk_wrapper(directory: Path, sync_ms: float) -> tuple[str, ...]:
         raise click.UsageError(f"fixed sync times need cc and Linux 5.19 ({error}); pass --sync-ms 0") from error
 
 
-def _run(
-    programs: list[str], names: list[str], seconds: float, repetitions: int, go_program: str | None, sync_ms: float
+def measure_clusters(
+    programs: list[str],
+    loads: dict[str, Load],
+    seconds: float,
+    repetitions: int,
+    go_program: str | None,
+    sync_ms: float,
 ) -> Run:
-    """Start a cluster of each program, and measure the named loads."""
+    """Start a cluster of each program, and measure it idle and under the loads."""
     with tempfile.TemporaryDirectory(prefix="bench-") as root, contextlib.ExitStack() as stack:
         wrapper = _disk_wrapper(Path(root), sync_ms)
         clusters = {
@@ -86,11 +92,11 @@ def _run(
             for number, program in enumerate(programs)
         }
         idle, costs, memory = _idle_cost(clusters, 12 * seconds), {}, dict.fromkeys(clusters, 0.0)
-        for number, name in enumerate(names, 1):
-            click.echo(f"{number}/{len(names)} {name}", err=True)
-            costs[name] = _measure(LOADS[name], clusters, seconds, repetitions, go_program)
+        for number, (name, load) in enumerate(loads.items(), 1):
+            click.echo(f"{number}/{len(loads)} {name}", err=True)
+            costs[name] = _measure(load, clusters, seconds, repetitions, go_program)
             memory = {program: max(memory[program], cluster.resident_mib()) for program, cluster in clusters.items()}
-    others = {"Idle cluster, CPU ms per second": idle, "Largest member under load, resident MiB": memory}
+    others = {IDLE: idle, "Largest member under load, resident MiB": memory}
     return {"loads": costs, "others": others}
 
 

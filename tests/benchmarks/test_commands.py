@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from benchmarks import BENCHMARKS, ctl, pauses, publishing, workloads
+from benchmarks import BENCHMARKS, ctl, idle_and_bulk, pauses, publishing, workloads
 from benchmarks.__main__ import main
 from benchmarks.reference import cpu, proxy
 from benchmarks.tables import parse_table
@@ -80,6 +80,14 @@ def test_every_reference_load_runs(tmp_path: Path) -> None:
 def test_a_cpu_benchmark_measures_every_row(arguments: list[str], rows: dict[str, object], tmp_path: Path) -> None:
     output = run(*arguments, "--program=plain", "--seconds=0", "--repetitions=1", f"--json={tmp_path}/figures.json")
     assert row_names(output) == list(rows)
+
+
+@pytest.mark.full
+def test_the_idle_and_bulk_benchmark_measures_every_row() -> None:
+    output = run("idle-and-bulk", "--program=plain", "--load=python", "--seconds=0.01", "--rounds=1", "--keys=200")
+    quiet, bulk, _ = output.split("\n\n")
+    assert row_names(quiet) == [cpu.IDLE, *idle_and_bulk.QUIET]
+    assert row_names(bulk) == list(idle_and_bulk.BULK)
 
 
 @pytest.mark.full

@@ -44,10 +44,10 @@ def snapshot_tool(program: str) -> tuple[str, ...]:
 
 @functools.cache
 def label(program: str) -> str:
-    """Return the program's name in tables, such as "etcd 3.5.30" or "Compiled"."""
+    """Return the program's name in tables, such as "etcd 3.5.30", "Compiled" or the name of dualmode's file."""
     if is_etcd(program):
         return "etcd " + _output(program, "--version").split()[2]
-    return {"compiled": "Compiled", "plain": "Plain", "dualmode": "Plain"}.get(program, program)
+    return {"compiled": "Compiled", "plain": "Plain", "dualmode": "Plain"}.get(program, Path(program).name)
 
 
 @functools.cache
