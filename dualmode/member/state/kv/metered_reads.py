@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from dualmode.member.state.kv.transaction import DELETE_RANGE, PUT, Operation
+from dualmode.member.state.kv import transaction_run
+from dualmode.member.state.kv.transaction import DELETE_RANGE, PUT, Operation, Transaction
+from dualmode.member.state.kv.transaction_run import holds_for_missing_key, record_holds
 from dualmode.storage.mvcc.budget import OverBudgetError
 from dualmode.storage.mvcc.store import Store
 
@@ -25,6 +27,20 @@ class MeteredReads:
         kv = store.get(key)
         store.meter.charge(1, 0 if kv is None else len(kv))
         return kv
+
+    def holds(self, transaction: Transaction) -> bool:
+        """Return whether all of a transaction's own comparisons hold. Several single keys are read together."""
+        compares, meter = transaction.compares, self._store.meter
+        keys = [compare.key for compare in compares if not compare.range_end] if len(compares) > 1 else None
+        if keys is None or len(keys) < len(compares):
+            return transaction_run.holds(self, transaction)
+        meter.charge(len(keys), 0)
+        found = self._store.get_all(keys, meter=meter)
+        meter.charge(0, sum(map(len, filter(None, found))))
+        for compare, kv in zip(compares, found):  # noqa: B905  # `strict` is slow when compiled
+            if not (holds_for_missing_key(compare) if kv is None else record_holds(kv, compare)):
+                return False
+        return True
 
     def select(self, key: bytes, range_end: bytes, revision: int, limit: int) -> list[bytes]:
         """Return all KeyValues of the interval. `revision` and `limit` must be 0."""

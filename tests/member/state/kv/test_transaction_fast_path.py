@@ -117,3 +117,24 @@ def test_a_field_with_the_wrong_wire_type_is_declined() -> None:
     put, get = "1207 1205 0a0161 1200", "1a05 0a03 0a0161"  # a serialized success put and failure range of the key "a"
     assert fast_path.parse_txn(bytes.fromhex(put + get)) is not None
     assert fast_path.parse_txn(bytes.fromhex(put + "1a07 0a05 0a0161 1000")) is None  # range_end as a varint
+
+
+@pytest.mark.parametrize("wrong", [None, *range(40)[::13]])
+def test_many_comparisons_see_stored_cached_missing_and_just_written_keys(harness: ApplierHarness, wrong) -> None:
+    """The keys are read together, in several steps. Only one comparison is `wrong`, if any."""
+    store, keys = harness.store, [b"%02d" % number for number in range(40)]
+    store.begin_batch()
+    assert store.get_all(keys) == [None] * 40
+    store.put_all([(key, b"v") for key in keys[:30]])
+    store.end_batch(1, 1)
+    store.begin_batch()
+    assert store.get(keys[39]) is None
+    store.put(keys[39], b"v")
+    store.delete_range(keys[0])
+    versions = [int(0 < number < 30 or number == 39) for number in range(40)]
+    compares = [pb.Compare(key=key, version=versions[at] ^ (at == wrong)) for at, key in enumerate(keys)]
+    request = pb.TxnRequest(compare=compares, success=[put(b"a")], failure=[{"request_range": {"key": keys[1]}}])
+    response = pb.TxnResponse.FromString(harness.applier.apply(fast_path.parse_txn(request.SerializeToString())))
+    store.end_batch(2, 1)
+    assert response.succeeded == (wrong is None)
+    assert [kv.key for kv in response.responses[0].response_range.kvs] == ([] if wrong is None else [keys[1]])
