@@ -49,6 +49,12 @@ class Permissions:
         if not permissions.is_root and not permissions.writable.covers(low, high):
             raise errors.PERMISSION_DENIED
 
+    def check_write_keys(self, caller: Caller, keys: list[bytes]) -> None:
+        """Require write permission for each of the keys."""
+        permissions = self._permissions_of(caller)
+        if not permissions.is_root and not permissions.writable.has_all(keys):
+            raise errors.PERMISSION_DENIED
+
     def readable_keys(self, caller: Caller) -> KeySet:
         """Return the keys that a caller without the root role may read."""
         return self._permissions_of(caller).readable

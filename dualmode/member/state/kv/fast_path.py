@@ -19,8 +19,10 @@ from google.protobuf.message import DecodeError
 from dualmode.api import etcdserverpb
 from dualmode.member.state.kv import ranges, transaction_run
 from dualmode.member.state.kv.transaction import (
+    RANGE,
     UNLIMITED,
     Compare,
+    Operation,
     PlainPut,
     Transaction,
     operation_of,
@@ -71,6 +73,9 @@ def _read(data: bytes, max_operations: int) -> Transaction | None:
         return None
     if at == end:
         return Transaction(compares, None, [], puts)
+    keys = _read_gets(data, at, _FAILURE, max_operations)
+    if keys is not None:  # Kubernetes reads the key that it has failed to swap.
+        return Transaction(compares, None, [Operation(RANGE, SimpleRange(key)) for key in keys], puts)
     others: list[bytes] = []
     while at < end and data[at] == _FAILURE:
         size, start = read_varint(data, at + 1)
@@ -178,6 +183,28 @@ class SimplePut:
         self.value = value
 
 
+class SimpleRange:
+    """A stand-in for a RangeRequest that has only a key."""
+
+    __slots__ = ("key",)
+
+    range_end: ClassVar[bytes] = b""
+    limit: ClassVar[int] = 0
+    revision: ClassVar[int] = 0
+    sort_order: ClassVar[int] = 0
+    sort_target: ClassVar[int] = 0
+    serializable: ClassVar[bool] = False
+    keys_only: ClassVar[bool] = False
+    count_only: ClassVar[bool] = False
+    min_mod_revision: ClassVar[int] = 0
+    max_mod_revision: ClassVar[int] = 0
+    min_create_revision: ClassVar[int] = 0
+    max_create_revision: ClassVar[int] = 0
+
+    def __init__(self, key: bytes) -> None:
+        self.key = key
+
+
 def parse_put(data: bytes) -> SimplePut | None:
     """Parse a PutRequest that has only a non-empty key and a value, or return None."""
     try:
@@ -205,14 +232,19 @@ _LONGEST_KEY_BYTES: Final = 0x7F - 4
 
 def parse_gets(data: bytes, maximum: int) -> list[bytes] | None:
     """Return the keys of a TxnRequest that only reads between 1 and `maximum` single keys, or None."""
-    at, end = 0, len(data)
+    return _read_gets(data, 0, _SUCCESS, maximum)
+
+
+def _read_gets(data: bytes, at: int, branch_tag: int, maximum: int) -> list[bytes] | None:
+    """Return the keys if the rest of `data` is a branch that reads between 1 and `maximum` single keys, or None."""
+    end = len(data)
     keys: list[bytes] = []
     while at < end:
         if end - at <= _LEAD_BYTES or len(keys) == maximum:
             return None
         size = data[at + 5]
         if (
-            data[at] != _SUCCESS
+            data[at] != branch_tag
             or data[at + 1] != size + 4
             or data[at + 2] != _REQUEST_RANGE
             or data[at + 3] != size + 2

@@ -17,6 +17,7 @@ from dualmode.errors import RpcError
 from dualmode.member.state import requests
 from dualmode.member.state.auth.authorization import ROOT_KINDS
 from dualmode.member.state.auth.caller import ANONYMOUS, Caller
+from dualmode.member.state.kv import fast_path
 from tests.member.auth.harness import MESSAGE_NAMES, READ, READWRITE, WRITE, AuthHarness, permission
 from tests.member.state.harness import ApplierHarness
 
@@ -216,3 +217,25 @@ def test_a_restore_requires_root(auth: AuthHarness) -> None:
 def test_exactly_the_entries_that_manage_users_roles_and_authentication_or_restore_require_root() -> None:
     """MESSAGE_NAMES lists the log entry kinds that change users or roles or toggle authentication."""
     assert {*MESSAGE_NAMES, requests.RESTORE} == ROOT_KINDS
+
+
+@pytest.mark.parametrize(
+    ("compared", "written", "got", "is_allowed"),
+    [
+        ("r1 b1 r2", "w1 b1 w2", "r1 b1", True),
+        ("r1 w1 r2", "w1 b1", "r1", False),
+        ("r1 b1", "w1 r1 w2", "r1", False),
+        ("r1 b1", "w1 x", "r1", False),
+        ("r1 b1", "w1 b1", "r1 w1", False),
+    ],
+)
+def test_every_key_of_a_transaction_on_the_fast_path_is_checked(auth, compared, written, got, is_allowed) -> None:
+    request = pb.TxnRequest(
+        compare=[pb.Compare(key=key, result=pb.Compare.LESS, version=9) for key in compared.encode().split()],
+        success=[operation(put(key)) for key in written.encode().split()],
+        failure=[operation(read(key)) for key in got.encode().split()],
+    )
+    auth.harness.store.begin_batch()
+    outcome = auth.harness.applier.apply(fast_path.parse_txn(request.SerializeToString()), auth.as_user("alice"))
+    commits = auth.harness.store.end_batch(100, 1)
+    assert (outcome != DENIED, bool(commits)) == (is_allowed, is_allowed)

@@ -5,6 +5,7 @@ from typing import Any
 from hypothesis import strategies as st
 
 from dualmode.api import etcdserverpb as pb
+from dualmode.member.state.kv.fast_path import SimpleRange
 from dualmode.member.state.kv.transaction import (
     DELETE_RANGE,
     NOTHING,
@@ -13,6 +14,13 @@ from dualmode.member.state.kv.transaction import (
     TXN,
     Transaction,
 )
+
+
+def _as_message(request: Any) -> Any:
+    """Convert the stand-in for a RangeRequest, which must have every field of that message."""
+    if not isinstance(request, SimpleRange):
+        return request
+    return pb.RangeRequest(**{name: getattr(request, name) for name in pb.RangeRequest.DESCRIPTOR.fields_by_name})
 
 
 def to_request(transaction: Transaction) -> Any:
@@ -28,7 +36,7 @@ def to_request(transaction: Transaction) -> Any:
                 **{
                     {PUT: "request_put", RANGE: "request_range", DELETE_RANGE: "request_delete_range"}[
                         operation.kind
-                    ]: operation.request
+                    ]: _as_message(operation.request)
                 }
             )
             for operation in operations
