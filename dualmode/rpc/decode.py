@@ -31,20 +31,18 @@ def decode(message_class: Any, data: bytes, total_operations: int = sys.maxsize)
         message = message_class.FromString(data)
     except DecodeError as error:
         raise _refused(error) from None
-    if len(data) <= _SHORT_BYTES and _holds_messages(message_class):
+    if len(data) > UNKNOWN_FIELD_BYTES or _holds_messages(message_class):
         # If the known fields account for every byte, no field was skipped. That test is ten times faster than checking
-        # each nested message, except for large messages.
-        message.DiscardUnknownFields()
-        if message.ByteSize() == len(data):
-            return message
-        message = message_class.FromString(data)
-    elif len(data) > UNKNOWN_FIELD_BYTES:
+        # each nested message.
         message.DiscardUnknownFields()
         known_bytes = message.ByteSize()
-        if known_bytes != len(data):
-            message = message_class.FromString(data)
-            if message.ByteSize() - known_bytes > UNKNOWN_FIELD_BYTES:
-                raise _refused("too many unknown fields")
+        if known_bytes == len(data):
+            if known_bytes > _SHORT_BYTES and isinstance(message, etcdserverpb.TxnRequest):
+                _count_operations(message, total_operations)
+            return message
+        message = message_class.FromString(data)
+        if len(data) > UNKNOWN_FIELD_BYTES and message.ByteSize() - known_bytes > UNKNOWN_FIELD_BYTES:
+            raise _refused("too many unknown fields")
     _check_types(message, total_operations)
     return message
 
@@ -67,6 +65,19 @@ def decode_login(data: bytes) -> tuple[str, str]:
 @cache
 def _holds_messages(message_class: Any) -> bool:
     return any(field.message_type is not None for field in message_class.DESCRIPTOR.fields)
+
+
+def _count_operations(transaction: Any, elements_left: int) -> int:
+    """Raise `RpcError` if a transaction's lists have too many elements at all depths, or return how many remain."""
+    branches = transaction.success, transaction.failure
+    elements_left -= len(transaction.compare) + len(branches[0]) + len(branches[1])
+    if elements_left < 0:
+        raise TOO_MANY_OPERATIONS
+    for branch in branches:
+        for operation in branch:
+            if operation.HasField("request_txn"):
+                elements_left = _count_operations(operation.request_txn, elements_left)
+    return elements_left
 
 
 def _check_types(message: Any, elements_left: int) -> int:

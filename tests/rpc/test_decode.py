@@ -45,3 +45,12 @@ def test_messages_from_other_serialisers_and_later_releases_are_accepted(data: s
     operation = b"\x12" + bytes((len(inner),)) + inner
     txn = decode(pb.TxnRequest, b"\x12" + bytes((len(operation),)) + operation)
     assert txn.success[0].request_put.key == b"a"
+
+
+@pytest.mark.parametrize("unknown_field", [b"", b"\x98\x06\x00"])
+def test_the_lists_of_a_long_transaction_are_counted_at_all_depths(unknown_field: bytes) -> None:
+    inner = pb.TxnRequest(compare=[{"key": bytes(9000)}], success=[{}], failure=[{"request_txn": {"success": [{}]}}])
+    data = pb.TxnRequest(success=[{"request_txn": inner}], failure=[{"request_txn": inner}]).SerializeToString()
+    assert decode(pb.TxnRequest, data + unknown_field, 10).success
+    with pytest.raises(RpcError, match="too many operations"):
+        decode(pb.TxnRequest, data + unknown_field, 9)
