@@ -55,15 +55,19 @@ class Write:
             return f"{self.action} {key_text(self.key)}"
         return f"skip   {key_text(self.key)} ({self.outcome})"
 
-    def fill(self, transaction: pb.TxnRequest) -> None:
-        """Make the empty `transaction` perform the write, or read the key if it has changed."""
-        transaction.compare.add(key=self.key, target="MOD", result="EQUAL", mod_revision=self.seen_revision)
-        transaction.failure.add().request_range.key = self.key
+    def add_to(self, transaction: pb.TxnRequest) -> None:
+        """Make `transaction` perform the write, and fail if the key has changed."""
+        transaction.compare.add(key=self.key, target=pb.Compare.MOD, mod_revision=self.seen_revision)
         if self.value is None:
             transaction.success.add().request_delete_range.key = self.key
         else:
             put = transaction.success.add().request_put
             put.key, put.value, put.lease, put.ignore_lease = self.key, self.value, self.lease or 0, self.lease is None
+
+    def fill(self, transaction: pb.TxnRequest) -> None:
+        """Make the empty `transaction` perform the write, or read the key if it has changed."""
+        self.add_to(transaction)
+        transaction.failure.add().request_range.key = self.key
 
     def outcome_of(self, response: pb.TxnResponse) -> WriteOutcome:
         """Interpret the response to the transaction of `fill`."""
@@ -105,10 +109,25 @@ def _request(writes: Sequence[Write], is_dry_run: bool) -> pb.TxnRequest:
     return request
 
 
+async def _commit_together(cluster: Cluster, writes: Sequence[Write]) -> bool:
+    """Make all writes if none of their keys has changed, and return whether that was so.
+
+    That is the usual case, and costs the client and the members a fraction of a nested transaction for each key.
+    """
+    request = pb.TxnRequest()
+    for write in writes:
+        write.add_to(request)
+    response: pb.TxnResponse = await cluster.call(TXN, request, pb.TxnResponse, repeatable=True)
+    return response.succeeded
+
+
 async def _commit(cluster: Cluster, writes: Sequence[Write], is_dry_run: bool) -> None:
     _record(writes, WriteOutcome.PLANNED if is_dry_run else WriteOutcome.SENT)
     try:
-        # The comparisons make it safe to repeat the transaction.
+        # The comparisons make it safe to repeat either transaction.
+        if len(writes) > 1 and not is_dry_run and await _commit_together(cluster, writes):
+            _record(writes, WriteOutcome.DONE)
+            return
         response = await cluster.call(TXN, _request(writes, is_dry_run), pb.TxnResponse, repeatable=True)
     except CallError as error:
         half = len(writes) // 2

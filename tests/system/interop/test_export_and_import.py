@@ -206,6 +206,24 @@ def test_a_stopped_import_says_what_was_written_and_can_be_repeated(client, ctl,
     assert contents(client) == PAIRS
 
 
+@everywhere
+def test_a_batch_that_is_repeated_after_a_lost_response_is_written_once(client, ctl, file, monkeypatch):
+    real, requests = Cluster.call, []
+
+    async def call(cluster, method, request, *arguments, **options):
+        requests.append(request)
+        if len(requests) == 4:
+            await real(cluster, method, request, *arguments, **options)
+        return await real(cluster, method, request, *arguments, **options)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Cluster, "call", call)
+        assert ctl("import", file)[0] == "Created 150 keys and changed 0; 100 already had the file's value.\n"
+    assert {(kv.key, kv.value, kv.version) for kv in client.scan("")} == {(*pair, 1) for pair in PAIRS.items()}
+    # Only the batch whose keys had changed needs a nested transaction for each key.
+    assert [request.success[0].HasField("request_txn") for request in requests[3:]] == [False, True, False, False]
+
+
 #: Runs `ctl`, which sends itself a signal once the server has applied its second batch of writes.
 SIGNALLED_CTL = """
 import os, sys
