@@ -58,8 +58,13 @@ class MemberRule:
             )
 
     def _names_a_member(self, session: TlsSession) -> bool:
-        certificate = session.certificate
-        return any(is_for(certificate, host) for host in _hosts((*self.configured_urls, *self.member_urls())))
+        urls = (*self.configured_urls, *self.member_urls())
+        if urls != session.member_urls:  # Open connections are checked every few seconds.
+            certificate = session.certificate
+            if not any(is_for(certificate, host) for host in _hosts(urls)):
+                return False
+            session.member_urls = urls
+        return True
 
 
 def _hosts(urls: Iterable[str]) -> Iterator[str]:

@@ -8,9 +8,9 @@ because they are half written, the old value stays in use and the error is repor
 
 from __future__ import annotations
 
+import io
 import time
 from collections.abc import Callable, Sequence
-from pathlib import Path
 from typing import Final, Generic, TypeVar
 
 from dualmode.errors import StartError
@@ -107,6 +107,7 @@ class ReloadedFiles(Generic[Value]):
 def read_file(file: str) -> bytes:
     """Return the contents of a TLS file. Raises StartError."""
     try:
-        return Path(file).read_bytes()
+        with io.FileIO(file) as opened:  # An idle member reads each file every second, and pathlib triples that cost.
+            return opened.read()
     except OSError as error:
         raise StartError(f"{file or 'certificate file'}: {error.strerror}") from error

@@ -34,6 +34,7 @@ class TlsSession:
         "_verified",
         "is_closed_by_peer",
         "is_established",
+        "member_urls",
         "trust",
     )
 
@@ -58,6 +59,8 @@ class TlsSession:
         self.is_established = False
         #: On a server: what the client's chain has last been checked against.
         self.trust = Trust()
+        #: On a peer port: the last list of URLs in which the client's certificate was found to name a host.
+        self.member_urls: tuple[str, ...] | None = None
         #: Whether the peer has sent close_notify or closed its half of the connection.
         self.is_closed_by_peer = False
 
