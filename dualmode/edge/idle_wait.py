@@ -3,7 +3,7 @@
 One iteration of trio's loop costs more CPU time than handling a small request, and a replicated write wakes the three
 members seven times in all. While trio has nothing to do, it makes no difference whether trio or a task sleeps in the
 kernel, provided that the task wakes for everything that would wake trio: its sockets, other threads, deadlines and
-cancellation.
+cancellation. A deadline of a periodic job (`runtime/periodic.py`) is served here, and does not end the wait.
 
 trio has no public way to get its epoll descriptor or, cheaply, its next deadline. This module is the only one that
 reads trio's internals. If they are missing, as on systems without epoll, `IdleWait.wait` always returns False,
@@ -16,6 +16,8 @@ import select
 from typing import Any, Final
 
 import trio
+
+from dualmode.runtime.periodic import current_jobs
 
 #: Upper limit of one wait, which keeps the timeout within the range of poll(2).
 _LONGEST_WAIT_SECONDS: Final = 60.0
@@ -41,6 +43,7 @@ class IdleWait:
 
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
+        self._jobs = current_jobs()
         self._poll: Any = None
         self._runnable: Any = _RunnableTasks()
         self._runner: Any = None
@@ -65,22 +68,36 @@ class IdleWait:
     @trio.lowlevel.enable_ki_protection
     def wait(self) -> bool:
         """Return True when the descriptor is readable, or False when the caller must yield to trio."""
-        runner = self._runner
-        if runner is None or self._runnable.tasks or runner.waiting_for_idle:
-            return False
-        if self._task._cancel_status.effectively_cancelled:
-            return False
-        timeout_seconds = min(runner.deadlines.next_deadline() - runner.clock.current_time(), _LONGEST_WAIT_SECONDS)
-        if timeout_seconds <= 0:
-            return False
-        # Instruments that time the loop's iterations must not count the sleep.
-        hooks = runner.instruments.data
-        for instrument in hooks.get("before_io_wait", ()):
-            instrument.before_io_wait(timeout_seconds)
-        ready = self._poll.poll(timeout_seconds * 1000)
-        for instrument in hooks.get("after_io_wait", ()):
-            instrument.after_io_wait(timeout_seconds)
-        return len(ready) == 1 and ready[0][0] == self._descriptor
+        runner, has_run_jobs = self._runner, False
+        while runner is not None and not (
+            self._runnable.tasks or runner.waiting_for_idle or self._task._cancel_status.effectively_cancelled
+        ):
+            now = runner.clock.current_time()
+            timeout_seconds = min(runner.deadlines.next_deadline() - now, _LONGEST_WAIT_SECONDS)
+            if timeout_seconds <= 0:
+                if has_run_jobs:  # The deadline is a task's, or the jobs are so slow that they would starve the rest.
+                    return False
+                has_run_jobs = True
+                self._run_due_jobs(now)
+                continue
+            # Instruments that time the loop's iterations must not count the sleep.
+            hooks = runner.instruments.data
+            for instrument in hooks.get("before_io_wait", ()):
+                instrument.before_io_wait(timeout_seconds)
+            ready = self._poll.poll(timeout_seconds * 1000)
+            for instrument in hooks.get("after_io_wait", ()):
+                instrument.after_io_wait(timeout_seconds)
+            if ready:
+                return len(ready) == 1 and ready[0][0] == self._descriptor
+            has_run_jobs = False
+        return False
+
+    def _run_due_jobs(self, now: float) -> None:
+        for job in self._jobs:
+            if job.due_at <= now:
+                job.run_for_task()
+                if self._runnable.tasks:  # The job may have cancelled the task of another.
+                    return
 
 
 def _find_runner() -> tuple[Any, int] | None:

@@ -29,7 +29,7 @@ class Polling:
     """
 
     def __init__(self, flusher: Flusher, reads_per_round: int = READS_PER_ROUND) -> None:
-        self._flusher = flusher
+        self.flusher = flusher
         self._reads_per_round = reads_per_round
         self._epoll = new_poll_set()
         self._watchers: dict[int, Callable[[], None]] = {}
@@ -71,7 +71,7 @@ class Polling:
 
     def _dispatch_round(self, now: float) -> None:
         self.now = now
-        flusher, watchers = self._flusher, self._watchers
+        flusher, watchers = self.flusher, self._watchers
         ready: list[tuple[int, int]] = self._epoll.poll(0, self._reads_per_round)
         if len(ready) == self._reads_per_round:
             ready += [(descriptor, 0) for descriptor in self._urgent]

@@ -25,13 +25,13 @@ from dualmode.edge.tls import ServerTls
 from dualmode.edge.work_queue import WorkQueue
 from dualmode.errors import StartError
 from dualmode.http.routing import Mux
-from dualmode.runtime import conditions, log
+from dualmode.runtime import conditions, log, periodic
 from dualmode.runtime.conditions import Problem
 from dualmode.runtime.log_limiter import LogLimiter
 from dualmode.runtime.memory_budget import MemoryBudget
 from dualmode.runtime.size_classes import UNLIMITED
 from dualmode.runtime.task_owner import TaskOwner
-from dualmode.runtime.waking import Signal, next_multiple
+from dualmode.runtime.waking import Signal
 
 #: Connections accepted from one listener per event-loop iteration.
 ACCEPTS_PER_TURN: Final = 64
@@ -84,6 +84,7 @@ class Server:
         self.connections: dict[Connection, str | None] = {}
         #: The tick of each round at which a connection is checked. It is fixed, so that no check is ever skipped.
         self._turns: dict[Connection, int] = {}
+        self._turn = 0
         self.handshakes = WorkQueue()
         #: The connections whose input took too long to handle in one iteration.
         self.backlog = WorkQueue()
@@ -112,7 +113,7 @@ class Server:
                 await nursery.start(self._tasks.run, nursery)
             self.flusher.start(nursery)
             nursery.start_soon(self._poll)
-            nursery.start_soon(self._tick)
+            nursery.start_soon(periodic.every, self.options.tick_seconds, self._tick)
             nursery.start_soon(self.handshakes.run)
             nursery.start_soon(self.backlog.run)
             nursery.start_soon(self.writes.run)
@@ -281,21 +282,18 @@ class Server:
         while self.connections:
             await self._one_less.wait()
 
-    async def _tick(self) -> None:
-        turn = 0
-        while True:
-            await trio.sleep_until(next_multiple(self.options.tick_seconds))
-            now = self.now()
-            turn = (turn + 1) % TICKS_PER_ROUND
-            with self.flusher:
-                for call in self.options.on_tick:
-                    try:
-                        call(now)
-                    except Exception:
-                        _log.exception("a timer failed; this is a bug in dualmode, please report it")
-                for connection, its_turn in list(self._turns.items()):
-                    if its_turn == turn or connection.is_urgent:
-                        connection.tick(now)
+    def _tick(self) -> None:
+        now = self.now()
+        turn = self._turn = (self._turn + 1) % TICKS_PER_ROUND
+        with self.flusher:
+            for call in self.options.on_tick:
+                try:
+                    call(now)
+                except Exception:
+                    _log.exception("a timer failed; this is a bug in dualmode, please report it")
+            for connection, its_turn in list(self._turns.items()):
+                if its_turn == turn or connection.is_urgent:
+                    connection.tick(now)
 
 
 async def serve(

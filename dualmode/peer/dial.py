@@ -26,9 +26,9 @@ from dualmode.http.interface import Pairs
 from dualmode.peer.chunked_body import ChunkedBody
 from dualmode.peer.inbound_stream import BodyDecoder
 from dualmode.peer.interface import PEER_BODY_BYTES
+from dualmode.runtime import periodic
 from dualmode.runtime.frozen import frozen
 from dualmode.runtime.lazy_imports import lazily
-from dualmode.runtime.waking import next_multiple
 from dualmode.urls import Url
 
 if TYPE_CHECKING:
@@ -190,9 +190,13 @@ def shut_if_distrusted(socket_stream: SocketStream) -> None:
 
 
 async def _shut_when_distrusted(socket_stream: SocketStream) -> None:
-    while not socket_stream.is_closed:
-        shut_if_distrusted(socket_stream)
-        await trio.sleep_until(next_multiple(_TRUST_CHECK_SECONDS))
+    def check() -> bool:
+        if not socket_stream.is_closed:
+            shut_if_distrusted(socket_stream)
+        return socket_stream.is_closed
+
+    if not check():
+        await periodic.until(_TRUST_CHECK_SECONDS, check)
 
 
 def _is_refused(error: BaseException) -> bool:

@@ -9,9 +9,8 @@ from typing import Final
 import trio
 
 from dualmode.diagnosis.findings import LEADERLESS, Diagnosis, Finding, urgency
-from dualmode.runtime import log
+from dualmode.runtime import log, periodic
 from dualmode.runtime.problems import CRITICAL, NOTE, WARNING, Problem
-from dualmode.runtime.waking import next_multiple
 
 #: A finding is displayed once this many checks in a row have had it. An election takes one or two.
 LASTING_CHECKS: Final = 4
@@ -37,23 +36,25 @@ class Monitor:
         self._checks: dict[_Key, int] = {}
         #: When each current finding was last logged, and its urgency then.
         self._logged: dict[_Key, tuple[float, int]] = {}
+        self._shown = ""
 
     async def run(self) -> None:
         """Check until cancelled."""
-        shown = ""
-        while True:
-            await trio.sleep_until(next_multiple(self._election_seconds))
-            diagnosis = self._diagnosis()
-            findings: dict[_Key, Finding] = {}
-            for found in diagnosis.findings:  # The most urgent comes first, and a note must not replace it.
-                findings.setdefault((found.problem, found.member), found)
-            self._log_recoveries(diagnosis, [key for key in self._logged if key not in findings])
-            self._checks = {key: self._checks.get(key, 0) + 1 for key in findings}
-            lasting = [found for key, found in findings.items() if self._checks[key] >= LASTING_CHECKS]
-            for found in lasting:
-                self._log_if_due(found)
-            if (status := _status_text(diagnosis.state, lasting)) != shown:
-                self._show_status(shown := status)
+        await periodic.every(self._election_seconds, self._check)
+
+    def _check(self) -> None:
+        diagnosis = self._diagnosis()
+        findings: dict[_Key, Finding] = {}
+        for found in diagnosis.findings:  # The most urgent comes first, and a note must not replace it.
+            findings.setdefault((found.problem, found.member), found)
+        self._log_recoveries(diagnosis, [key for key in self._logged if key not in findings])
+        self._checks = {key: self._checks.get(key, 0) + 1 for key in findings}
+        lasting = [found for key, found in findings.items() if self._checks[key] >= LASTING_CHECKS]
+        for found in lasting:
+            self._log_if_due(found)
+        if (status := _status_text(diagnosis.state, lasting)) != self._shown:
+            self._shown = status
+            self._show_status(status)
 
     def _log_if_due(self, found: Finding) -> None:
         key, now = (found.problem, found.member), trio.current_time()

@@ -292,11 +292,15 @@ class Lessor:
         """Return whether a heap entry is due, so that `expired` may return a lease."""
         return bool(self._expiries) and self._expiries[0][0] <= now
 
+    def has_due_checkpoint(self, now: float) -> bool:
+        """Return whether `due_checkpoints` may return a lease."""
+        return bool(self._checkpoints) and self._checkpoints[0][0] <= now
+
     def due_checkpoints(self, now: float, count: int) -> list[tuple[int, int]]:
         """Return (lease ID, remaining TTL in seconds) for up to `count` leases whose checkpoint is due."""
         found: list[tuple[int, int]] = []
         queue = self._checkpoints
-        while len(found) < count and queue and queue[0][0] <= now:
+        while len(found) < count and self.has_due_checkpoint(now):
             _, lease = queue.popleft()
             if self._leases.get(lease.lease_id) is not lease:  # It was revoked, and its ID may be in use again.
                 continue

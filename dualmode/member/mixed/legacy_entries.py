@@ -10,8 +10,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-import trio
-
 from dualmode.api import membershippb
 from dualmode.member.replica.log_compaction import LogCompactor
 from dualmode.member.state import requests
@@ -19,8 +17,7 @@ from dualmode.member.state.cluster.membership import Membership
 from dualmode.member.state.legacy_requests import is_legacy
 from dualmode.peer.identity_headers import release_of
 from dualmode.raft import Entry, EntryType, MemoryStorage
-from dualmode.runtime import log
-from dualmode.runtime.waking import next_multiple
+from dualmode.runtime import log, periodic
 
 _log = log.get("member")
 _CHECK_INTERVAL_SECONDS: Final = 1.0
@@ -65,7 +62,10 @@ class LegacyEntryCompactor:
         """Check the log whenever the cluster version changes, until cancelled."""
         while True:
             await self.check()
-            await trio.sleep_until(next_multiple(_CHECK_INTERVAL_SECONDS))
+            await periodic.until(_CHECK_INTERVAL_SECONDS, self._has_new_version)
+
+    def _has_new_version(self) -> bool:
+        return self._membership.cluster_version != self._checked_version
 
     async def check(self) -> None:
         """Compact the log past the entries that are unreadable at the current cluster version, if there are any."""
