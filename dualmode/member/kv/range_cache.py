@@ -165,7 +165,7 @@ class RangeCache:
         """Return the records that `ranking` asks for, with ties in key order. Raises what `read` does."""
         found = self.ranked_with(ranking, [])
         if self._range_limit.is_on:
-            self._range_limit.check(len(found.elements), sum(map(len, found.elements)))
+            self._range_limit.check(found.records, sum(map(len, found.elements)))
         return found
 
     def ranked_with(self, ranking: Ranking, overlay: Overlay) -> Ranked:
@@ -176,7 +176,8 @@ class RangeCache:
         if ranking.tag != keyvalue.KEY_TAG:
             tags.append(ranking.tag)
         best: list[tuple[int, CachedSegment, int]] = []
-        total = passed = 0
+        found: list[bytes] = []
+        total = passed = page_bytes = 0
         position: bytes | None = ranking.low
         index = self._first(ranking.low)
         while position is not None and _is_before(position, high):
@@ -195,7 +196,12 @@ class RangeCache:
             first, end = then.places(position, high)
             self.size_bytes += segment.size_bytes - size_bytes
             places = _passing(then, first, end, ranking.filters)
-            if places:
+            if places and ranking.is_page:
+                found.append(then.slice(position, high, ranking.limit - passed)[0] if passed < ranking.limit else b"")
+                page_bytes += len(found[-1])
+                if page_bytes > self._bounds.response_bytes:
+                    self._abandon()
+            elif places:
                 best += _best_of(then, places, ranking, passed)
             passed += len(places)
             total += end - first
@@ -206,10 +212,10 @@ class RangeCache:
                 self._evict()
                 index = self._first(position or b"")
         best.sort(key=itemgetter(0), reverse=ranking.is_descending)
-        found = [segment.element(place) for _, segment, place in best[: ranking.limit]]
+        found += [segment.element(place) for _, segment, place in best[: ranking.limit]]
         if _is_before(ranking.low, high):
             self._settle_all(ranking.low, high)
-        return Ranked(found, passed > ranking.limit, total)
+        return Ranked(found, min(passed, ranking.limit), passed > ranking.limit, total)
 
     def _settle_all(self, low: bytes, high: bytes | None) -> None:
         """Settle the segments of an interval that has just been read. A queue would leave a trail of empty ones."""

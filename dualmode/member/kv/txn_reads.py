@@ -14,7 +14,6 @@ from typing import Final
 from dualmode.api import etcdserverpb
 from dualmode.errors import RpcError
 from dualmode.member.kv.incremental import STEP_BYTES, STEP_KEYS
-from dualmode.member.kv.range_cache import RangeCache
 from dualmode.member.kv.range_limit import RangeLimit
 from dualmode.member.kv.read_caches import ReadCaches
 from dualmode.member.state.kv import ranges
@@ -40,6 +39,7 @@ class BoundedReads:
 
     __slots__ = (
         "_began_at",
+        "_caches",
         "_limit",
         "_max_bytes",
         "_max_keys",
@@ -51,9 +51,15 @@ class BoundedReads:
     )
 
     def __init__(
-        self, store: Store, range_limit: RangeLimit, max_keys: int = READ_KEYS, max_bytes: int = READ_BYTES
+        self,
+        store: Store,
+        caches: ReadCaches,
+        range_limit: RangeLimit,
+        max_keys: int = READ_KEYS,
+        max_bytes: int = READ_BYTES,
     ) -> None:
         self._store = store
+        self._caches = caches
         self._limit = range_limit
         self._max_keys = max_keys
         self._max_bytes = max_bytes
@@ -117,12 +123,19 @@ class BoundedReads:
         self._scanned += number
         return store.count(key, range_end) if store.pending_changes(key, range_end) else number
 
-    def ranked(self, cache: RangeCache, request: etcdserverpb.RangeRequest) -> ranges.Ranked:
-        """Rank an interval's current keys in the range cache, which spares each waiter of a lock a scan of the others.
+    def read(self, request: etcdserverpb.RangeRequest, header_field: bytes) -> bytes:
+        """Return the serialized RangeResponse, which starts with `header_field`."""
+        if ranges.suits_ranking(request):
+            return header_field + ranges.ranked_fields(self._ranked(request))
+        return ranges.execute(self, request, header_field)
+
+    def _ranked(self, request: etcdserverpb.RangeRequest) -> ranges.Ranked:
+        """Read an interval's current keys in the range cache, which spares each waiter of a lock a scan of the others.
 
         Filling the cache can exceed the budget once, by as much as one Range may read.
         """
         self._check_budget()
+        cache = self._caches.keys if request.keys_only else self._caches.records
         overlay = self._store.pending_changes(request.key, request.range_end)
         try:
             found = cache.ranked_with(ranges.Ranking(request), overlay)
@@ -131,7 +144,10 @@ class BoundedReads:
             self._scanned += keys + len(overlay)
             self._read_bytes += size_bytes
         self._scanned += found.total // _CACHED_KEYS_PER_READ
-        self._charge(len(found.elements), sum(map(len, found.elements)))
+        size_bytes = sum(map(len, found.elements))
+        if found.records > 1 and size_bytes > self._max_bytes:
+            raise ReadTooLargeError
+        self._charge(found.records, size_bytes)
         return found
 
     def _check_revision(self, revision: int) -> None:
@@ -184,14 +200,10 @@ class WriteTxnReply:
         reads = self._reads
         if reads is None:
             # The batch's budget is only checked between entries, so each transaction gets a small one of its own.
-            reads = self._reads = BoundedReads(store, self._range_limit, STEP_KEYS, STEP_BYTES)
+            reads = self._reads = BoundedReads(store, self._caches, self._range_limit, STEP_KEYS, STEP_BYTES)
         keys_before, bytes_before = reads.scanned_keys, reads.read_bytes
         try:
-            if not request.revision and ranges.asks_for_first(request):
-                cache = self._caches.keys if request.keys_only else self._caches.records
-                response = header_field + ranges.ranked_fields(reads.ranked(cache, request))
-            else:
-                response = ranges.execute(reads, request, header_field)
+            response = reads.read(request, header_field)
         except ReadTooLargeError:
             store.meter.note(STEP_KEYS, STEP_BYTES)
         else:

@@ -13,8 +13,10 @@ import pytest
 from dualmode.api import etcdserverpb as pb
 from dualmode.member.kv.pinned_views import PinnedViews
 from dualmode.member.kv.range_cache import RangeCache
+from dualmode.member.kv.range_limit import NO_LIMIT
 from dualmode.member.kv.read_caches import ReadCaches
 from dualmode.member.kv.segment import SegmentBounds
+from dualmode.member.kv.txn_reads import BoundedReads
 from dualmode.member.state.kv import ranges
 from dualmode.member.state.kv.counts import CountBounds, CountIncompleteError, Counts
 from dualmode.storage.backend import Backend
@@ -132,9 +134,8 @@ class CachedStore:
         if request.limit and rng.random() < 0.4:
             request.sort_target = rng.randrange(len(SORT_FIELDS))
             request.sort_order = rng.choice((request.ASCEND, request.DESCEND))
-            if request.limit == 1:
-                for name in rng.sample(FILTERS, rng.randrange(3)):
-                    setattr(request, name, rng.choice(recent))
+            for name in rng.sample(FILTERS, rng.randrange(3)):
+                setattr(request, name, rng.choice(recent))
         return request
 
     def _read(self, request):
@@ -150,20 +151,20 @@ class CachedStore:
                 return response
 
     def check_read_after_writes(self):
-        """Rank keys in the middle of a transaction, as a lock does, before the caches have its writes."""
+        """Read in the middle of a transaction, as locks and queues do, before the caches have its writes."""
         store, writes, request = self.store, self._draw_writes(3), self._draw_request()
-        request.MergeFrom(pb.RangeRequest(limit=2, sort_target="CREATE", sort_order="DESCEND"))
-        request.revision, request.keys_only, request.count_only = 0, False, False
+        if self._rng.random() < 0.3:
+            request.MergeFrom(pb.RangeRequest(limit=2, sort_target="CREATE", sort_order="DESCEND"))
+        request.revision = 0
         store.begin_batch()
         store.begin_transaction()
         for name, arguments in writes:
             getattr(store, name)(*arguments)
-        overlay = store.pending_changes(request.key, request.range_end)
-        ranked = self.caches.records.ranked_with(ranges.Ranking(request), overlay)
+        response = BoundedReads(store, self.caches, NO_LIMIT).read(request, b"")
         store.commit_transaction()
         store.end_batch(store.applied_index + 1, 1)
         self._record(writes)
-        assert pb.RangeResponse.FromString(ranges.ranked_fields(ranked)) == expected_response(self._model, request)
+        assert pb.RangeResponse.FromString(response) == expected_response(self._model, request)
 
     def check_reads(self, count):
         counts, total = self.caches.counts, len(self._model.select(b"\0", b"\0"))

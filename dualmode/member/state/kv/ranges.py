@@ -25,6 +25,8 @@ _COUNT_OF_ONE: Final = b"\x20\x01"
 
 #: Records that a keys-only range reads at a time, which limits how many values are in memory.
 KEYS_ONLY_CHUNK: Final = 512
+#: A range with a filter, or in a transaction, is ranked in the cache up to this limit.
+_FEW_KEYS: Final = 64
 
 #: Precomputed tag and length of a `kvs` element (field 2) for common record sizes.
 _KNOWN_LENGTHS: Final = 4096
@@ -82,11 +84,11 @@ class CachedPage(NamedTuple):
 class Ranking:
     """A request for the first `limit` records of [low, high) in the order of the KeyValue field `tag`."""
 
-    __slots__ = ("filters", "high", "is_descending", "limit", "low", "revision", "tag")
+    __slots__ = ("filters", "high", "is_descending", "is_page", "limit", "low", "revision", "tag")
 
     def __init__(self, request: etcdserverpb.RangeRequest) -> None:
         self.low, self.high = interval(request.key, request.range_end)
-        self.limit: int = request.limit
+        self.limit: int = request.limit if request.limit > 0 else sys.maxsize
         self.revision: int = request.revision
         self.tag: int = _SORT_TAGS[request.sort_target]
         self.is_descending: bool = request.sort_order == _DESCEND
@@ -94,6 +96,8 @@ class Ranking:
         self.filters: list[tuple[int, int, int]] = []
         self._add_filter(keyvalue.CREATE_REVISION_TAG, request.min_create_revision, request.max_create_revision)
         self._add_filter(keyvalue.MOD_REVISION_TAG, request.min_mod_revision, request.max_mod_revision)
+        #: Whether the records are simply the first in key order.
+        self.is_page = not (self.filters or _is_sorted(request))
 
     def _add_filter(self, tag: int, lowest: int, highest: int) -> None:
         if lowest or highest:
@@ -103,7 +107,8 @@ class Ranking:
 class Ranked(NamedTuple):
     """The result of a `Ranking`."""
 
-    elements: list[bytes]  # one framed record each
+    elements: list[bytes]  # the `kvs` field in chunks
+    records: int  # the number of records in `elements`
     has_more: bool  # whether more records pass the filters
     total: int  # the number of keys in the interval, whatever the filters
 
@@ -241,15 +246,20 @@ def _is_ranked(request: etcdserverpb.RangeRequest) -> bool:
     if request.limit <= 0:
         return False
     if is_filtered(request):
-        return asks_for_first(request)
+        return _asks_for_first(request)
     if request.sort_target == _BY_KEY:
         return bool(request.sort_order == _DESCEND)
     return bool(request.sort_target != _BY_VALUE and request.sort_order != _NONE)
 
 
-def asks_for_first(request: etcdserverpb.RangeRequest) -> bool:
-    """Return whether the request asks for an interval's first or last key by name or number, as locks and queues do."""
-    if request.limit != 1 or not request.range_end or request.count_only:
+def suits_ranking(request: etcdserverpb.RangeRequest) -> bool:
+    """Return whether a transaction should read this range from the cache, as a `Ranking`."""
+    return not request.revision and (_asks_for_first(request) or _kind_of(request) in ("page", "all keys"))
+
+
+def _asks_for_first(request: etcdserverpb.RangeRequest) -> bool:
+    """Return whether the request asks for an interval's first or last few keys by name or number, as locks do."""
+    if not 0 < request.limit <= _FEW_KEYS or not request.range_end or request.count_only:
         return False
     return bool(request.sort_target != _BY_VALUE and request.sort_order != _NONE)
 

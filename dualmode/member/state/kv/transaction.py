@@ -59,11 +59,15 @@ class Operation:
         self.request = request
 
 
-class RangeReader(Protocol):
-    """A reader for the ranges of a transaction being applied. It must not change the store or raise `RpcError`."""
+class RangeSource(Protocol):
+    """A reader for the ranges of a transaction."""
 
     def read(self, request: etcdserverpb.RangeRequest, header_field: bytes) -> bytes:
         """Return the serialized RangeResponse, which starts with `header_field`."""
+
+
+class RangeReader(RangeSource, Protocol):
+    """A reader for the ranges of a transaction being applied. It must not change the store or raise `RpcError`."""
 
     def defer(self, deferred: DeferredRanges) -> None:
         """Take over all reads of a paused entry, whose response leaves them empty. `read` is not called for it."""

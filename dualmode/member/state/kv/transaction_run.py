@@ -23,7 +23,7 @@ from dualmode.member.state.kv.transaction import (
     TXN,
     Compare,
     Operation,
-    RangeReader,
+    RangeSource,
     Transaction,
 )
 from dualmode.runtime.varints import varint
@@ -186,19 +186,20 @@ def _check_revision(store: writes.KeyLookup, revision: int, compacted: int) -> N
         raise errors.COMPACTED
 
 
-def execute(store: writes.WriteView, transaction: Transaction, path: Path) -> bytes:
+def execute(store: writes.WriteView, transaction: Transaction, path: Path, reader: RangeSource | None = None) -> bytes:
     """Pass 3: execute the operations and return the serialized TxnResponse without its header.
 
-    The caller prepends the header, which needs the revision after the commit.
+    The caller prepends the header, which needs the revision after the commit. `reader` replaces the
+    transaction's own.
     """
     parts: list[bytes] = []
-    _execute(store, transaction.range_reader, transaction, path, 0, parts)
+    _execute(store, transaction.range_reader if reader is None else reader, transaction, path, 0, parts)
     return b"".join(parts)
 
 
 def _execute(
     store: writes.WriteView,
-    reader: RangeReader | None,
+    reader: RangeSource | None,
     transaction: Transaction,
     path: Path,
     position: int,
