@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from functools import partial
+from itertools import permutations
 
 import pytest
 
@@ -113,6 +114,40 @@ def test_the_conflicting_transactions_of_one_client_take_turns(
 
     run(program)
     assert len(attempts) <= 3 * count
+
+
+@on_every_driver
+def test_transactions_on_overlapping_pairs_take_turns_for_both_keys(run, url: str, requests, monkeypatch) -> None:
+    monkeypatch.setattr(turns, "_LONGEST_TURN_SECONDS", 600)
+    pairs = list(permutations("abcde", 2))
+
+    async def increment(pair: tuple[str, ...], stm: dualmode.AsyncSTM) -> None:
+        for key in pair:
+            stm.put(key, str(int(found.text) + 1 if (found := await stm.get(key)) else 1))
+
+    async def program(open_client: OpenClient) -> None:
+        async with open_client(url, timeout=120, namespace=os.urandom(4).hex(), trace=requests) as client:
+            await run_concurrently(*(partial(client.run_transaction, partial(increment, pair)) for pair in pairs))
+            assert len(requests) <= 4 * len(pairs)
+            assert [kv.text for kv in await client.get_prefix("")] == ["8"] * 5
+            assert state_of(client.cluster).lines == {}
+
+    run(program)
+
+
+@pytest.mark.parametrize("limits", [{}, pytest.param({"max_range_bytes": 1}, marks=pytest.mark.slow)])
+def test_a_failed_commit_supplies_the_keys_of_the_next_attempt_if_it_may(requests, limits: dict[str, int]) -> None:
+    """The second attempt no longer reads "b", so a change of that key is no conflict."""
+    with dualmode.Member(**limits) as member, member.client() as other, member.client(trace=requests) as client:
+        other.put("b", "old")
+
+        def update(stm: dualmode.STM) -> None:
+            stm.put("a", found.text + "!" if (found := stm.get("a")) else stm.get("b").text)
+            other.put("b" if found else "a", "new")
+
+        client.run_transaction(update)
+        assert requests == ["Range", "Range", "Txn", *(["Range"] if limits else []), "Txn"]
+        assert other.get("a").text == "new!"
 
 
 def test_a_transaction_that_keeps_its_turn_is_passed_over(
