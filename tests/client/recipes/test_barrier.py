@@ -12,6 +12,7 @@ from threading import BrokenBarrierError
 import pytest
 
 import dualmode
+from dualmode.client.core import watching
 from tests.client.programs import OpenClient, on_every_driver, run_concurrently
 from tests.client.recipes.lasting import LONG_TTL, unique
 from tests.client.relay import Relay
@@ -112,6 +113,52 @@ def test_an_arrival_whose_response_is_lost_counts_once(shared_member: dualmode.M
         relay.inject("reset", "response", b"parties=1")
         barrier.wait(60)
         assert (relay.was_injected, client.get_prefix(PARTIES)[0].version) == (True, 2)
+
+
+def test_a_phase_sends_each_party_a_few_events(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    size, events, event_of = 12, [], watching.event_of
+    with ThreadPoolExecutor(size) as pool, dualmode.Client(url, namespace=unique("barriers")) as client:
+        parties, waits = group(client, pool, size), []
+        monkeypatch.setattr(watching, "event_of", lambda message: events.append(message) or event_of(message))
+        for party in parties:
+            waits.append(pool.submit(party.wait, 60))
+            eventually(lambda: sum(kv.version for kv in client.get_prefix(PARTIES)) == size + len(waits), "it waits")
+        assert [one.result() for one in waits] == [None] * size
+    assert len(events) <= 2 * size
+
+
+def wait_in_turn(client: dualmode.Client, pool: ThreadPoolExecutor, parties: list[dualmode.Barrier]) -> list:
+    """Let the parties of a new group begin to wait one after another, and return the results."""
+    waits = []
+    for party in parties:
+        waits.append(pool.submit(party.wait, 60))
+        eventually(lambda: [kv.version for kv in client.get_prefix(PARTIES)].count(2) == len(waits), "it waits")
+    return waits
+
+
+@pytest.mark.parametrize("dead_version", [1, 2])
+def test_a_death_reaches_the_parties_at_the_gate(client, pool: ThreadPoolExecutor, dead_version: int) -> None:
+    """The dead party is the one that has not arrived, or the first that has."""
+    waits = wait_in_turn(client, pool, group(client, pool, 4)[:3])
+    keys = client.get_prefix(PARTIES, sort_by="mod_revision")
+    client.revoke_lease(next(kv.lease for kv in keys if kv.version == dead_version))
+    assert [type(one.exception(60)) for one in waits] == [BrokenBarrierError] * 3
+
+
+def test_a_party_that_knows_no_gate_completes_a_phase(client: dualmode.Client, pool: ThreadPoolExecutor) -> None:
+    """A party of 0.12.0 only rewrites its key."""
+    waits = wait_in_turn(client, pool, group(client, pool, 3)[:2])
+    last = next(kv for kv in client.get_prefix(PARTIES) if kv.version == 1)
+    client.put(last.key, last.value, lease=last.lease)
+    client.revoke_lease(last.lease)
+    assert [one.result() for one in waits] == [None, None]
+
+
+def test_the_last_party_of_a_phase_needs_no_time_to_wait(client: dualmode.Client, pool: ThreadPoolExecutor) -> None:
+    first, last = group(client, pool, 2)
+    (waiting,) = wait_in_turn(client, pool, [first])
+    last.wait(0)
+    waiting.result()
 
 
 def test_wrong_uses_raise(client: dualmode.Client, pool: ThreadPoolExecutor) -> None:
