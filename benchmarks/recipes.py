@@ -115,7 +115,7 @@ async def queue_backlog(waiting: int, items: int, client: dualmode.AsyncClient, 
     """Put, take and finish items while `waiting` others stay in the queue."""
     queue, keys = client.queue("jobs"), QueueKeys(b"jobs")
     ids = [b"80000000-%016x-0" % number for number in range(waiting)]
-    await _fill(client, [key(item_id) for key in (keys.item, keys.value) for item_id in ids])
+    await _fill(client, [key for item in map(keys.item, ids) for key in (item.entry, item.value)])
     for is_warm in (False, True):
         meter.restart()
         for _ in range(items if is_warm else 10):

@@ -9,6 +9,7 @@ from functools import lru_cache
 from time import monotonic
 
 from dualmode.client.core.cluster import Cluster
+from dualmode.client.core.link import OneTimeEvent
 from dualmode.client.recipes.leases import Grant
 from dualmode.client.recipes.turns import Lines
 from dualmode.client.recipes.work_line import Hints
@@ -69,9 +70,10 @@ class ClientState:
 
     def __init__(self) -> None:
         self.pid = os.getpid()
-        self.random_id = os.urandom(8).hex().encode()
         self.outage = Outage()
         self.lines = Lines()
+        #: The key of each worker that is in the line of a queue -> a flag that is set when it leaves.
+        self.workers: dict[bytes, OneTimeEvent] = {}
         #: These return the same object for the same TTL, and for the same prefix of a queue's line.
         self.spare_leases = lru_cache(64)(SpareLeases)
         self.hints = lru_cache(1024)(lambda prefix: Hints())

@@ -7,6 +7,7 @@ each other, and do not race. Only the cost depends on this: the transaction chec
 
 from __future__ import annotations
 
+from collections import defaultdict
 from typing import Final
 
 #: The kinds of key below the line's prefix.
@@ -29,11 +30,10 @@ class WorkLine:
     """One worker's view of the workers ahead of it and of the items. Keys are given without the line's prefix."""
 
     def __init__(self, own_key: bytes) -> None:
-        self._own_key = own_key
-        #: The key of each waiting worker -> its create revision.
-        self._workers: dict[bytes, int] = {}
-        self._items: set[bytes] = set()
-        self._held: set[bytes] = set()
+        self._own_key = own_key.removeprefix(IDLE)
+        #: A kind of key -> the rest of each such key -> its create revision.
+        self._keys: defaultdict[bytes, dict[bytes, int]] = defaultdict(dict)
+        self._workers = self._keys[IDLE]
         #: The key of a worker -> its item.
         self._assigned: dict[bytes, bytes] = {}
 
@@ -45,25 +45,18 @@ class WorkLine:
     @property
     def available(self) -> set[bytes]:
         """The items that no worker holds."""
-        return self._items - self._held
+        return self._keys[ITEMS].keys() - self._keys[HELD].keys()
 
-    def put(self, key: bytes, create_revision: int) -> None:
-        """Record that a key exists."""
-        if key.startswith(ITEMS):
-            self._items.add(key[len(ITEMS) :])
-        elif key.startswith(HELD):
-            self._held.add(key[len(HELD) :])
-        elif key.startswith(IDLE):
-            self._workers[key] = create_revision
+    def add(self, kind: bytes, revisions: dict[bytes, int]) -> None:
+        """Record that some keys of one kind exist. They are given without that kind, with their create revisions."""
+        self._keys[kind].update(revisions)
 
-    def delete(self, key: bytes) -> None:
-        """Record that a key was deleted."""
-        if key.startswith(ITEMS):
-            self._items.discard(key[len(ITEMS) :])
-        elif key.startswith(HELD):
-            self._held.discard(key[len(HELD) :])
-        else:
-            self._workers.pop(key, None)
+    def change(self, key: bytes, create_revision: int) -> None:
+        """Record that a key was written, or that it was deleted if `create_revision` is 0."""
+        kind, slash, rest = key.partition(b"/")
+        self._keys[kind + slash][rest] = create_revision
+        if not create_revision:
+            del self._keys[kind + slash][rest]
 
     def assign(self) -> bytes | None:
         """Return this worker's item, or None. Call this after each whole revision, and only if `has_own_key`.
@@ -73,11 +66,8 @@ class WorkLine:
         available = self.available
         assigned = {one: item for one, item in self._assigned.items() if one in self._workers and item in available}
         if unassigned := available.difference(assigned.values()):
-            waiting = (one for one in self._up_to_own() if one not in assigned)
+            workers = sorted(self._workers, key=self._workers.__getitem__)
+            waiting = (one for one in workers[: workers.index(self._own_key) + 1] if one not in assigned)
             assigned.update(zip(waiting, sorted(unassigned), strict=False))
         self._assigned = assigned
         return assigned.get(self._own_key)
-
-    def _up_to_own(self) -> list[bytes]:
-        workers = sorted(self._workers, key=self._workers.__getitem__)
-        return workers[: workers.index(self._own_key) + 1]

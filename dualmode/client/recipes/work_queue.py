@@ -3,7 +3,7 @@
 An item costs one transaction to put it, and one each to join the line, to take the item and to finish it. A worker
 that finds no item also opens a watch. Only the first few of those workers follow the whole line. Each of the others
 *sleeps* until one of its nearest predecessors leaves, as the waiters of a lock do, and then reads the line again.
-If those all belong to other clients, it also does so periodically, because they may be dead.
+For a predecessor in its own client it needs no watch. Any others may be dead, so it also reads the line periodically.
 
 No write of a waiting worker is repeated. After a failure it revokes its lease, which removes what it has written and
 rejects what is still in flight, and starts again with another.
@@ -15,7 +15,7 @@ import logging
 import math
 import os
 from collections.abc import Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from operator import index
 from time import monotonic, time_ns
 from typing import Final
@@ -31,11 +31,11 @@ from dualmode.client.recipes.keeping import attempt_seconds, check_tls, may_pass
 from dualmode.client.recipes.leases import GetCluster, Grant
 from dualmode.client.recipes.paging import Pages
 from dualmode.client.recipes.queue import left_queue
-from dualmode.client.recipes.work_items import AsyncQueueItem, QueueKeys, Taken
+from dualmode.client.recipes.work_items import AsyncQueueItem, QueueKeys
 from dualmode.client.recipes.work_line import HELD, IDLE, ITEMS, WorkLine
 from dualmode.client.status import CallError, is_revision_gone
 from dualmode.client.transactions import Condition, Delete, Get, Key, Operation, Put, Txn, request_of
-from dualmode.client.values import Text, as_bytes, checked_name, checked_ttl, deadline_of
+from dualmode.client.values import KeyValue, Text, as_bytes, checked_name, checked_ttl, deadline_of
 from dualmode.errors import Code
 
 _PRIORITIES: Final = range(-(2**31), 2**31)
@@ -80,9 +80,9 @@ class AsyncQueue:
 
         def insertion(position: int) -> tuple[Condition, list[Operation], Put]:
             self._position = position = max(position, self._position + 1)
-            item_id = b"%08x-%016x-%s" % (rank, position, os.urandom(8).hex().encode())
+            item = keys.item(b"%08x-%016x-%s" % (rank, position, os.urandom(8).hex().encode()))
             is_overtaken = Key(keys.tail).value > b"%016x" % (position - 1)
-            puts: list[Operation] = [Put(keys.item(item_id), b""), Put(keys.value(item_id), value)]
+            puts: list[Operation] = [Put(item.entry, b""), Put(item.value, value)]
             return is_overtaken, puts, Put(keys.tail, b"%016x" % position)
 
         # The clock only proposes a position, which the tail must confirm. A wrong clock costs a second request.
@@ -96,8 +96,7 @@ class AsyncQueue:
 
     async def count(self, *, timeout: float | None = None) -> int:
         """Return the number of items that are not finished, including those that workers hold."""
-        first = self._keys.line + ITEMS
-        request = pb.RangeRequest(key=first, range_end=prefix_end(first), count_only=True)
+        request = pb.RangeRequest(key=self._keys.items, range_end=prefix_end(self._keys.items), count_only=True)
         return (await self._get_cluster().read(request, timeout)).count
 
     async def take(self, timeout: float | None = None) -> AsyncQueueItem | None:
@@ -136,7 +135,7 @@ class _Worker:
     def __init__(self, cluster: Cluster, keys: QueueKeys, ttl_seconds: int) -> None:
         state = state_of(cluster)
         self._hints, self._spares = state.hints(keys.line), state.spare_leases(ttl_seconds)
-        self._cluster, self._client_id = cluster, state.random_id
+        self._cluster, self._own_workers = cluster, state.workers
         self._keys = keys
         self._call_seconds = attempt_seconds(cluster, ttl_seconds)
         self._own_key, self._has_removed_orphan = b"", False
@@ -144,7 +143,7 @@ class _Worker:
     async def take(self, deadline: float) -> AsyncQueueItem | None:
         """Return an item, or None if none is assigned to this worker by the deadline. Raises CallError."""
         self._lease = await self._spares.borrow(self._cluster, self._call_seconds)
-        item = None
+        item, is_abandoned = None, False
         try:
             while item is None:
                 if not self._lease.is_alive:
@@ -158,17 +157,14 @@ class _Worker:
                         raise
         except GeneratorExit:
             self._lease.let_go()
+            is_abandoned = True
             raise
-        except BaseException:
-            await self._leave()
-            raise
-        if item is None:
-            await self._leave()
+        finally:
+            with suppress(KeyError, RuntimeError):  # It has not joined, or its event loop has ended.
+                self._own_workers.pop(self._own_key).set()
+            if item is None and not (is_abandoned or self._cluster.link.is_closed):
+                await self._lease.give_up()
         return item
-
-    async def _leave(self) -> None:
-        if not self._cluster.link.is_closed:
-            await self._lease.give_up()
 
     async def _open_line(self) -> tuple[Pages, Pages, Pages]:
         """Join the line unless that has happened, and return the pages of workers ahead, held items and all items."""
@@ -178,7 +174,8 @@ class _Worker:
             workers.request.key = self._own_key
         else:  # Later workers sort first, so a worker's predecessors follow its key. A wrong clock only costs requests.
             self._own_key = prefix + IDLE + b"%016x-%x" % (2**64 - 1 - time_ns(), self._lease.id)
-            request.success.append(Put(self._own_key, self._client_id, lease=self._lease.id).message)
+            self._own_workers[self._own_key] = self._cluster.link.flag()
+            request.success.append(Put(self._own_key, b"", lease=self._lease.id).message)
         first_items = _FIRST_PAGE_KEYS + self._hints.taken_count
         reads = (workers, _FIRST_PAGE_KEYS, None), (held, 0, None), (items, first_items, self._hints.horizon)
         for pages, limit, end in reads:
@@ -194,13 +191,13 @@ class _Worker:
                 raise
         return workers, held, items
 
-    async def _read_page(self, line: WorkLine, pages: Pages, revision: int) -> pb.RangeResponse:
-        """Add the next page to `line`, and remove its orphans."""
-        pages.request.revision, start = revision, len(self._keys.line)
+    async def _read_page(self, line: WorkLine, kind: bytes, pages: Pages, revision: int) -> pb.RangeResponse:
+        """Add the next page of a kind of key to `line`, and remove its orphans."""
+        pages.request.revision, start = revision, len(self._keys.line + kind)
         page = await pages.read(self._call_seconds)
-        for kv in page.kvs:
-            line.put(kv.key[start:], kv.create_revision)
-            if self._is_orphan(kv.key, kv.lease):
+        line.add(kind, {kv.key[start:]: kv.create_revision for kv in page.kvs})
+        for kv in () if kind == ITEMS else page.kvs:
+            if self._is_orphan(kv):
                 await self._cluster.transact(request_of(Key(kv.key).lease == kv.lease, [Delete(kv.key)], []))
                 self._has_removed_orphan = True
         return page
@@ -209,14 +206,14 @@ class _Worker:
         """Read the line and wait. Return this worker's item, b"" if it must read again, or None at the deadline."""
         (workers, held, items), hints = await self._open_line(), self._hints
         line, self._has_removed_orphan = WorkLine(self._own_key[len(self._keys.line) :]), False
-        nearest = await self._read_page(line, workers, 0)
+        nearest = await self._read_page(line, IDLE, workers, 0)
         ahead_count, revision = max(nearest.count - 1, 0), workers.revision
         while held.has_more:
-            hints.taken_count = (await self._read_page(line, held, revision)).count
-        page = await self._read_page(line, items, revision)
+            hints.taken_count = (await self._read_page(line, HELD, held, revision)).count
+        page = await self._read_page(line, ITEMS, items, revision)
         needs_horizon = page.count - len(page.kvs) > 2 * _LATER_PAGE_KEYS
         while items.has_more and (needs_horizon or len(line.available) <= ahead_count):
-            page, needs_horizon = await self._read_page(line, items, revision), False
+            page, needs_horizon = await self._read_page(line, ITEMS, items, revision), False
             hints.horizon = page.kvs[-1].key + b"\0" if page.more else None
         if self._has_removed_orphan:
             return b""
@@ -227,19 +224,20 @@ class _Worker:
         if ahead_count - len(available) >= _AWAKE_WORKERS and (awaited := self._awaited(nearest.kvs)):
             if monotonic() >= deadline:
                 return None
-            if all(kv.value != self._client_id for kv in awaited):
-                deadline = min(deadline, monotonic() + min(_SLEEP_SECONDS * ahead_count, self._lease.ttl_seconds / 3))
+            if has_left := next(filter(None, (self._own_workers.get(kv.key) for kv in reversed(awaited))), None):
+                await has_left.wait(deadline - monotonic())
+                return b""
+            deadline = min(deadline, monotonic() + min(_SLEEP_SECONDS * ahead_count, self._lease.ttl_seconds / 3))
             with closing(self._feed(awaited[0].key, awaited[-1].key + b"\0", revision, filters=["NOPUT"])) as feed:
                 await self._lease.next_changes(feed, deadline)
             return b""
         while workers.has_more:
-            await self._read_page(line, workers, revision)
+            await self._read_page(line, IDLE, workers, revision)
         return b"" if self._has_removed_orphan else await self._follow(line, revision, deadline)
 
-    def _is_orphan(self, key: bytes, lease_id: int) -> bool:
+    def _is_orphan(self, kv: mvccpb.KeyValue | KeyValue) -> bool:
         """Return whether a key stands for no worker: an import has dropped its lease, or a restore has revived it."""
-        is_workers = lease_id in (0, self._lease.id) and not key.startswith(self._keys.line + ITEMS)
-        return is_workers and key != self._own_key
+        return kv.lease in (0, self._lease.id) and kv.key != self._own_key and not kv.key.startswith(self._keys.items)
 
     def _awaited(self, workers: Sequence[mvccpb.KeyValue]) -> list[mvccpb.KeyValue]:
         """Return the nearest workers that have joined before this one, or none if there are too few."""
@@ -255,12 +253,9 @@ class _Worker:
                     return item_id
                 changes = await self._lease.next_changes(feed, deadline)
                 for is_delete, kv, _ in changes.events if changes else ():
-                    if is_delete:
-                        line.delete(kv.key[len(prefix) :])
-                    elif self._is_orphan(kv.key, kv.lease):
+                    if not is_delete and self._is_orphan(kv):
                         return b""
-                    else:
-                        line.put(kv.key[len(prefix) :], kv.create_revision)
+                    line.change(kv.key[len(prefix) :], 0 if is_delete else kv.create_revision)
         raise left_queue()
 
     def _feed(self, first: bytes, end: bytes, revision: int, **fields: object) -> RevisionFeed:
@@ -268,19 +263,16 @@ class _Worker:
 
     async def _claim(self, item_id: bytes, deadline: float) -> AsyncQueueItem | None:
         """Take an item and leave the line. Return None if the item is not available."""
-        entry, held, value = self._keys.item(item_id), self._keys.held(item_id), self._keys.value(item_id)
+        entry, held, value = self._keys.item(item_id)
         # The value is the only range, because a member's limits always allow a response with a single key.
         taking: list[Operation] = [Put(entry, b"", previous=True), Get(value)]
         taking += [Put(held, b"", lease=self._lease.id), Delete(self._own_key)]
         is_free = [Key(entry).exists, Key(held).is_missing]
         request = request_of([*is_free, Key(value).exists], taking, [Txn(is_free)])
         response = await self._cluster.transact(request, self._call_seconds)
-        results = response.responses
         if response.succeeded:
-            attempts, found = results[0].response_put.prev_kv.version, results[1].response_range.kvs[0].value
-            taken = Taken(item_id, found, attempts, response.header.revision)
-            return AsyncQueueItem(self._keys, taken, self._lease, self._spares)
-        if not results[0].response_txn.succeeded:
+            return AsyncQueueItem(self._keys, item_id, response, self._lease, self._spares)
+        if not response.responses[0].response_txn.succeeded:
             return None
         with closing(self._feed(value, b"", response.header.revision)) as feed:  # An import writes the values last.
             if await self._lease.next_changes(feed, min(deadline, monotonic() + self._cluster.timeout)):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from functools import partial
 
 import pytest
@@ -136,7 +136,7 @@ def test_idle_workers_each_get_one_item_with_few_requests(run, url: str, namespa
                 taken.append(await client.queue("jobs", ttl=LONG_TTL).take(60))
 
             async def produce() -> None:
-                await until(lambda: requests.count("Watch") == workers)
+                await until(lambda: requests.count("Txn") == workers and requests.count("Watch") >= 4)
                 requests.clear()
                 for number in range(workers):
                     await producer.queue("jobs").put(str(number), priority=-number)
@@ -192,27 +192,35 @@ def test_a_worker_reads_only_the_front_of_a_long_queue_and_misses_nothing_beyond
     assert min(counts[:2]) >= 30 > 8 >= max(counts[2:])
 
 
-def waiting_workers(client: dualmode.Client, pool: ThreadPoolExecutor, count: int, requests) -> list:
+def waiting_workers(client: dualmode.Client, pool: ThreadPoolExecutor, count: int) -> list:
     """Start workers one after another, and return the results of their `take`."""
     workers = []
     for _ in range(count):
-        before, waiting = requests.count("Watch"), client.count(IDLE)
+        waiting = client.count(IDLE)
         workers.append(pool.submit(client.queue("jobs", ttl=LONG_TTL).take, 60))
         eventually(lambda waiting=waiting: client.count(IDLE) > waiting, "the worker has joined")
-        eventually(lambda before=before: requests.count("Watch") > before, "the worker waits")
     return workers
 
 
-def test_an_item_reaches_only_the_first_workers_and_wakes_one_more(url, namespace, requests, monkeypatch) -> None:
-    informed, put = set(), WorkLine.put
-    monkeypatch.setattr(WorkLine, "put", lambda line, *key: informed.add(line._own_key) or put(line, *key))
-    with ThreadPoolExecutor(12) as pool, dualmode.Client(url, namespace=namespace, trace=requests) as client:
-        workers = waiting_workers(client, pool, 12, requests)
+@pytest.mark.parametrize("client_count", [1, 12])
+def test_an_item_reaches_only_the_first_workers_and_wakes_one_more(
+    url, namespace, requests, monkeypatch, client_count: int
+) -> None:
+    """A worker that sleeps behind one of its own client needs no watch for that."""
+    informed, change = set(), WorkLine.change
+    monkeypatch.setattr(WorkLine, "change", lambda line, *key: informed.add(line._own_key) or change(line, *key))
+    monkeypatch.setattr(work_queue, "_SLEEP_SECONDS", 600)
+    with ThreadPoolExecutor(12) as pool, ExitStack() as stack:
+        workers, watches = [], 12 if client_count == 12 else work_queue._AWAKE_WORKERS
+        for _ in range(client_count):
+            client = stack.enter_context(dualmode.Client(url, namespace=namespace, trace=requests))
+            workers += waiting_workers(client, pool, 12 // client_count)
+        eventually(lambda: requests.count("Watch") == watches, "the workers wait")
         for number, worker in enumerate(workers):
             informed.clear()
             client.queue("jobs").put(str(number))
             assert worker.result(60).text == str(number)
-            eventually(lambda n=number: requests.count("Watch") == 12 + min(n + 1, 8), "the next worker is awake")
+            eventually(lambda n=number: requests.count("Watch") == watches + min(n + 1, 8), "the next worker is awake")
             assert len(informed) <= work_queue._AWAKE_WORKERS + 1
 
 
@@ -220,10 +228,10 @@ def test_an_item_reaches_only_the_first_workers_and_wakes_one_more(url, namespac
 def test_dead_workers_delay_one_item_each(url, namespace, requests, dead_count: int, monkeypatch) -> None:
     monkeypatch.setattr(work_queue, "_SLEEP_SECONDS", 0.02)
     with ThreadPoolExecutor(14) as pool, dualmode.Client(url, namespace=namespace, trace=requests) as client:
-        workers = waiting_workers(client, pool, 5, requests)
+        workers = waiting_workers(client, pool, 5)
         with dualmode.Client(url, namespace=namespace, trace=requests) as dying:
-            waiting_workers(dying, pool, dead_count, requests)
-        workers += waiting_workers(client, pool, 5, requests)
+            waiting_workers(dying, pool, dead_count)
+        workers += waiting_workers(client, pool, 5)
         for number in range(10 + dead_count):
             client.queue("jobs").put(str(number))
         assert len({worker.result(60).text for worker in workers}) == 10
@@ -250,7 +258,7 @@ def test_workers_with_wrong_clocks_all_get_an_item(url, namespace, requests, mon
     clocks = random.Random(1)
     monkeypatch.setattr(work_queue, "time_ns", lambda: clocks.randrange(2**60))
     with ThreadPoolExecutor(16) as pool, dualmode.Client(url, namespace=namespace, trace=requests) as client:
-        workers = waiting_workers(client, pool, 16, requests)
+        workers = waiting_workers(client, pool, 16)
         for number in range(16):
             client.queue("jobs").put(str(number))
         assert len({worker.result(60).text for worker in workers}) == 16
