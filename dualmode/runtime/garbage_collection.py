@@ -20,17 +20,7 @@ def collector_paused() -> Iterator[None]:
         yield
     finally:
         if was_enabled:
-            _move_to_oldest_generation()
             gc.enable()
-
-
-def _move_to_oldest_generation() -> None:
-    """Keep the collector from scanning all imported objects at once as soon as it is enabled again."""
-    if gc.get_count()[0] <= gc.get_threshold()[0]:
-        return  # No collection is due, and counting the frozen objects of a forked server takes milliseconds.
-    if not gc.get_freeze_count():  # Otherwise this would unfreeze what the program itself has frozen.
-        gc.freeze()
-        gc.unfreeze()
 
 
 def freeze_memory() -> None:
