@@ -83,8 +83,10 @@ class Contender:
     #: The same with an item for every worker.
     busy_queue = idle_queue
 
+    async def enter_barrier(self) -> None:
+        self.group = await self.etcd.barrier("phases", self.total, ttl=60).__aenter__()
+
     async def barrier(self) -> None:
-        self.group = self.group or await self.etcd.barrier("phases", self.total, ttl=60).__aenter__()
         await self.group.wait()
 
 
@@ -103,7 +105,7 @@ async def main(url: str, scenario: str, first: int, count: int, total: int, seco
         return nullcontext()
 
     async def contend(number: int) -> None:
-        operation = getattr(Contender(etcd, first + number, total), scenario)
+        operation = getattr(contenders[number], scenario)
         while True:
             began_at[number] = time.monotonic()
             try:
@@ -119,6 +121,9 @@ async def main(url: str, scenario: str, first: int, count: int, total: int, seco
         return
     for _ in range({"idle_queue": not first, "busy_queue": 2 * count}.get(scenario, 0)):
         await etcd.queue("jobs").put("job")
+    contenders = [Contender(etcd, first + number, total) for number in range(count)]
+    if scenario == "barrier":
+        await asyncio.gather(*(one.enter_barrier() for one in contenders))
     print("ready", flush=True)
     await asyncio.to_thread(sys.stdin.readline)
     tasks = [asyncio.create_task(contend(number)) for number in range(count)]

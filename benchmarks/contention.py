@@ -13,20 +13,24 @@ import sys
 import time
 from contextlib import ExitStack
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import click
 
 import dualmode
+from benchmarks.publishing import Measured, published
+from benchmarks.tables import table
 from tests.harness import costs
 
 SCENARIOS: Final = (
     *("transaction", "counter", "transfer", "readers", "lock", "election", "semaphore", "read_write_lock"),
     *("idle_queue", "busy_queue", "barrier"),
 )
+_COSTS: Final = ("requests", "client_ms", "server_ms")
+_THIS: Final = "this"
 _PROGRAM: Final = Path(__file__).with_name("contenders.py")
 #: The time for each contender to connect and join, which is not measured.
-_WARM_UP_SECONDS: Final = 0.01
+_WARM_UP_SECONDS: Final = 0.003
 #: The duration grows by its own length for this many contenders, so that each completes a few operations.
 _CONTENDERS_PER_DURATION: Final = 100
 
@@ -76,6 +80,28 @@ def measure(
     return Result(sum(done), *each, slowest_seconds, min(done) * len(done) / operations, failures)
 
 
+def _excess(row: dict[str, Any], base: dict[str, Any]) -> float:
+    """Return the greatest ratio of a cost in `row` to that in `base`, or 0 if `base` has completed no operation."""
+    return max(row[cost] / base[cost] for cost in _COSTS if base[cost]) if base["operations"] else 0.0
+
+
+def render(rows: list[dict[str, Any]]) -> str:
+    """Return a table with the worst figures of each scenario."""
+    lines = []
+    for scenario in dict.fromkeys(row["scenario"] for row in rows):
+        found = {
+            (one["release"], one["processes"], one["contenders"]): one for one in rows if one["scenario"] == scenario
+        }
+        fewest, most = (choose(contenders for _, _, contenders in found) for choose in (min, max))
+        largest = [row for (release, _, contenders), row in found.items() if (release, contenders) == (_THIS, most)]
+        earlier = [_excess(found[_THIS, *size], row) for (release, *size), row in found.items() if release != _THIS]
+        costs = max(row["requests"] for row in largest), max(row["client_ms"] + row["server_ms"] for row in largest)
+        growth = max(_excess(row, found[_THIS, row["processes"], fewest]) for row in largest)
+        fairness = max(row["slowest_seconds"] for row in largest), min(row["smallest_share"] for row in largest)
+        lines.append([scenario, *costs, growth, max(earlier, default=0) or "", *fairness])
+    return table(["Scenario", "Requests", "CPU ms", "Growth", "Earlier", "Slowest s", "Share"], lines)
+
+
 @click.command()
 @click.option("--beside", "others", multiple=True, help="The Python of another release's environment. Repeatable.")
 @click.option("--only", "scenarios", type=click.Choice(SCENARIOS), multiple=True, help="Repeatable.")
@@ -83,6 +109,7 @@ def measure(
 @click.option("--processes", "spreads", type=int, multiple=True, default=(1, 3), help="Repeatable.")
 @click.option("--seconds", type=float, default=2.0, help="The duration of a row with few contenders.")
 @click.option("--sync", "syncs", is_flag=True, help="Let the member sync its log, as in production.")
+@published
 def main(
     others: tuple[str, ...],
     scenarios: tuple[str, ...],
@@ -90,9 +117,9 @@ def main(
     spreads: tuple[int, ...],
     seconds: float,
     syncs: bool,
-) -> None:
+) -> Measured:
     """Measure the recipes under contention."""
-    pythons = {"this": sys.executable}
+    pythons = {_THIS: sys.executable}
     for python in others:
         command = [python, "-P", "-c", "import dualmode; print(dualmode.__version__)"]
         pythons[subprocess.check_output(command, text=True).strip()] = python
@@ -100,9 +127,13 @@ def main(
         "scenario | processes | contenders | release | operations | requests | client ms | server ms | slowest s | "
         "smallest share | failures"
     )
+    rows = []
     for scenario in scenarios or SCENARIOS:
         for processes in spreads:
             for contenders in sizes:
                 for release, python in pythons.items():
                     if (result := measure(scenario, contenders, processes, seconds, python, syncs)) is not None:
                         click.echo(f"{scenario} | {processes} | {contenders} | {release} | {result}")
+                        row = {"scenario": scenario, "processes": processes, "contenders": contenders}
+                        rows.append(row | {"release": release} | result._asdict())
+    return rows, f"one run, beside {' and '.join(list(pythons)[1:]) or 'no other release'}"

@@ -60,15 +60,15 @@ QUEUE_BYTES_PER_JOB: Final = 1_000
 RECIPE_REQUESTS: Final = {
     "transaction": 2,
     "counter": 2,
-    "transfer": 7,
+    "transfer": 4,
     "readers": 2.2,
     "lock": 6,
     "election": 6,
     "semaphore": 6,
     "read_write_lock": 6.4,
-    "idle_queue": 7,
+    "idle_queue": 6,
     "busy_queue": 4.2,
-    "barrier": 3,
+    "barrier": 2.1,
 }
 REQUESTS_TOLERANCE: Final = 1.2
 CALLS: Final = 2_000
