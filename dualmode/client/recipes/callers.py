@@ -17,10 +17,8 @@ from typing import Any, Final
 class Caller:
     """One thread or task in one context. The object lives as long as that context."""
 
-    def __init__(self, runner: object, creator: Caller | None) -> None:
+    def __init__(self, runner: object) -> None:
         self.runner: weakref.ref[Any] = weakref.ref(runner)
-        #: The caller whose context this one has inherited.
-        self.creator = creator and weakref.ref(creator)
 
     @property
     def has_ended(self) -> bool:
@@ -37,7 +35,7 @@ def current_caller() -> Caller:
     """Return the same object for every call from the present thread or task and context."""
     caller, runner = _CALLER.get(None), _running_task() or threading.current_thread()
     if caller is None or caller.runner() is not runner:
-        _CALLER.set(caller := Caller(runner, caller))
+        _CALLER.set(caller := Caller(runner))
     return caller
 
 

@@ -117,13 +117,29 @@ def test_a_holder_that_may_be_unrelated_is_only_logged_and_only_once(client, cap
             pool.submit(lock.release).result()
 
 
-def test_a_helper_thread_that_has_ended_is_logged_each_time(client, caplog) -> None:
+@pytest.mark.parametrize("kind", ["with", "acquire"])
+def test_a_release_raises_if_a_helper_thread_has_regained_the_lock(client, kind: str) -> None:
+    lock = client.lock("name")
+    lock.__enter__() if kind == "with" else lock.acquire()
+    client.delete(lock.key)
+    assert lock.wait_lost(60)
+    (helper := threading.Thread(target=lock.acquire)).start()
+    helper.join()
+    with pytest.raises(RuntimeError, match="is still held"):
+        lock.__exit__(None, None, None) if kind == "with" else lock.release()
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(lock.release).result()
+    assert client.count("name/") == 0
+
+
+def test_a_block_that_raises_keeps_its_error_and_logs_its_helper_each_time(client, caplog) -> None:
     lock = client.lock("name")
     for count in (1, 2):
-        with lock:
+        with suppress(ZeroDivisionError), lock:
             lock.release()
             (helper := threading.Thread(target=lock.acquire)).start()
             helper.join()
+            raise ZeroDivisionError
         assert caplog.text.count("is still held") == count
         lock.release()
 
