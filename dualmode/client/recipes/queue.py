@@ -86,7 +86,7 @@ def left_queue() -> CallError:
 
 async def _refuse_copy(cluster: Cluster, kv: mvccpb.KeyValue, timeout: float | None) -> None:
     """Raise CallError if a key is named after a lease but has none, so that it would never leave the queue."""
-    if kv.lease or not re.search(rb"/[0-9a-f]{12,16}(\.read)?\Z", kv.key):
+    if kv.lease or not re.search(rb"/([0-9a-f]{16}-)?[0-9a-f]{12,16}(\.read)?\Z", kv.key):
         return
     # A response without values need not have the leases either.
     if any(not one.lease for one in (await cluster.read(pb.RangeRequest(key=kv.key), timeout)).kvs):

@@ -10,8 +10,9 @@ from typing import Any
 import pytest
 
 import dualmode
+from dualmode.client.core import watching
 from tests.client.programs import OpenClient, on_every_driver, run_concurrently
-from tests.client.recipes.lasting import unique
+from tests.client.recipes.lasting import LONG_TTL, unique
 from tests.harness.servers import Server
 from tests.harness.waiting import eventually, sleep, until
 
@@ -119,3 +120,28 @@ def test_a_release_makes_only_the_nearest_waiters_of_a_semaphore_read_again(url:
         for hold in holds:
             hold.result(60).release()
     assert requests.count("Txn") <= (2 + 2) * len(holds)
+
+
+@pytest.mark.parametrize("limit", [1, 2])
+def test_a_waiter_for_a_permit_notices_at_once_that_its_key_is_deleted(url: str, requests, limit: int) -> None:
+    with ThreadPoolExecutor(1) as pool, dualmode.Client(url, namespace=unique("permits"), trace=requests) as client:
+        held = {client.semaphore("name", limit, ttl=LONG_TTL).hold().key for _ in range(limit)}
+        waiting = pool.submit(client.semaphore("name", limit, ttl=LONG_TTL).hold)
+        eventually(lambda: requests.count("Watch") == limit + 1, "the holders and the waiter watch")
+        client.delete(next(kv.key for kv in client.get_prefix("name/") if kv.key not in held))
+        assert waiting.exception(10).code == dualmode.Code.NOT_FOUND
+
+
+def test_a_released_permit_is_reported_only_to_the_nearest_waiters(url: str, requests, monkeypatch) -> None:
+    events, event_of = [], watching.event_of
+    monkeypatch.setattr(watching, "event_of", lambda message: events.append(message) or event_of(message))
+    with ThreadPoolExecutor(10) as pool, dualmode.Client(url, namespace=unique("permits"), trace=requests) as client:
+        semaphore, waiters = client.semaphore("name", 2, ttl=LONG_TTL), []
+        first, _ = semaphore.hold(), semaphore.hold()
+        for count in range(3, 13):
+            waiters.append(pool.submit(semaphore.hold))
+            eventually(lambda count=count: requests.count("Watch") == count, "the next waiter watches")
+        first.release()
+        waiters[0].result(60).release()
+        assert waiters[1].result(60).is_held
+        assert len(events) <= 6
