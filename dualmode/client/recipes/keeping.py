@@ -88,8 +88,7 @@ class Keeper(ABC):
     def _interrupt(self) -> None:
         """Make `_attempt` return soon. This must not wait, and any thread may call it on a blocking link."""
 
-    @abstractmethod
-    def _let_go(self) -> None:
+    def _let_go(self) -> None:  # noqa: B027 - only a registration keeps anything
         """Drop what the job has kept between attempts."""
 
     async def _wait_for_program(self) -> None:  # noqa: B027 - only a leader loop runs the program's code

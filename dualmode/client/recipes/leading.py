@@ -21,12 +21,12 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.client.core.cluster import Cluster
 from dualmode.client.core.logger import LOGGER
 from dualmode.client.core.shared_reading import is_cancellation
-from dualmode.client.recipes.acquisition import Acquisition, AsyncHold
+from dualmode.client.recipes.acquisition import NEVER, Acquisition, AsyncHold
 from dualmode.client.recipes.keeping import AsyncKept, Keeper, may_pass
 from dualmode.client.recipes.leases import GetCluster, OnLost
 from dualmode.client.recipes.locks import AsyncLeadership
 from dualmode.client.status import CallError
-from dualmode.client.transactions import Condition
+from dualmode.client.transactions import Condition, Key
 from dualmode.client.values import Text, as_bytes
 
 LeaderFunction = Callable[[AsyncHold], Awaitable[object]]
@@ -71,30 +71,29 @@ class _Tenure(AsyncHold):
         self.over, self.finished = cluster.link.flag(), cluster.link.flag()
         self._is_over = False
 
-    def __repr__(self) -> str:
-        return super().__repr__().replace(type(self).__name__, AsyncHold.__name__, 1)
-
     @property
     def seconds_left(self) -> float:
         """The time until the function must be told to stop, unless the lease is renewed."""
         return self.lease.remaining_seconds - _MARGIN * self.lease.ttl_seconds
 
-    def _is_held(self) -> bool:
+    @property
+    def is_held(self) -> bool:
         if self.over.is_set() or not self._acquisition.is_held or self.seconds_left <= 0:
             self._is_over = True  # a late renewal must not revive it
         return not self._is_over
 
     async def _wait_lost(self, timeout: float | None) -> bool:
         deadline = math.inf if timeout is None else monotonic() + timeout
-        while self._is_held():
+        while self.is_held:
             if (seconds := deadline - monotonic()) <= 0:
                 return False
             await self.over.wait(min(seconds, self.seconds_left, _CHECK_SECONDS))
         return True
 
-    def _condition(self) -> Condition:
+    @property
+    def condition(self) -> Condition:
         # A restore can bring back the key of a lease that has expired.
-        return self._acquisition.condition if self._acquisition.is_held else self._acquisition.false_condition
+        return self._acquisition.condition if self._acquisition.is_held else Key(self.key).create_revision == NEVER
 
 
 class _Campaigner(Keeper):
@@ -196,9 +195,6 @@ class _Campaigner(Keeper):
             tenure.over.set()
         if (candidacy := self._candidacy) is not None:
             candidacy.withdraw()
-
-    def _let_go(self) -> None:
-        """Do nothing: each attempt retires its own lease."""
 
     async def _wait_for_program(self) -> None:
         if (tenure := self._tenure) is not None:

@@ -6,7 +6,7 @@ import inspect
 import math
 import os
 import threading
-from collections.abc import Awaitable, Callable, ItemsView, Iterable, Iterator, KeysView, Mapping, ValuesView
+from collections.abc import Awaitable, Callable, ItemsView, Iterable, Iterator, Mapping, ValuesView
 from functools import partial
 from itertools import groupby
 from time import monotonic
@@ -44,15 +44,6 @@ class _Pacer:
     async def pause(self) -> None:
         await self._link.pause(0)
         self.due_at = monotonic() + _SLICE_SECONDS
-
-
-class _LiveKeys(KeysView[bytes]):
-    """The keys of a mirror, without the generator through which `KeysView` iterates."""
-
-    _mapping: Mapping[Any, Any]
-
-    def __iter__(self) -> Iterator[bytes]:
-        return iter(self._mapping)
 
 
 # The key type is Any because lookups accept str and bytes, while iteration yields bytes.
@@ -108,9 +99,6 @@ class AsyncMirror(Mapping[Any, Value]):
     def __len__(self) -> int:
         self._check()
         return len(self._contents.values)
-
-    def keys(self) -> KeysView[bytes]:
-        return _LiveKeys(self)
 
     def items(self) -> ItemsView[bytes, Value]:
         return self._snapshot().items()
