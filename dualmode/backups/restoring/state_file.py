@@ -13,7 +13,6 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from dualmode.backups.errors import LocationError
-from dualmode.backups.format.compressed_databases import CompressingFile
 from dualmode.backups.format.encryption import encrypt
 from dualmode.backups.format.folded_snapshots import KeyCounts, write_database, write_folded
 from dualmode.backups.format.verification import verify_snapshot
@@ -22,6 +21,7 @@ from dualmode.backups.locations.scratch import private_file, scratch_in
 from dualmode.backups.locations.space import describe_full, require_space
 from dualmode.backups.planning.routes import PastState
 from dualmode.backups.restoring.past import Past
+from dualmode.storage.bbolt.compressed import CompressingFile
 
 
 class CompressedState(NamedTuple):

@@ -148,8 +148,7 @@ class Transfer:
             if switch.size - offset > _WINDOW_CHUNKS * _CHUNK_BYTES:
                 offset = self._stream_from(offset)
             elif offset == switch.size and loaded_bytes:
-                what = f"bytes decompressed and loaded by the slowest member, of about {2 * switch.database_bytes}"
-                self._progress(what, min(loaded_bytes))
+                self._progress("bytes loaded by the slowest member", min(loaded_bytes))
                 await BLOCKING_LINK.pause(_POLL_SECONDS)
             request = self._chunk_at(offset) if loaded_bytes else switch
             self._may_have_switched |= request is switch

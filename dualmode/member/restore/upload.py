@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 import os
 import shutil
-from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 from typing import Final
@@ -43,22 +42,6 @@ def _check_state(store: Store) -> None:
     users, _, _ = accounts.users(), accounts.roles(), store.leases.all()
     if accounts.is_enabled and not any(user.name == b"root" and "root" in user.roles for user in users):
         raise StorageError("it has authentication enabled, but no user root with the role root")
-
-
-def _decompress(source: Path, target: Path, before_write: Callable[[int], None]) -> None:
-    """Write the database that `source` holds. `before_write` receives the size of each block, and can raise."""
-    from dualmode.backups.format.compressed_databases import read_blocks  # Imported late: few members ever restore.
-
-    dirty_bytes = 0
-    with source.open("rb") as compressed, open(os.open(target, os.O_WRONLY | os.O_CREAT, 0o600), "wb") as file:
-        for offset, block in read_blocks(compressed):
-            before_write(len(block))
-            file.seek(offset)
-            dirty_bytes += file.write(block)
-            # This is faster than most disks, and the syncs of the log would wait behind all that is unwritten.
-            if dirty_bytes >= limits.SNAPSHOT_SYNC_BYTES:
-                platform.sync_data(file.fileno())
-                dirty_bytes = 0
 
 
 class Upload:
@@ -119,6 +102,7 @@ class Upload:
                 raise StorageError("its copy of the file has another hash")
             shutil.rmtree(loading, ignore_errors=True)
             self._fill(loading, engine, quota_bytes)
+            self._file.unlink()
             loading.rename(store_directories.staged(self._member_dir, self.restore.id))
             self.was_staged = True
         except (StorageError, OSError, DecodeError) as error:
@@ -126,24 +110,24 @@ class Upload:
 
     def _fill(self, directory: Path, engine: str, quota_bytes: float) -> None:
         from dualmode.storage.bbolt.check import check  # Imported late: few members ever restore.
-        from dualmode.storage.bbolt.files import open_mapped
+        from dualmode.storage.bbolt.compressed import WINDOW_BYTES, CompressedData
         from dualmode.storage.bbolt.load import load
+        from dualmode.storage.bbolt.reader import BboltFile
         from dualmode.storage.bbolt.record_tables import write_runs
 
-        with closing(Backend.open(directory, new_engine=engine)) as backend:
-            check_space, database = space_check(directory), directory / "database"
+        with self._file.open("rb") as file, closing(Backend.open(directory, new_engine=engine)) as backend:
+            database = BboltFile(CompressedData(file))
+            check(database, lambda count: pause())
+            check_space = space_check(directory)
 
-            def between_writes(size_bytes: int = _CHECKED_BYTES) -> None:
+            def between_rows() -> None:
                 pause()
                 check_space()
-                self.loaded_bytes += size_bytes
+                self.loaded_bytes += _CHECKED_BYTES
 
-            _decompress(self._file, database, between_writes)
-            self._file.unlink()
-            with open_mapped(database) as mapped:
-                check(mapped.bbolt, lambda count: pause())
-                loaded = load(mapped.bbolt, backend, write_runs(mapped.bbolt, backend, check_space=between_writes))
-            database.unlink()
+            loaded = load(
+                database, backend, write_runs(database, backend, check_space=between_rows, max_bytes=WINDOW_BYTES)
+            )
             if loaded.state.record_bytes >= quota_bytes:
                 raise StorageError(over_quota(loaded.state.record_bytes))
             loaded.write_state(backend, 0, 0)

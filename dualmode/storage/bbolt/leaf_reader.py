@@ -14,10 +14,11 @@ from typing import NamedTuple
 
 from dualmode.errors import StorageError
 from dualmode.storage.bbolt import pages
+from dualmode.storage.bbolt.compressed import CompressedData
 from dualmode.storage.bbolt.mapping import BoundedMapping
 from dualmode.storage.bbolt.pages import ELEMENT_BYTES
 
-Data = bytes | BoundedMapping
+Data = bytes | BoundedMapping | CompressedData
 Element = tuple[int, bytes, int, int]  # Flags, key, file offset of the value, size of the value.
 
 

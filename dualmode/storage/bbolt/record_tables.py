@@ -6,6 +6,7 @@ memory.
 
 from __future__ import annotations
 
+import sys
 from array import array
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
@@ -184,28 +185,31 @@ def write_runs(
     backend: Backend,
     max_records: int = RESTORE_RUN_RECORDS,
     check_space: Callable[[], None] | None = None,
+    max_bytes: int = sys.maxsize,
 ) -> Iterator[LoadedRun]:
     """Lazily load one run after another into `backend`. Raises `StorageError`.
 
-    `check_space` is called after about every megabyte of rows, and can raise `NoSpaceError`.
+    `check_space` is called after about every megabyte of rows, and can raise `NoSpaceError`. `max_bytes` limits
+    the size of a run's leaves, which are read several times.
     """
     has_references = False
-    for number, locations in enumerate(_runs(file, max_records)):
+    for number, locations in enumerate(_runs(file, max_records, max_bytes)):
         records = RecordRows(file.data, backend.get if has_references else None)
         yield _write_run(records, locations, backend, number, check_space)
         has_references = records.has_references
 
 
-def _runs(file: BboltFile, max_records: int) -> Iterator[list[LeafLocation]]:
+def _runs(file: BboltFile, max_records: int, max_bytes: int) -> Iterator[list[LeafLocation]]:
     run: list[LeafLocation] = []
-    record_count = 0
+    record_count = size_bytes = 0
     for location in file.leaf_locations(b"key"):
         # A location needs as much memory as a record, which matters if records are large.
-        if run and record_count + location.element_count + len(run) > max_records:
+        if run and (record_count + location.element_count + len(run) > max_records or size_bytes >= max_bytes):
             yield run
-            run, record_count = [], 0
+            run, record_count, size_bytes = [], 0, 0
         run.append(location)
         record_count += location.element_count
+        size_bytes += location.end - location.begin
     if run:
         yield run
 

@@ -6,8 +6,8 @@ import io
 import re
 
 from dualmode.api import dualmodepb
-from dualmode.backups.format.compressed_databases import CompressingFile
 from dualmode.main import main
+from dualmode.storage.bbolt.compressed import CompressingFile
 from dualmode.storage.bbolt.files import HASH_BYTES
 from tests.harness.waiting import eventually
 

@@ -11,7 +11,6 @@ import httpx
 import pytest
 
 import dualmode
-from dualmode.backups.format import compressed_databases
 from dualmode.client.status import CallError
 from dualmode.ctl.backup import restore_steps
 from dualmode.errors import Code
@@ -115,7 +114,9 @@ def test_a_restore_is_previewed_applied_and_undone(site, tmp_path):
 
 def test_a_repeated_command_loses_nothing(site, tmp_path, monkeypatch):
     site.restore("--apply")
-    monkeypatch.setattr(compressed_databases, "BLOCK_BYTES", 5000)  # Another machine may compress differently.
+    monkeypatch.setattr(
+        "dualmode.storage.bbolt.compressed.BLOCK_BYTES", 5000
+    )  # Another machine may compress differently.
     site.put({"later": "1"})
     copy = shutil.copy(site.file, tmp_path / "copy.db")
     assert "loses the 1 revision" in site.run("restore", copy, "--apply", status=1)
@@ -250,7 +251,8 @@ def test_a_file_that_cannot_be_staged_changes_nothing_and_is_deleted(site):
         assert not site.client(STEP, action=Request.SWITCH, **restore).completed.id
         assert (keys_of(site.client), restore_files(site.data_dir)) == (BAD, [])
     assert "--quota-backend-bytes" in site.client(STEP, record_bytes=10**12).members[0].error
-    assert "its disk can spare" in site.client(STEP, database_bytes=10**15).members[0].error
+    for size in ("size", "database_bytes"):
+        assert "its disk can spare" in site.client(STEP, **{size: 10**15}).members[0].error
     too_large = {"action": Request.BEGIN, "size": 1, "sha256": bytes(32), "database_bytes": 10**15}
     assert "its disk can spare" in error_of(lambda: site.client(STEP, **too_large))[1]
     for fields in ({"action": Request.BEGIN, "size": 1}, {"action": Request.SWITCH}, {"action": 9, "id": 1}):

@@ -45,18 +45,21 @@ def load_runs(backend: Backend, file: Path, runs: list[LoadedRun]) -> Store:
     return Store(backend)
 
 
-@pytest.mark.parametrize("max_records", [1, 10, 100, 10_000])
+@pytest.mark.parametrize(
+    ("max_records", "max_bytes"), [(1, 10**9), (10, 10**9), (100, 10**9), (10_000, 10**9), (10_000, 30_000)]
+)
 def test_the_restored_store_is_the_same_however_many_records_each_table_file_run_holds(
-    tmp_path: Path, max_records: int
+    tmp_path: Path, max_records: int, max_bytes: int
 ) -> None:
-    """A restore loads the snapshot in runs of about `max_records`."""
+    """A restore loads the snapshot in runs of about `max_records`, or about `max_bytes`."""
     store = store_with_history(tmp_path / "store", Random(max_records))
     file, copy_dir = tmp_path / "snapshot", tmp_path / "copy"
     file.write_bytes(dump_store(store))
     backend = Backend.open(copy_dir)
     with open_mapped(file) as mapped:
-        runs = list(write_runs(mapped.bbolt, backend, max_records))
-    assert (len(runs) > 1) == (max_records <= 100)
+        runs = list(write_runs(mapped.bbolt, backend, max_records, max_bytes=max_bytes))
+    assert (len(runs) > 1) == (max_records <= 100 or max_bytes < 10**9)
+    assert max_records <= 100 or len(runs) <= 1 + file.stat().st_size // max_bytes
     copy = load_runs(backend, file, runs)
     assert snapshot_rows(copy) == snapshot_rows(store)
     assert copy.hash_by_revision() == store.hash_by_revision()
