@@ -2,9 +2,10 @@
 
 The file has generated pods without history. Each program first restores it offline for all three members at the same
 time, and starts them. For etcd, that is the whole procedure, and all of it is an outage. The running dualmode cluster,
-with mutual TLS and 1 GiB for each member, then restores the file again while a client writes to each member.
+with mutual TLS, then restores the file again while a client writes to each member. Each of its members has a cgroup of
+1 GiB, which includes its page cache.
 
-It needs about six times the file's size on disk.
+It needs write access to a cgroup with the memory controller, and about five times the file's size on disk.
 """
 
 from __future__ import annotations
@@ -33,13 +34,14 @@ from dualmode.api import mvccpb
 from dualmode.backups.format.folded_snapshots import Folded, Row, row_name, write_folded
 from dualmode.backups.locations.interface import no_progress
 from dualmode.storage.bbolt.files import open_mapped
+from tests.campaigns.comparison.memory import limited, own_cgroup
 from tests.harness import costs
 from tests.harness.cluster import Cluster, ClusterMember
 from tests.harness.programs import BUILDS, label, member_command, snapshot_tool
 from tests.harness.programs import command as command_of
 from tests.harness.servers import make_certificates
 
-_MEMORY_LIMIT_BYTES: Final = 1 << 30
+_MEMORY_LIMIT_MIB: Final = 1024
 _WRITE_INTERVAL_SECONDS: Final = 0.05
 _START_SECONDS: Final = 3600
 
@@ -56,9 +58,10 @@ def _write_snapshot(file: Path, megabytes: int) -> None:
             yield row_name(revision), kv.SerializeToString()
 
     with dualmode.Member() as member, member.client() as client:
-        client.snapshot(empty := file.with_name("empty.db"))
+        client.snapshot(empty := file.with_suffix(".empty"))
     with open_mapped(empty) as base:
         write_folded(Folded(base.bbolt, rows(), {}, True, count + 2, True), file, no_progress)
+    empty.unlink()
 
 
 def _run(command: Sequence[str]) -> tuple[float, float]:
@@ -74,8 +77,8 @@ def _run(command: Sequence[str]) -> tuple[float, float]:
     return ended[2].ru_utime + ended[2].ru_stime, peak_mib * 2**20 / MB
 
 
-def _restore_offline(cluster: Cluster, program: str, file: Path) -> dict[str, float]:
-    members = [cluster.prepare(name, member_command(program)) for name in ("m1", "m2", "m3")]
+def _restore_offline(cluster: Cluster, program: str, file: Path, wrapper: Sequence[str]) -> dict[str, float]:
+    members = [cluster.prepare(name, (*wrapper, *member_command(program))) for name in ("m1", "m2", "m3")]
 
     def restore(member: ClusterMember) -> float:
         command = [*snapshot_tool(program), "snapshot", "restore", str(file), f"--name={member.name}"]
@@ -133,18 +136,22 @@ def _restore_online(cluster: Cluster, build: str, file: Path) -> dict[str, float
 @click.command()
 @programs_options
 @click.option("--megabytes", type=click.IntRange(1), default=10_000, help="Size of the values in the snapshot.")
-def main(programs: list[str], megabytes: int) -> None:
+@click.option("--file", type=click.Path(path_type=Path), help="Keep the snapshot here, or use it if it exists.")
+@click.option("--cgroup", type=click.Path(exists=True, path_type=Path), default=own_cgroup, help="The parent cgroup.")
+def main(programs: list[str], megabytes: int, file: Path | None, cgroup: Path | None) -> None:
     """Measure the duration, the outage and the memory of a restore."""
+    if cgroup is None:
+        raise click.UsageError("this process has no memory cgroup of version 1; pass an empty one as --cgroup")
     rows = []
-    with tempfile.TemporaryDirectory(prefix="bench-") as root:
-        file, tls = Path(root, "snapshot.db"), make_certificates(Path(root, "tls"))
-        _write_snapshot(file, megabytes)
+    with tempfile.TemporaryDirectory(prefix="bench-") as root, limited(cgroup, _MEMORY_LIMIT_MIB) as confined:
+        file, tls = file or Path(root, "snapshot.db"), make_certificates(Path(root, "tls"))
+        if not file.exists():
+            _write_snapshot(file, megabytes)
         for program in programs:
             is_own = program in BUILDS
-            flags = (f"--quota-backend-bytes={1 << 40}", *[f"--memory-limit-bytes={_MEMORY_LIMIT_BYTES}"] * is_own)
             (directory := Path(root, "cluster")).mkdir()
-            with Cluster(directory, flags, tls, has_relays=False) as cluster:
-                figures = _restore_offline(cluster, program, file)
+            with Cluster(directory, (f"--quota-backend-bytes={1 << 40}",), tls, has_relays=False) as cluster:
+                figures = _restore_offline(cluster, program, file, confined.wrapper * is_own)
                 figures |= _restore_online(cluster, program, file) if is_own else {}
             shutil.rmtree(directory)
             rows += [(label(program), *figure) for figure in figures.items()]
