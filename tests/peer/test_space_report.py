@@ -4,7 +4,7 @@ import pytest
 
 from dualmode.peer.space_report import SpaceReport, decode_report
 from tests.harness.waiting import until
-from tests.peer.fakes import A, B, add_as_peers, running_peer, wait_until_connected
+from tests.peer.fakes import A, B, add_as_peers, open_streams, running_peer, wait_until_connected
 
 FIRST, SECOND = SpaceReport(1, -2, 3, 4, 8, 9), SpaceReport(2**63, 5, -6, 7)
 
@@ -39,3 +39,14 @@ async def test_a_report_goes_with_the_link_heartbeat_unless_it_is_urgent(tmp_pat
         for report in FIRST, SECOND:
             b.transport.report_space(report, is_urgent)
             await until(lambda report=report: a.transport.space_of(B) == report)
+
+
+async def test_a_peer_that_reconnects_learns_the_latest_report_without_waiting_for_a_heartbeat(tmp_path, monkeypatch):
+    monkeypatch.setattr("dualmode.peer.transport.PEER_HEARTBEAT_SECONDS", 1000)
+    async with running_peer(B, tmp_path) as b:
+        for report in FIRST, SECOND:
+            b.transport.report_space(report, is_urgent=True)
+            async with running_peer(A, tmp_path) as a:
+                add_as_peers(a, b)
+                await until(lambda a=a, report=report: a.transport.space_of(B) == report)
+            await until(lambda: not open_streams(b, A))

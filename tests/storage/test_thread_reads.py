@@ -6,6 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from dualmode.storage.backend import Backend
+from dualmode.storage.failures import FailureLatch
 from dualmode.storage.thread_reads import ThreadReads
 from tests.storage.engines.writing import put_rows
 
@@ -56,6 +57,24 @@ def test_closing_waits_for_the_last_of_several_reads_even_after_one_has_failed()
     may_leave[b"second"].set()
     closer.join(20)
     assert not closer.is_alive()
+
+
+def test_a_store_closes_its_engine_only_after_the_last_read(tmp_path):
+    def get_many(keys):
+        if keys == [b"running"]:
+            closer.start()
+            while backend.thread_reads.get_many([b"later"]) != [None]:  # The shutdown has not reached the readers yet.
+                closer.join(0.001)
+            events.append("read")
+        return keys
+
+    events = []
+    engine = SimpleNamespace(get_many=get_many, close=lambda: events.append("closed"))
+    backend = Backend(engine, "rocksdb", tmp_path, FailureLatch(tmp_path, persists=False))
+    closer = threading.Thread(target=backend.close, daemon=True)
+    backend.thread_reads.get_many([b"running"])
+    closer.join(20)
+    assert events == ["read", "closed"]
 
 
 @pytest.mark.rocksdb
