@@ -39,6 +39,9 @@ CHECK_SECONDS: Final = 1.5
 #: A stream ends at this many refusals in a row, so 3 to 4.5 s after the change. A permission is reduced by revoking it
 #: and granting it again, and a client that came back in between would lose its watch for good.
 _REFUSALS: Final = 3
+#: How long a revision counts while the requests for a newer one time out. Otherwise an overloaded etcd would lose all
+#: its watches with expired tokens at once, and have to check all those passwords too.
+_REVISION_SECONDS: Final = 30.0
 #: The ranges in one question, which is half of the default --max-txn-ops.
 _RANGES: Final = 64
 _CONCURRENT_QUESTIONS: Final = 64
@@ -80,6 +83,8 @@ class ReadAccess:
         #: Each returns some streams, grouped by their upstream connections. Their owners add and remove them.
         self.sources: set[Callable[[], Iterable[tuple[UpstreamConnection, Readers]]]] = set()
         self._is_etcd: dict[UpstreamConnection, bool] = {}
+        #: The last revision of users and roles that each endpoint has reported, and the time of that.
+        self._revisions: dict[Url, tuple[int | None, float]] = {}
         self._refusals: dict[Hashable, int] = {}
         self._slots = trio.Semaphore(_CONCURRENT_QUESTIONS)
 
@@ -91,6 +96,8 @@ class ReadAccess:
             for connection, readers in (pair for source in self.sources for pair in source()):
                 by_connection.setdefault(connection, []).append(readers)
             self._is_etcd = {one: is_etcd for one, is_etcd in self._is_etcd.items() if one in by_connection}
+            targets = {connection.target for connection in by_connection}
+            self._revisions = {target: one for target, one in self._revisions.items() if target in targets}
             earlier, self._refusals = self._refusals, {}
             async with trio.open_nursery() as nursery:
                 for connection, groups in by_connection.items():
@@ -112,7 +119,7 @@ class ReadAccess:
         by_identity: dict[Identity, dict[Hashable, Reader]] = {}
         for key, reader in (pair for readers in groups for pair in readers().items()):
             by_identity.setdefault(reader.identity, {})[key] = reader
-        expired, current = [], None
+        expired = []
         async with trio.open_nursery() as nursery:
             for identity, of_identity in by_identity.items():
                 check = partial(self._check_identity, connection, identity, of_identity, earlier)
@@ -121,12 +128,16 @@ class ReadAccess:
                     nursery.start_soon(check)
                 else:
                     expired.append((revision, check))
-            if expired:
-                with trio.move_on_after(CHECK_SECONDS):
-                    current = await auth_revision(connection.target)
+            current = await self._revision_at(connection.target, auth_revision) if expired else None
             for revision, check in expired:
                 if revision != current:
                     nursery.start_soon(check)
+
+    async def _revision_at(self, target: Url, auth_revision: AuthRevision) -> int | None:
+        with trio.move_on_after(CHECK_SECONDS):
+            self._revisions[target] = await auth_revision(target), trio.current_time()
+        revision, read_at = self._revisions.get(target, (None, 0.0))
+        return revision if trio.current_time() - read_at < _REVISION_SECONDS else None
 
     async def _check_identity(
         self,

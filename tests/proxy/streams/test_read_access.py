@@ -133,6 +133,16 @@ async def test_an_expired_web_token_counts_while_users_and_roles_are_unchanged(
     assert sorted(member.ended_at) == ["1", "2"] * is_ended
 
 
+async def test_metrics_that_are_slow_for_a_while_end_no_expired_web_token(nursery, autojump_clock):
+    member = Member().check_in(nursery)
+    member.add("reader", web_token(1), b"key")
+    member.refused[web_token(1).encode()] = errors.INVALID_AUTH_TOKEN
+    for revision, seconds in ((7, 60), (SILENCE, 25), (7, 5), (SILENCE, 25), (7, 5)):
+        member.revision = revision
+        await trio.sleep(seconds)
+    assert not member.ended_at
+
+
 @pytest.mark.parametrize("phase_seconds", [0.01, 0.7, 1.49])
 async def test_a_permission_that_is_granted_again_within_3_seconds_ends_nothing(nursery, autojump_clock, phase_seconds):
     member = Member().check_in(nursery)
