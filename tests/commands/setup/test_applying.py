@@ -110,6 +110,18 @@ def test_a_file_is_applied_once_a_backup_is_stored(host, job):
     assert host.now == max(job)
 
 
+@pytest.mark.parametrize(
+    ("before", "reasons", "seconds"),
+    [(STORED, ["program"], 0), (STORED, ["program", "client.env"], 400), (FAILED, ["program"], 400)],
+)
+def test_an_upgrade_waits_for_a_backup_only_if_its_settings_are_unproven(host, monkeypatch, before, reasons, seconds):
+    host.job = {0: before}
+    monkeypatch.setattr(applying.Application, "_restart_reasons", lambda _, unit, __: reasons * (unit in BACKUP_UNITS))
+    monkeypatch.setattr(applying.Application, "_restart", lambda *_: host.job.update({0: PENDING, 400: STORED}))
+    host.apply()
+    assert host.now == seconds
+
+
 @pytest.mark.parametrize(("cas", "seconds"), [(b"new", 1), (b"old, new", 2)])
 def test_a_failing_backup_job_does_not_delay_a_revocation_on_the_next_host(host, capsys, cas, seconds):
     host.job, host.has_new_tls = {0: FAILED}, True

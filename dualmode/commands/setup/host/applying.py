@@ -62,7 +62,7 @@ class Application:
         self._build = machine.BUILDS / machine.build_name(self.file.program)
         self._tls: dict[str, bytes] = {}
         self._cut_off: list[str] = []
-        self._awaits_restore = False
+        self._awaits_restore = self._are_backups_proven = False
         self._backups_failed_at: float | None = None
         #: What has changed so far, or would change.
         self.changes: list[str] = []
@@ -110,11 +110,13 @@ class Application:
         if self._has_new_tls():
             self._switch_tls()
         cluster = connect(self.file, TLS)
+        had_backups = machine.unit_state(BACKUP_UNITS[0])["StatusText"] == _BACKUPS_WORK
         if reasons := self._restart_reasons(MEMBER_UNIT, self._member_files()):
             self._wait(lambda: self._take_turn(cluster))
             self._restart_member(reasons)
-        if self._restart_reasons(BACKUP_UNITS[0], self._backup_files()):
+        if reasons := self._restart_reasons(BACKUP_UNITS[0], self._backup_files()):
             self._restart(BACKUP_UNITS[0], self._backup_files())
+            self._are_backups_proven = had_backups and VARIABLES.name not in reasons
             self.changes.append("backup job")
         self._wait(partial(self._finish, cluster, time.monotonic()))
         if self._has_old_ca():
@@ -246,7 +248,8 @@ class Application:
         if not machine.is_running(state) and not state["Job"]:
             raise ValueError(f"{failure}; see `journalctl -u dualmode-backup`")
         status = "" if state["Job"] else state["StatusText"]
-        if status == _BACKUPS_WORK:
+        # A large store's first backup after an upgrade can take longer than the wait.
+        if status == _BACKUPS_WORK or (self._are_backups_proven and status.startswith(_FIRST_BACKUP)):
             return None
         # After a change of certificates alone, waiting would delay a revocation on the next host.
         if status.startswith(_BACKUP_STORED) or (self.changes and set(self.changes) <= {"certificates", "old CA"}):
