@@ -204,6 +204,23 @@ def test_a_jwt_does_not_outlive_the_restore_of_another_password(tmp_path):
         assert client.UserList().users == ["app", "root"]
 
 
+def test_a_jwt_of_a_lost_cluster_is_outdated_after_its_restore(tmp_path):
+    (secret := tmp_path / "secret").write_bytes(b"s" * 32)
+    options = {"auth_token": f"jwt,sign-method=HS256,priv-key={secret}", "bcrypt_cost": 4}
+    with dualmode.Member(**options) as lost, Client(f"{lost.host}:{lost.port}") as client:
+        enable_authentication(client, "old")
+        run("snapshot", "save", file := tmp_path / "old.db", "--user=root:old", "--endpoints", lost.url)
+        for number in range(5):
+            client.RoleAdd(name=str(number))
+        client.UserChangePassword(name="root", password="an intruder's")
+        token = client.log_in("root", "an intruder's").token
+    with dualmode.Member(await_restore=True, **options) as member, Client(f"{member.host}:{member.port}") as client:
+        run("restore", file, "--apply", "--endpoints", member.url)
+        client.token = token
+        refusal = grpc.StatusCode.INVALID_ARGUMENT, "etcdserver: revision of auth store is old"
+        assert error_of(client.Put, key=b"a") == error_of(client.AuthDisable) == refusal
+
+
 def test_restored_leases_expire_and_others_are_gone(site):
     site.client.Put(key=b"leased", lease=site.client.LeaseGrant(TTL=2, ID=7).ID)
     site.run("snapshot", "save", site.file)
