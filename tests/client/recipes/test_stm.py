@@ -135,6 +135,26 @@ def test_transactions_on_overlapping_pairs_take_turns_for_both_keys(run, url: st
     run(program)
 
 
+@on_every_driver
+def test_transactions_keep_their_order_if_one_of_their_keys_differs_in_each_attempt(run, url: str, monkeypatch) -> None:
+    monkeypatch.setattr(turns, "_LONGEST_TURN_SECONDS", 600)
+    count, attempts = 12, []
+
+    async def append(stm: dualmode.AsyncSTM) -> None:
+        attempts.append(number := int(found.text) + 1 if (found := await stm.get("last")) else 1)
+        assert await stm.get(f"items/{number}") is None
+        stm.put(f"items/{number}", "")
+        stm.put("last", str(number))
+
+    async def program(open_client: OpenClient) -> None:
+        async with open_client(url, timeout=120, namespace=os.urandom(4).hex()) as client:
+            await run_concurrently(*[partial(client.run_transaction, append)] * count)
+            assert await client.count("items/") == count
+
+    run(program)
+    assert len(attempts) <= 2 * count
+
+
 @pytest.mark.parametrize("limits", [{}, pytest.param({"max_range_bytes": 1}, marks=pytest.mark.slow)])
 def test_a_failed_commit_supplies_the_keys_of_the_next_attempt_if_it_may(requests, limits: dict[str, int]) -> None:
     """The second attempt no longer reads "b", so a change of that key is no conflict."""
