@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import math
 import os
 from functools import partial
 from itertools import permutations
+from time import monotonic
 
 import pytest
 
 import dualmode
+from dualmode.client.core.link import finish
 from dualmode.client.recipes import stm as stm_module
 from dualmode.client.recipes import turns
 from dualmode.client.recipes.client_state import state_of
@@ -225,6 +228,19 @@ def test_readers_of_one_key_run_side_by_side_after_a_conflict(
             assert await client.count("orders/") == count
 
     run(program)
+
+
+def test_a_turn_is_awaited_until_the_deadline_and_ends_with_a_move_to_other_lines(shared_member) -> None:
+    with shared_member.client() as client:
+        lines = turns.Lines()
+        first, second, third = (turns.Turn(lines, client._inner.cluster.link) for _ in range(3))
+        assert [first.join(b"a", b"b"), second.join(b"b"), third.join(b"b")] == [True, False, False]
+        finish(second.wait(monotonic() + 0.01))
+        assert (first.is_first, second.is_first) == (True, False)
+        assert (first.join(b"c"), second.is_first, third.is_first) == (True, True, False)
+        second.end(frees_all=True)
+        finish(third.wait(math.inf))
+        assert list(lines) == [b"c"]
 
 
 def test_a_reader_does_not_wait_for_the_turn_of_a_writer(shared_member: dualmode.Member, monkeypatch) -> None:
