@@ -12,6 +12,8 @@ def test_the_id_of_an_ungranted_lease_is_refused_but_a_plain_zero_means_no_lease
         for write in (etcd.put, etcd.put_if_missing, dualmode.Put):
             with pytest.raises(RuntimeError, match="not been granted"):
                 write("ported/worker", "up", lease=lease.id)
+        with pytest.raises(RuntimeError, match="not been granted"):
+            etcd.put("ported/worker", "up", lease=int(lease.id))
         assert etcd.get("ported/worker") is None
         etcd.put("ported/worker", "up", lease=0)
         with lease:
