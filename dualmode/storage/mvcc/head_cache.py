@@ -32,11 +32,6 @@ class HeadCache:
             self.remember(row, kv)
         return kv
 
-    def get_all(self, wanted: list[bytes]) -> list[bytes | None]:
-        """Return what `get` does for each row."""
-        recent, old = self._recent, self._old
-        return [recent[row] if row in recent else self.get(row) if row in old else None for row in wanted]
-
     def remember(self, row: bytes, kv: bytes) -> None:
         """Cache `kv` as the newest version in `row`."""
         recent = self._recent
