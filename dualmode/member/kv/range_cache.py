@@ -115,7 +115,7 @@ class RangeCache:
                 self._large_list = high, limit, revision or self._store.revision
                 self._abandon()
             if index == len(self._segments) or self._segments[index].low > position:
-                self._fill(index, position, high, maximum - total)
+                self._fill(index, position, high, maximum - total, self._bounds.read_bytes)
             segment = self._segments[index]
             size_bytes = segment.size_bytes
             if limit and is_past and revision < self._past.start and not self._is_same(segment, revision):
@@ -169,7 +169,10 @@ class RangeCache:
         return found
 
     def ranked_with(self, ranking: Ranking, overlay: Overlay) -> Ranked:
-        """Return what `ranked` would after the changes in `overlay`, which are not cached. No range limit applies."""
+        """Return what `ranked` would after the changes in `overlay`, which are not cached. No range limit applies.
+
+        Raises `ReadTooLargeError` for a page of a large interval, whose other records the store counts without reading.
+        """
         self._begin()
         high, revision = ranking.high, ranking.revision
         tags = [tag for tag, _, _ in ranking.filters]
@@ -177,14 +180,18 @@ class RangeCache:
             tags.append(ranking.tag)
         best: list[tuple[int, CachedSegment, int]] = []
         found: list[bytes] = []
-        total = passed = page_bytes = 0
+        total = passed = 0
+        left_bytes = self._bounds.counted_bytes if ranking.is_page else sys.maxsize
         position: bytes | None = ranking.low
         index = self._first(ranking.low)
         while position is not None and _is_before(position, high):
             if index == len(self._segments) or self._segments[index].low > position:
-                self._fill(index, position, high, sys.maxsize - 1)
+                self._fill(index, position, high, sys.maxsize - 1, min(left_bytes, self._bounds.read_bytes))
             segment = self._segments[index]
             size_bytes = segment.size_bytes
+            left_bytes -= size_bytes
+            if left_bytes <= 0:
+                self._abandon()
             if segment.changes:
                 segment.renew(self._element_of)
                 self.size_bytes += segment.size_bytes - size_bytes
@@ -198,9 +205,6 @@ class RangeCache:
             places = _passing(then, first, end, ranking.filters)
             if places and ranking.is_page:
                 found.append(then.slice(position, high, ranking.limit - passed)[0] if passed < ranking.limit else b"")
-                page_bytes += len(found[-1])
-                if page_bytes > self._bounds.response_bytes:
-                    self._abandon()
             elif places:
                 best += _best_of(then, places, ranking, passed)
             passed += len(places)
@@ -378,11 +382,11 @@ class RangeCache:
 
     # --- Filling and eviction -------------------------------------------------------------------------------------
 
-    def _fill(self, index: int, low: bytes, high: bytes | None, maximum: int) -> None:
+    def _fill(self, index: int, low: bytes, high: bytes | None, maximum: int, read_bytes: int) -> None:
         """Fill the gap that starts at `low` from the store, inserting at least one segment at `index`.
 
-        Reads `maximum` keys plus one, or a segment of normal size if that is more. Raises `ReadTooLargeError` if the
-        request has used up its budget.
+        Reads `maximum` keys plus one, or a segment of normal size if that is more, but stops soon after `read_bytes`.
+        Raises `ReadTooLargeError` if the request has used up its budget.
         """
         if self._left_bytes <= 0 or self._left_keys <= 0:
             self._abandon()
@@ -391,7 +395,7 @@ class RangeCache:
         # Read a whole segment even for a few keys, since tiny segments are mostly overhead.
         limit = min(max(maximum + 1, self._bounds.keys), self._bounds.read_keys)
         kvs, has_more = self._store.select_page(
-            low, FROM_KEY if high is None else high, limit, self._bounds.read_bytes, not self._keys_only
+            low, FROM_KEY if high is None else high, limit, read_bytes, not self._keys_only
         )
         if has_more and not kvs:  # The first record has to be prefetched.
             self._abandon()

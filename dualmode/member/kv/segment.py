@@ -28,6 +28,8 @@ SEGMENTS_READ_BYTES: Final = 1024 * 1024
 RESPONSE_BYTES: Final = 1024 * 1024
 RESPONSE_READ_BYTES: Final = 2 * 1024 * 1024
 RESPONSE_READ_KEYS: Final = 8192
+#: A transaction's page is counted in the cache only if its whole interval is this small: 1,000 keys without values.
+COUNTED_BYTES: Final = 256 * 1024
 
 _ONE_BYTE_LENGTHS: Final = 0x80
 #: The memory of a Python integer and its list entry.
@@ -49,6 +51,8 @@ class SegmentBounds:
     response_bytes: int = RESPONSE_BYTES
     response_read_bytes: int = RESPONSE_READ_BYTES
     response_read_keys: int = RESPONSE_READ_KEYS
+    #: The maximum memory of the segments that a transaction's page may use.
+    counted_bytes: int = COUNTED_BYTES
 
 
 DEFAULT_BOUNDS: Final = SegmentBounds()

@@ -126,10 +126,15 @@ class BoundedReads:
     def read(self, request: etcdserverpb.RangeRequest, header_field: bytes) -> bytes:
         """Return the serialized RangeResponse, which starts with `header_field`."""
         if ranges.suits_ranking(request):
-            return header_field + ranges.ranked_fields(self._ranked(request))
+            ranking = ranges.Ranking(request)
+            try:
+                return header_field + ranges.ranked_fields(self._ranked(request, ranking))
+            except ReadTooLargeError:
+                if not ranking.is_page:
+                    raise
         return ranges.execute(self, request, header_field)
 
-    def _ranked(self, request: etcdserverpb.RangeRequest) -> ranges.Ranked:
+    def _ranked(self, request: etcdserverpb.RangeRequest, ranking: ranges.Ranking) -> ranges.Ranked:
         """Read an interval's current keys in the range cache, which spares each waiter of a lock a scan of the others.
 
         Filling the cache can exceed the budget once, by as much as one Range may read.
@@ -138,7 +143,7 @@ class BoundedReads:
         cache = self._caches.keys if request.keys_only else self._caches.records
         overlay = self._store.pending_changes(request.key, request.range_end)
         try:
-            found = cache.ranked_with(ranges.Ranking(request), overlay)
+            found = cache.ranked_with(ranking, overlay)
         finally:
             keys, size_bytes = cache.last_cost
             self._scanned += keys + len(overlay)

@@ -37,7 +37,7 @@ def small_caches(store, rng):
     caches.counts = Counts(store, CountBounds(step_keys=4, deltas=64, revision_deltas=10))
     caches.past.budget_bytes = rng.choice((2000, 20_000))
     caches.views = PinnedViews(store, least_keys=2)
-    bounds = SegmentBounds(keys=rng.choice((2, 3, 6)), changes=3, read_keys=7)
+    bounds = SegmentBounds(keys=rng.choice((2, 3, 6)), changes=3, read_keys=7, counted_bytes=rng.choice((5000, 10**6)))
     caches.records, caches.keys = (
         RangeCache(store, caches.past, caches.views, keys_only, rng.choice((10_000, 1 << 20)), bounds)
         for keys_only in (False, True)

@@ -168,3 +168,21 @@ async def test_the_first_key_of_a_long_queue_is_exact_and_needs_no_scan(tmp_path
             member.services.kv.range(call := InlineCall(), request.SerializeToString())
             header_field = member.state.headers.field(reference.store.revision)
             assert await call.result() == ranges.execute(reference.store, request, header_field)
+
+
+@pytest.mark.parametrize("writes", [False, True], ids=["read-only", "writing"])
+async def test_a_page_does_not_load_a_large_interval_into_the_cache(tmp_path: Path, writes: bool) -> None:
+    """The count of the keys after the page needs none of their values."""
+    request = pb.TxnRequest()
+    request.success.add().request_range.CopyFrom(pb.RangeRequest(key=b"k", range_end=b"l", limit=1))
+    if writes:
+        request.success.add().request_put.key = b"other"
+    async with running_member(tmp_path) as member:
+        kv = member.services.kv
+        for number in range(40):
+            await call_unary(kv.put, pb.PutRequest(key=b"k%02d" % number, value=bytes(50_000)).SerializeToString())
+        for _ in range(5):
+            response = pb.TxnResponse.FromString(await call_unary(kv.txn, request.SerializeToString()))
+            page = response.responses[0].response_range
+            assert ([one.key for one in page.kvs], page.more, page.count) == ([b"k00"], True, 40)
+        assert kv._caches.records.size_bytes < 400_000

@@ -96,8 +96,8 @@ class Ranking:
         self.filters: list[tuple[int, int, int]] = []
         self._add_filter(keyvalue.CREATE_REVISION_TAG, request.min_create_revision, request.max_create_revision)
         self._add_filter(keyvalue.MOD_REVISION_TAG, request.min_mod_revision, request.max_mod_revision)
-        #: Whether the records are simply the first in key order.
-        self.is_page = not (self.filters or _is_sorted(request))
+        #: Whether the records are simply the first in key order, so that the store need not read the others.
+        self.is_page = not (self.filters or _is_sorted(request) or _asks_for_first(request))
 
     def _add_filter(self, tag: int, lowest: int, highest: int) -> None:
         if lowest or highest:
