@@ -154,6 +154,18 @@ def test_a_party_that_knows_no_gate_completes_a_phase(client: dualmode.Client, p
     assert [one.result() for one in waits] == [None, None]
 
 
+def test_a_stalled_first_party_makes_no_other_time_out(client: dualmode.Client, pool: ThreadPoolExecutor) -> None:
+    """The first party arrives and closes the gate, but never opens it."""
+    _, second, last = parties = group(client, pool, 3)
+    keys = [one._inner._own_key.decode() for one in parties]
+    first, gate = client.get(keys[0]), min(keys).replace("/parties/", "/gates/")
+    client.transact(then=[dualmode.Put(key, value, lease=first.lease) for key, value in [first[:2], (gate, "1")]])
+    waiting = pool.submit(second.wait, 2)
+    eventually(lambda: client.get(keys[1]).version == 2, "it waits")
+    last.wait(0)
+    waiting.result()
+
+
 def test_the_last_party_of_a_phase_needs_no_time_to_wait(client: dualmode.Client, pool: ThreadPoolExecutor) -> None:
     first, last = group(client, pool, 2)
     (waiting,) = wait_in_turn(client, pool, [first])
