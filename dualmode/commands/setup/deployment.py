@@ -62,6 +62,8 @@ class State:
     built_at: int = 0
     #: A name for each state that the hosts' files have had.
     history: list[str] = field(default_factory=list)
+    #: The serial numbers that the revocation list had after the last job.
+    revoked_serials: list[int] = field(default_factory=list)
 
 
 class Deployment:
@@ -98,6 +100,7 @@ class Deployment:
 
     def save_state(self) -> None:
         """Update `state.json`."""
+        self.state.revoked_serials = sorted({serial for _, serial in self.revoked})
         self.files[STATE] = json.dumps(asdict(self.state), indent=1).encode()
 
     @property
@@ -204,6 +207,19 @@ class Deployment:
             self.files[REVOCATIONS] = with_revoked(self.files[REVOCATIONS], added, pairs, self.now)
             self.revoked.update(map(identity, added))
         return len(added)
+
+    def complete_revocations(self) -> list[str]:
+        """Revoke all certificates of each user of which a list from elsewhere has revoked one. Return those users.
+
+        An older copy of the directory may have renewed such a user's certificate before it was given that list.
+        """
+        known, completed = set(self.state.revoked_serials), []
+        for name in sorted(set(self.owners("users")) - {"root"}):
+            issued = self.issued(f"users/{name}")
+            if any(self.is_revoked(one) and one.serial_number not in known for one in issued):
+                self.revoke(issued)
+                completed.append(name)
+        return completed
 
     def update_hosts(self, remove: Sequence[str]) -> None:
         """Revoke the hosts in `remove`. Refuse a cluster.yml that has lost another host, as by a typing error."""

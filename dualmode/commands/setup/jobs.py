@@ -74,6 +74,9 @@ class _Job:
 def _job(path: Path, wheels: Path | None = None, remove: Sequence[str] = ()) -> Iterator[_Job]:
     with directory.locked(path):
         job = _Job(path, Deployment(directory.load(path), _now()), wheels)
+        for name in job.deployment.complete_revocations():
+            remedy = f"`dualmode setup user {name}` issues a new one"
+            print(f"warning: crl.pem revokes {name}, so its later certificates go too; {remedy}", file=sys.stderr)
         job.deployment.update_hosts(remove)
         _check_options(job.deployment)
         yield job
@@ -235,6 +238,7 @@ def new_ca(words: Sequence[str], dir: Path, dry_run: bool, finish: bool, force: 
             deployment.advance_new_ca()
         job.finish(dry_run)
         gone = "The old CA is gone" + ("." if is_dropped and finish else " once all hosts have applied their files.")
+        gone += " Deliver the users' directories again, because their earlier ones still trust it."
         print(_next_step(deployment) or (gone if was_replacing else "No new CA is unfinished."))
 
 
@@ -245,8 +249,9 @@ def _check_new_ca(job: _Job) -> None:
     if obstacles := list(comparison.new_ca_obstacles(job.deployment, job.wheels, reports, users)):
         raise ValueError(
             "\n  ".join(["the old CA is still needed:", *obstacles])
-            + "\nConnect as each with its directory from `dualmode setup user NAME`. Revoke or delete a user "
-            "that is no longer needed. --force locks out those that remain."
+            + "\nConnect as each with its directory from `dualmode setup user NAME`. For a user that is no longer "
+            "needed, run `dualmode setup revoke NAME` if it has such a directory, and otherwise `dualmode ctl user "
+            "delete NAME`. --force locks out those that remain."
         )
 
 

@@ -209,6 +209,24 @@ def test_an_older_copy_has_another_history_and_revokes_the_certificate_in_use(cl
     assert [one in manifest("m1").history for one in applied.history] == [True, False]
 
 
+def test_a_user_that_an_older_copy_has_renewed_stays_revoked(cluster, capsys):
+    setup("user bob --read b/")
+    shutil.copytree("deployment", "backup")
+    setup("revoke bob")
+    in_force = host_file("m1")["tls/crl.pem"]
+    shutil.rmtree("deployment")
+    shutil.copytree("backup", "deployment")
+    setup("build --renew")
+    renewed = user_certificate("bob").serial_number
+    with Path("deployment/crl.pem").open("ab") as file:
+        file.write(in_force)
+    assert setup("build") == 0
+    assert (renewed in revoked(), Path("deployment/users/bob").exists()) == (True, False)
+    assert "`dualmode setup user bob`" in capsys.readouterr().err
+    assert (setup("user bob"), setup("build")) == (0, 0)
+    assert not revoked() & {user_certificate(name).serial_number for name in ("anna", "bob")}
+
+
 def test_the_backup_jobs_variables_reach_the_hosts(cluster):
     edit("backup:", "backup: {BACKUP_KEEP: '7d,4w', BACKUP_FLAGS: --continuous --encrypt-for /key, AWS_REGION: local}")
     assert setup("build") == 0
