@@ -204,8 +204,8 @@ async def _check_is_current(process: MemberProcess, reported: list[Any]) -> None
             named.clear()
         if process.member.calls.scheduler._places._of_user.total():
             named.clear()  # The observer's own read may be a large one, which later and smaller ones overtake.
-        if process.prefetches.busy_until > trio.current_time():
-            named.clear()  # The observer's watch may be waiting for the simulated disk.
+        if process.prefetches.delayed_until > trio.current_time():
+            named.clear()  # The observer's watch may be waiting for a slowed or stalled disk.
         if named and named[-4:] == [named[-1]] * 4 and named[-1] not in reported:
             raise Violation(f"an observer at {process.node.name} has not received the leader {brief(named[-1])}")
 

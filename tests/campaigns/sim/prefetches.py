@@ -38,8 +38,8 @@ class SimulatedPrefetches:
         self._rng = rng
         self._read_seconds = read_seconds
         self._held_until = 0.0
-        #: When the last of the reads that have been started is reported.
-        self.busy_until = 0.0
+        #: When the last of the reads that an injected fault has delayed is reported.
+        self.delayed_until = 0.0
 
     def hold(self, seconds: float) -> None:
         """Make the store cold, and let no new prefetch end, for `seconds`."""
@@ -62,8 +62,10 @@ class SimulatedPrefetches:
         read_at = clock.current_time() + self._delay_seconds()
         if self._rng.random() >= _FAILURES:
             clock.at(read_at, lambda: self.read_in_thread(work))
-        done_at = max(read_at, self._held_until, self._disk.stalled_until) + self._delay_seconds()
-        self.busy_until = max(self.busy_until, done_at)
+        released_at = max(self._held_until, self._disk.stalled_until)
+        done_at = max(read_at, released_at) + self._delay_seconds()
+        if self._disk.slowness > 1 or released_at > read_at:
+            self.delayed_until = max(self.delayed_until, done_at)
         clock.at(done_at, on_done)
 
     def read_in_thread(self, work: Callable[[], None]) -> None:
