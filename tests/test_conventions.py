@@ -22,6 +22,7 @@ RAISED_ONCE = {
     "member/replica/log_writer.py: self._error",
     "member/replica/replica.py: self._error",
     "peer/inbound_stream.py: self._error",
+    "runtime/periodic.py: job.error",
 }
 
 
