@@ -4,6 +4,7 @@ import json
 from base64 import b64encode
 from contextlib import nullcontext
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -112,10 +113,16 @@ def test_a_file_is_applied_once_a_backup_is_stored(host, job):
 
 @pytest.mark.parametrize(
     ("before", "reasons", "seconds"),
-    [(STORED, ["program"], 0), (STORED, ["program", "client.env"], 400), (FAILED, ["program"], 400)],
+    [
+        (STORED, ["program"], 0),
+        (STORED, ["program", "client.env"], 400),
+        (FAILED, ["program"], 400),
+        pytest.param(STORED, ["the unit's state"], 400, id="killed before the restart with new settings"),
+    ],
 )
 def test_an_upgrade_waits_for_a_backup_only_if_its_settings_are_unproven(host, monkeypatch, before, reasons, seconds):
     host.job = {0: before}
+    monkeypatch.setattr(applying, "_restart_due", lambda _: SimpleNamespace(exists=lambda: "program" not in reasons))
     monkeypatch.setattr(applying.Application, "_restart_reasons", lambda _, unit, __: reasons * (unit in BACKUP_UNITS))
     monkeypatch.setattr(applying.Application, "_restart", lambda *_: host.job.update({0: PENDING, 400: STORED}))
     host.apply()

@@ -111,6 +111,7 @@ class Application:
             self._switch_tls()
         cluster = connect(self.file, TLS)
         had_backups = machine.unit_state(BACKUP_UNITS[0])["StatusText"] == _BACKUPS_WORK
+        had_backups &= not _restart_due(BACKUP_UNITS[0]).exists()  # The job may still have earlier settings.
         if reasons := self._restart_reasons(MEMBER_UNIT, self._member_files()):
             self._wait(lambda: self._take_turn(cluster))
             self._restart_member(reasons)
