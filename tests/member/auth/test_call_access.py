@@ -152,9 +152,13 @@ def test_a_token_from_another_auth_revision_is_rejected(auth: AuthHarness, token
     assert error_of(access.check_gets, make_call(token=token), [b"r"]) == expected
 
 
-@pytest.mark.parametrize(("offset", "expected"), [(-1, errors.AUTH_OLD_REVISION), (0, None), (1, None)])
-def test_only_an_outdated_token_must_name_this_members_password(auth: AuthHarness, offset: int, expected: Any) -> None:
-    """This member may lag behind a new password, and each member has its own hash of a password from etcd 3.4."""
+@pytest.mark.parametrize(
+    ("offset", "expected"), [(-1, errors.AUTH_OLD_REVISION), (0, None), (1, errors.AUTH_OLD_REVISION)]
+)
+def test_only_a_token_of_another_revision_must_name_this_members_password(
+    auth: AuthHarness, offset: int, expected: Any
+) -> None:
+    """Each member has its own hash of a password from etcd 3.4. A later revision may be that of a lost cluster."""
     claims: Any = SimpleNamespace(caller_of=lambda _, revision: Caller("root", revision + offset, "another digest"))
     access = Access(auth.accounts, claims, auth.harness.store.leases, trusts_certificates=False)
     assert error_of(access.check_root, make_call(token="token")) == expected

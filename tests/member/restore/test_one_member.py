@@ -204,7 +204,8 @@ def test_a_jwt_does_not_outlive_the_restore_of_another_password(tmp_path):
         assert client.UserList().users == ["app", "root"]
 
 
-def test_a_jwt_of_a_lost_cluster_is_outdated_after_its_restore(tmp_path):
+@pytest.mark.parametrize("is_offline", [False, True])
+def test_a_jwt_of_a_lost_cluster_is_outdated_after_its_restore(tmp_path, is_offline):
     (secret := tmp_path / "secret").write_bytes(b"s" * 32)
     options = {"auth_token": f"jwt,sign-method=HS256,priv-key={secret}", "bcrypt_cost": 4}
     with dualmode.Member(**options) as lost, Client(f"{lost.host}:{lost.port}") as client:
@@ -214,8 +215,12 @@ def test_a_jwt_of_a_lost_cluster_is_outdated_after_its_restore(tmp_path):
             client.RoleAdd(name=str(number))
         client.UserChangePassword(name="root", password="an intruder's")
         token = client.log_in("root", "an intruder's").token
-    with dualmode.Member(await_restore=True, **options) as member, Client(f"{member.host}:{member.port}") as client:
-        run("restore", file, "--apply", "--endpoints", member.url)
+    options |= {"data_dir": tmp_path / "data", "await_restore": not is_offline}
+    if is_offline:
+        run("backup", "restore", file, "--data-dir", options["data_dir"])
+    with dualmode.Member(**options) as member, Client(f"{member.host}:{member.port}") as client:
+        if not is_offline:
+            run("restore", file, "--apply", "--endpoints", member.url)
         client.token = token
         refusal = grpc.StatusCode.INVALID_ARGUMENT, "etcdserver: revision of auth store is old"
         assert error_of(client.Put, key=b"a") == error_of(client.AuthDisable) == refusal
