@@ -24,6 +24,8 @@ _CHUNK_BYTES: Final = 500 * 1024
 #: The chunks that are in flight at once, so that the command and all members work at the same time.
 _WINDOW_CHUNKS: Final = 6
 _POLL_SECONDS: Final = 0.1
+#: A database of this size takes at least several seconds to load.
+_LARGE_BYTES: Final = 500_000_000
 _CALL_SECONDS: Final = 20.0
 _UNCHANGED: Final = "This command has changed no data. Preview it again before you repeat it"
 
@@ -149,7 +151,8 @@ class Transfer:
                 offset = self._stream_from(offset)
             elif offset == switch.size and loaded_bytes:
                 self._progress("bytes loaded by the slowest member", min(loaded_bytes))
-                await BLOCKING_LINK.pause(_POLL_SECONDS)
+                # Each question takes some milliseconds from the loading.
+                await BLOCKING_LINK.pause(_POLL_SECONDS if switch.database_bytes < _LARGE_BYTES else 1.0)
             request = self._chunk_at(offset) if loaded_bytes else switch
             self._may_have_switched |= request is switch
         return response.completed

@@ -109,15 +109,14 @@ class Upload:
             self.fail(f"cannot load the state: {error}")
 
     def _fill(self, directory: Path, engine: str, quota_bytes: float) -> None:
-        from dualmode.storage.bbolt.check import check  # Imported late: few members ever restore.
+        # Imported late: few members ever restore.
         from dualmode.storage.bbolt.compressed import WINDOW_BYTES, CompressedData
         from dualmode.storage.bbolt.load import load
         from dualmode.storage.bbolt.reader import BboltFile
         from dualmode.storage.bbolt.record_tables import write_runs
 
         with self._file.open("rb") as file, closing(Backend.open(directory, new_engine=engine)) as backend:
-            database = BboltFile(CompressedData(file))
-            check(database, lambda count: pause())
+            database = BboltFile(CompressedData(file))  # It validates each page that the loading reads.
             check_space = space_check(directory)
 
             def between_rows() -> None:
