@@ -27,6 +27,8 @@ from dualmode.storage.mvcc.store import Store
 MAX_REVISION: Final = 1 << 60
 #: About how many bytes of rows `write_runs` writes between two checks of the space.
 _CHECKED_BYTES: Final = 1 << 20
+#: The small records of one run. Reading them again in the order of their keys would decompress the file many times.
+_KEPT_BYTES: Final = 32 << 20
 
 
 def over_quota(record_bytes: int) -> str:
@@ -110,7 +112,7 @@ class Upload:
 
     def _fill(self, directory: Path, engine: str, quota_bytes: float) -> None:
         # Imported late: few members ever restore.
-        from dualmode.storage.bbolt.compressed import WINDOW_BYTES, CompressedData
+        from dualmode.storage.bbolt.compressed import CompressedData
         from dualmode.storage.bbolt.load import load
         from dualmode.storage.bbolt.reader import BboltFile
         from dualmode.storage.bbolt.record_tables import write_runs
@@ -125,7 +127,7 @@ class Upload:
                 self.loaded_bytes += _CHECKED_BYTES
 
             loaded = load(
-                database, backend, write_runs(database, backend, check_space=between_rows, max_bytes=WINDOW_BYTES)
+                database, backend, write_runs(database, backend, check_space=between_rows, max_kept_bytes=_KEPT_BYTES)
             )
             if loaded.state.record_bytes >= quota_bytes:
                 raise StorageError(over_quota(loaded.state.record_bytes))

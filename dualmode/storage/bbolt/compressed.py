@@ -23,10 +23,8 @@ else:
 
 #: The most that one block holds of the database.
 BLOCK_BYTES: Final = 1 << 20
-#: A reader that stays within this much of the database decompresses no block twice.
-WINDOW_BYTES: Final = 24 << 20
-#: The rest is for the branch pages, which lie ahead of their leaves.
-_CACHE_BYTES: Final = WINDOW_BYTES + 8 * BLOCK_BYTES
+#: Enough for one pass over the leaves, whose branch pages lie ahead of them.
+CACHE_BYTES: Final = 8 * BLOCK_BYTES
 #: The offset and the size in the database, and the size of the frame.
 _HEADER: Final = struct.Struct("<QII")
 _LEVEL: Final = 1
@@ -109,7 +107,7 @@ class CompressedData:
         if content is None:
             content = self._decompress(self._blocks[number])
             self._cached_bytes += len(content)
-            while self._cached_bytes > _CACHE_BYTES:
+            while self._cached_bytes > CACHE_BYTES:
                 self._cached_bytes -= len(self._cache.pop(next(iter(self._cache))))
         self._cache[number] = content
         return content

@@ -10,7 +10,7 @@ import sys
 from array import array
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
-from itertools import chain
+from itertools import accumulate, chain
 from typing import Final
 
 from dualmode.errors import StorageError
@@ -45,9 +45,15 @@ class RecordRows:
     memory per record, or 600 if it is stored by reference.
     """
 
-    def __init__(self, data: Data, earlier_row: Callable[[bytes], bytes | None] | None = None) -> None:
-        """`earlier_row` returns a row that earlier runs have written. It is only needed if they had large records."""
+    def __init__(
+        self, data: Data, earlier_row: Callable[[bytes], bytes | None] | None = None, keeps_records: bool = False
+    ) -> None:
+        """`earlier_row` returns a row that earlier runs have written. It is only needed if they had large records.
+
+        With `keeps_records`, the records for the head rows are kept in memory instead of being read again.
+        """
         self._data = data
+        self._kept = bytearray() if keeps_records else None
         self._earlier_row = earlier_row
         #: Whether this run or an earlier one has had a large record.
         self.has_references = earlier_row is not None
@@ -56,7 +62,7 @@ class RecordRows:
         self._history: list[bytes] = []
         #: The history rows that are tombstones.
         self._deletions: set[bytes] = set()
-        #: The file offsets of each record by record number, and the number of each key's latest record.
+        #: Each record's offsets in the file or in `_kept`, and the number of each key's latest record.
         self._begins, self._ends = array("Q"), array("Q")
         self._heads: dict[bytes, int] = {}
         #: The head rows of large records, by record number.
@@ -69,6 +75,11 @@ class RecordRows:
         #: The main and sub revision of the last record.
         self.last_revision = (0, 0)
 
+    @property
+    def kept_bytes(self) -> int:
+        """The size of the records that are kept in memory."""
+        return len(self._kept or b"")
+
     def take(self, location: LeafLocation) -> Iterator[Row]:
         """Add a leaf of the bucket `key` and return its revision rows.
 
@@ -76,7 +87,13 @@ class RecordRows:
         """
         leaf = read_leaf(self._data, location)
         names, records = leaf.keys, leaf.values()
-        begins, ends = leaf.value_offsets()
+        if self._kept is None:
+            begins, ends = leaf.value_offsets()
+        else:
+            small = [record if len(record) < LARGE_RECORD_BYTES else b"" for record in records]
+            offsets = list(accumulate(map(len, small), initial=len(self._kept)))
+            begins, ends = iter(offsets[:-1]), iter(offsets[1:])
+            self._kept += b"".join(small)
         self._begins.extend(begins)
         self._ends.extend(ends)
         self._add(names, records)
@@ -156,10 +173,11 @@ class RecordRows:
 
     def _heads_of(self, keys: list[bytes]) -> Iterator[tuple[bytes, bytes | None]]:
         """Return the head rows of `keys`. They are read in file order, because little of the file stays mapped."""
-        data, references, begins, ends = self._data, self._references, self._begins, self._ends
+        data = self._data if self._kept is None else self._kept
+        references, begins, ends = self._references, self._begins, self._ends
         numbers = [self._heads[key] for key in keys]
         found = {
-            number: references.get(number) or data[begins[number] : ends[number]]
+            number: references.get(number) or bytes(data[begins[number] : ends[number]])
             for number in sorted(set(numbers) - {_DELETED}, key=begins.__getitem__)
         }
         return zip(map(rows.HEAD.__add__, keys), map(found.get, numbers), strict=True)
@@ -185,33 +203,30 @@ def write_runs(
     backend: Backend,
     max_records: int = RESTORE_RUN_RECORDS,
     check_space: Callable[[], None] | None = None,
-    max_bytes: int = sys.maxsize,
+    max_kept_bytes: int = 0,
 ) -> Iterator[LoadedRun]:
     """Lazily load one run after another into `backend`. Raises `StorageError`.
 
-    `check_space` is called after about every megabyte of rows, and can raise `NoSpaceError`. `max_bytes` limits
-    the size of a run's leaves, which are read several times.
+    `check_space` is called after about every megabyte of rows, and can raise `NoSpaceError`. With `max_kept_bytes`, the
+    file is read only once: a run keeps its small records in memory, and ends when they have that size.
     """
-    has_references = False
-    for number, locations in enumerate(_runs(file, max_records, max_bytes)):
-        records = RecordRows(file.data, backend.get if has_references else None)
-        yield _write_run(records, locations, backend, number, check_space)
+    has_references, locations = False, file.leaf_locations(b"key")
+    for number, first in enumerate(locations):
+        records = RecordRows(file.data, backend.get if has_references else None, max_kept_bytes > 0)
+        run = _until_full(records, chain([first], locations), max_records, max_kept_bytes or sys.maxsize)
+        yield _write_run(records, run, backend, number, check_space)
         has_references = records.has_references
 
 
-def _runs(file: BboltFile, max_records: int, max_bytes: int) -> Iterator[list[LeafLocation]]:
-    run: list[LeafLocation] = []
-    record_count = size_bytes = 0
-    for location in file.leaf_locations(b"key"):
-        # A location needs as much memory as a record, which matters if records are large.
-        if run and (record_count + location.element_count + len(run) > max_records or size_bytes >= max_bytes):
-            yield run
-            run, record_count, size_bytes = [], 0, 0
-        run.append(location)
-        record_count += location.element_count
-        size_bytes += location.end - location.begin
-    if run:
-        yield run
+def _until_full(
+    records: RecordRows, locations: Iterator[LeafLocation], max_records: int, max_kept_bytes: int
+) -> Iterator[LeafLocation]:
+    """Yield the leaves of one run. The caller passes each to `records` before it requests the next."""
+    for count, location in enumerate(locations, 1):
+        yield location
+        # A large record needs twice the memory, and has a leaf almost to itself.
+        if records.record_count + count >= max_records or records.kept_bytes >= max_kept_bytes:
+            return
 
 
 def _checked(chunks: Iterable[Iterable[Change]], check_space: Callable[[], None]) -> Iterator[list[Change]]:
@@ -231,7 +246,7 @@ def _checked(chunks: Iterable[Iterable[Change]], check_space: Callable[[], None]
 
 def _write_run(
     records: RecordRows,
-    locations: list[LeafLocation],
+    locations: Iterator[LeafLocation],
     backend: Backend,
     number: int,
     check_space: Callable[[], None] | None,

@@ -9,7 +9,7 @@ import cramjam
 import pytest
 
 from dualmode.errors import StorageError
-from dualmode.storage.bbolt.compressed import BLOCK_BYTES, WINDOW_BYTES, CompressedData, CompressingFile
+from dualmode.storage.bbolt.compressed import BLOCK_BYTES, CACHE_BYTES, CompressedData, CompressingFile
 
 
 @pytest.mark.parametrize("seed", range(5))
@@ -47,8 +47,8 @@ class CountedFile(io.BytesIO):
         return super().read(size)
 
 
-def test_a_window_is_decompressed_once_and_earlier_blocks_are_dropped():
-    CompressingFile(written := io.BytesIO()).write(bytes(2 * WINDOW_BYTES))
+def test_recent_blocks_are_decompressed_once_and_earlier_ones_are_dropped():
+    CompressingFile(written := io.BytesIO()).write(bytes(2 * CACHE_BYTES))
     data = CompressedData(file := CountedFile(written.getvalue()))
 
     def reads_for(start, end):
@@ -56,8 +56,8 @@ def test_a_window_is_decompressed_once_and_earlier_blocks_are_dropped():
         assert {data[offset : offset + 1] for offset in range(start, end, BLOCK_BYTES // 2)} == {b"\0"}
         return file.reads - before
 
-    assert reads_for(0, 2 * WINDOW_BYTES) == 2 * WINDOW_BYTES // BLOCK_BYTES
-    assert reads_for(WINDOW_BYTES, 2 * WINDOW_BYTES) == 0
+    assert reads_for(0, 2 * CACHE_BYTES) == 2 * CACHE_BYTES // BLOCK_BYTES
+    assert reads_for(CACHE_BYTES, 2 * CACHE_BYTES) == 0
     assert reads_for(0, 1) == 1
 
 

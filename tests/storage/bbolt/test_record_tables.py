@@ -46,20 +46,19 @@ def load_runs(backend: Backend, file: Path, runs: list[LoadedRun]) -> Store:
 
 
 @pytest.mark.parametrize(
-    ("max_records", "max_bytes"), [(1, 10**9), (10, 10**9), (100, 10**9), (10_000, 10**9), (10_000, 30_000)]
+    ("max_records", "max_kept_bytes"), [(1, 0), (10, 0), (100, 0), (10_000, 0), (10_000, 3000), (10_000, 10**9)]
 )
 def test_the_restored_store_is_the_same_however_many_records_each_table_file_run_holds(
-    tmp_path: Path, max_records: int, max_bytes: int
+    tmp_path: Path, max_records: int, max_kept_bytes: int
 ) -> None:
-    """A restore loads the snapshot in runs of about `max_records`, or about `max_bytes`."""
+    """A restore loads the snapshot in runs of about `max_records`, or about `max_kept_bytes` of small records."""
     store = store_with_history(tmp_path / "store", Random(max_records))
     file, copy_dir = tmp_path / "snapshot", tmp_path / "copy"
     file.write_bytes(dump_store(store))
     backend = Backend.open(copy_dir)
     with open_mapped(file) as mapped:
-        runs = list(write_runs(mapped.bbolt, backend, max_records, max_bytes=max_bytes))
-    assert (len(runs) > 1) == (max_records <= 100 or max_bytes < 10**9)
-    assert max_records <= 100 or len(runs) <= 1 + file.stat().st_size // max_bytes
+        runs = list(write_runs(mapped.bbolt, backend, max_records, max_kept_bytes=max_kept_bytes))
+    assert (len(runs) > 1) == (max_records <= 100 or max_kept_bytes == 3000)
     copy = load_runs(backend, file, runs)
     assert snapshot_rows(copy) == snapshot_rows(store)
     assert copy.hash_by_revision() == store.hash_by_revision()
@@ -116,3 +115,17 @@ def test_converting_a_snapshot_to_table_files_keeps_little_of_it_in_memory(tmp_p
     heads = [head for _, head in copy.backend.scan(rows.HEAD, rows.HEAD_END)]
     assert heads == sorted(records.values(), key=keyvalue.key_of)
     copy.backend.close()
+
+
+def test_large_records_do_not_end_a_run_that_keeps_its_small_ones(tmp_path):
+    """Each run makes the store merge its rows again."""
+    sizes = {main: 3000 if main % 10 else 100 for main in range(2, 200)}
+    records = {
+        rows.revision_row(main, 0)[1:]: keyvalue.encode(b"%d" % main, main, main, 1, bytes(size), 0)
+        for main, size in sizes.items()
+    }
+    file, backend = tmp_path / "snapshot", Backend.open(tmp_path / "copy")
+    file.write_bytes(written({b"key": records}))
+    with open_mapped(file) as mapped:
+        assert len(list(write_runs(mapped.bbolt, backend, max_kept_bytes=3000))) == 1
+    backend.close()
