@@ -107,11 +107,11 @@ class Application:
         machine.create_user()
         if machine.read(CONFIGURATION / "cluster.yml") != self._contents["cluster.yml"]:
             machine.write(CONFIGURATION / "cluster.yml", self._contents["cluster.yml"], 0o600)
+        had_backups = machine.unit_state(BACKUP_UNITS[0])["StatusText"] == _BACKUPS_WORK
+        had_backups &= not _restart_due(BACKUP_UNITS[0]).exists()  # The job may still have earlier settings.
         if self._has_new_tls():
             self._switch_tls()
         cluster = connect(self.file, TLS)
-        had_backups = machine.unit_state(BACKUP_UNITS[0])["StatusText"] == _BACKUPS_WORK
-        had_backups &= not _restart_due(BACKUP_UNITS[0]).exists()  # The job may still have earlier settings.
         if reasons := self._restart_reasons(MEMBER_UNIT, self._member_files()):
             self._wait(lambda: self._take_turn(cluster))
             self._restart_member(reasons)
