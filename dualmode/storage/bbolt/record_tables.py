@@ -54,6 +54,7 @@ class RecordRows:
         """
         self._data = data
         self._kept = bytearray() if keeps_records else None
+        self._large_key_bytes = 0
         self._earlier_row = earlier_row
         #: Whether this run or an earlier one has had a large record.
         self.has_references = earlier_row is not None
@@ -77,8 +78,8 @@ class RecordRows:
 
     @property
     def kept_bytes(self) -> int:
-        """The size of the records that are kept in memory."""
-        return len(self._kept or b"")
+        """The size of the records that are kept in memory, and of the keys of large ones."""
+        return len(self._kept or b"") + self._large_key_bytes
 
     def take(self, location: LeafLocation) -> Iterator[Row]:
         """Add a leaf of the bucket `key` and return its revision rows.
@@ -126,6 +127,7 @@ class RecordRows:
             heads[key] = number
             if len(record) >= LARGE_RECORD_BYTES:
                 self.has_references = True
+                self._large_key_bytes += len(key)
                 position = revision_of(name)[:2]
                 self._references[number] = large_records.head_of(record, *position, key)
                 self._notes[number] = NOTE.pack(*position, checksum_of(record), lease)

@@ -117,15 +117,16 @@ def test_converting_a_snapshot_to_table_files_keeps_little_of_it_in_memory(tmp_p
     copy.backend.close()
 
 
-def test_large_records_do_not_end_a_run_that_keeps_its_small_ones(tmp_path):
+@pytest.mark.parametrize(("key_bytes", "is_one_run"), [(3, True), (100, False)])
+def test_only_the_keys_of_large_records_count_toward_the_end_of_a_run(tmp_path, key_bytes, is_one_run):
     """Each run makes the store merge its rows again."""
     sizes = {main: 3000 if main % 10 else 100 for main in range(2, 200)}
     records = {
-        rows.revision_row(main, 0)[1:]: keyvalue.encode(b"%d" % main, main, main, 1, bytes(size), 0)
+        rows.revision_row(main, 0)[1:]: keyvalue.encode(b"%0*d" % (key_bytes, main), main, main, 1, bytes(size), 0)
         for main, size in sizes.items()
     }
     file, backend = tmp_path / "snapshot", Backend.open(tmp_path / "copy")
     file.write_bytes(written({b"key": records}))
     with open_mapped(file) as mapped:
-        assert len(list(write_runs(mapped.bbolt, backend, max_kept_bytes=3000))) == 1
+        assert (len(list(write_runs(mapped.bbolt, backend, max_kept_bytes=5000))) == 1) == is_one_run
     backend.close()
