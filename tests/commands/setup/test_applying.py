@@ -129,6 +129,22 @@ def test_an_upgrade_waits_for_a_backup_only_if_its_settings_are_unproven(host, m
     assert host.now == seconds
 
 
+def test_the_restart_that_new_certificates_request_leaves_the_backup_settings_proven(host, monkeypatch):
+    def restart_due(unit):
+        name = f".restart-{unit}"
+        return SimpleNamespace(name=name, exists=lambda: name in host.written)
+
+    def restart_reasons(_, unit, files):
+        return ["the unit's state"] * restart_due(unit).exists()
+
+    host.has_new_tls = True
+    monkeypatch.setattr(applying, "_restart_due", restart_due)
+    monkeypatch.setattr(applying.Application, "_restart_reasons", restart_reasons)
+    monkeypatch.setattr(applying.Application, "_restart", lambda *_: host.job.update({0: PENDING, 400: STORED}))
+    host.apply(b"old, new", awaited_key_id=b"new".hex())
+    assert (host.job[0], host.now) == (PENDING, 2)
+
+
 @pytest.mark.parametrize(("cas", "seconds"), [(b"new", 1), (b"old, new", 2)])
 def test_a_failing_backup_job_does_not_delay_a_revocation_on_the_next_host(host, capsys, cas, seconds):
     host.job, host.has_new_tls = {0: FAILED}, True
