@@ -293,15 +293,24 @@ def _status(job: _Job) -> tuple[list[str], bool]:
         facts = [report.diagnosis[name] for name in ("state", "release") if name in report.diagnosis]
         result = "up to date" if report.loaded else "this release does not report its options and revocations"
         lines.append(f"{host}: {', '.join([*facts, '; '.join(problems) or result, *warnings])}")
-    state = "not checked"
+    state, missing = "not checked", []
     with suppress(CallError):
         if any(report.diagnosis for report in reports.values()):
             state = "on" if accounts.is_auth_enabled(cluster.call) else "off"
+        if state == "on":
+            missing = sorted(set(deployment.users) - set(cluster.call("auth/user/list").get("users", ())))
+    # An adopted certificate may only admit the connections of a client that logs in with a password.
+    is_well &= not missing or deployment.state.is_adopted
     is_well &= state == "on" or (state == "off" and deployment.state.is_adopted)
     uses = comparison.seen_certificates(deployment, reports.values())
     expiry, what = comparison.expiries(deployment, uses)[0]
     lines.append("Backups: not checked; `systemctl --failed` on a host lists a job that is failing or behind")
     lines += [f"Authentication: {state}", f"Next expiry: {expiry:%F}, {what}"]
+    lines += [
+        f"The cluster has no user {name}, as after a restore; run `dualmode setup user {name}` with its prefixes, or "
+        f"`dualmode setup revoke {name}` if its certificate is no longer needed"
+        for name in missing
+    ]
     lines += [
         f"{name} has connected with an earlier certificate than that in users/{name}"
         for name in comparison.outdated_users(deployment, uses)

@@ -288,6 +288,15 @@ def test_status_names_what_differs_and_what_was_not_checked(cluster, capsys):
         assert result in lines(0)[0]
 
 
+@pytest.mark.parametrize("remedy", ["user anna --read a/", "revoke anna"])
+def test_status_names_a_user_that_a_restore_has_removed(cluster, capsys, remedy):
+    cluster.users.remove("anna")
+    assert (setup("status"), "The cluster has no user anna" in capsys.readouterr().out) == (1, True)
+    assert setup(remedy) == 0
+    cluster.apply()
+    assert (setup("status"), "no user" in capsys.readouterr().out) == (0, False)
+
+
 def test_status_names_the_expiry_of_the_certificate_that_an_application_uses(cluster, capsys, monkeypatch):
     old = user_certificate("anna")
     cluster.connect(old)

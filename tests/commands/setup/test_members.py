@@ -13,7 +13,7 @@ import pytest
 
 import dualmode
 from dualmode.commands.setup.host import accounts
-from dualmode.commands.setup.host.members import LOADED_PATH, CallError, Port
+from dualmode.commands.setup.host.members import LOADED_PATH, CallError, Port, Response
 from dualmode.ctl.tls import certs
 from dualmode.embed.member import wait_until
 from dualmode.member.diagnosis import loaded
@@ -31,6 +31,11 @@ def running_member():
             yield
         finally:
             process.kill()
+
+
+@pytest.mark.parametrize("text", ["not ready", "{not JSON", '{"health": "false"}', '["message"]', "5", ""])
+def test_a_response_without_a_json_message_is_summarized_by_its_first_line(text):
+    assert Response(503, text).summary == Response(503, f"{text}\n" + "more" * bool(text)).summary == text
 
 
 def test_accounts_are_created_once_and_only_root_reads_what_is_loaded(tmp_path, monkeypatch):
@@ -89,6 +94,8 @@ def test_accounts_are_created_once_and_only_root_reads_what_is_loaded(tmp_path, 
             sys.prefix,
         )
         assert (anna.request(HOST, LOADED_PATH).status, bob.request(HOST, LOADED_PATH).is_refused) == (403, True)
+        with pytest.raises(CallError, match=r"^cluster/member/remove on \S+ etcdserver: member not found$"):
+            call("cluster/member/remove", ID=1)
         with pytest.raises(CallError, match="permission denied"):
             anna.call([HOST], "auth/user/list")
         with client("bob") as application, pytest.raises(dualmode.EtcdError, match="may be revoked"):

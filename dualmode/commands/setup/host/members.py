@@ -8,7 +8,7 @@ import socket
 import ssl
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final, TypeVar
@@ -46,8 +46,11 @@ class Response:
 
     @property
     def summary(self) -> str:
-        """The first line of the text. A member that is not ready adds its whole diagnosis."""
-        return self.text.strip().partition("\n")[0][:300]
+        """The first line of the text, or of a JSON error's message. A member that is not ready adds its diagnosis."""
+        text = self.text
+        with suppress(ValueError, LookupError, TypeError):
+            text = str(json.loads(text)["message"])
+        return text.strip().partition("\n")[0][:300]
 
     def json(self) -> dict[str, Any]:
         """Return the object in a successful response, and otherwise an empty one."""
