@@ -13,4 +13,6 @@ HARNESSES = (
     "bbolt_files",
     "wal_records",
     "grpc_framing",
+    "restore_uploads",
+    "small_formats",
 )

@@ -29,7 +29,7 @@ def seeds() -> list[bytes]:
 
 
 def check(data: bytes) -> None:
-    data = _with_meta_checksum(data)
+    data = with_meta_checksum(data)
     file = outcome(StorageError, BboltFile, data)
     if file is REFUSED:
         return
@@ -41,7 +41,7 @@ def check(data: bytes) -> None:
         assert trees.checked(trees.written(tree, _PAGE_BYTES)) == tree
 
 
-def _with_meta_checksum(data: bytes) -> bytes:
+def with_meta_checksum(data: bytes) -> bytes:
     """Correct the checksum of the first meta page, so that mutations of its fields are not all refused."""
     end = pages.HEADER_BYTES + pages.META_BODY.size
     checksum = pages.CHECKSUM.pack(pages.fnv1a(data[pages.HEADER_BYTES : end]))

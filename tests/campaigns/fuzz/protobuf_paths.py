@@ -6,9 +6,9 @@ from typing import Any
 
 from google.protobuf.message import DecodeError
 
+from dualmode.api import dualmodepb, leasepb, mvccpb, raftpb
 from dualmode.api import etcdserverpb as pb
-from dualmode.api import leasepb, mvccpb, raftpb
-from dualmode.errors import RpcError, StorageError
+from dualmode.errors import TOO_MANY_OPERATIONS, RpcError, StorageError
 from dualmode.member.state import lenient_decoding, missing_checks, requests
 from dualmode.member.state.auth.caller import Caller
 from dualmode.member.state.kv import fast_path
@@ -22,6 +22,8 @@ from dualmode.storage.mvcc import keyvalue
 from tests.campaigns.fuzz.inputs import REFUSED, first_byte, outcome
 
 _MAX_OPERATIONS = 8
+#: A comparison that makes a transaction long enough for its operations to be counted.
+_PADDING = pb.TxnRequest(compare=[pb.Compare(key=bytes(17_000))]).SerializeToString()
 
 
 def seeds() -> list[bytes]:
@@ -31,12 +33,16 @@ def seeds() -> list[bytes]:
     compares = [pb.Compare(key=b"a", target=2, mod_revision=300), pb.Compare(key=b"b", result=3, target=3, value=b"v")]
     nested = pb.RequestOp(request_txn=pb.TxnRequest(success=puts[:1]))
     txn = pb.TxnRequest(compare=compares, success=puts, failure=[gets[0], nested]).SerializeToString()
+    swap = pb.TxnRequest(compare=compares[:1], success=puts[:1], failure=gets).SerializeToString()
+    switch = dualmodepb.RestoreRequest(action=dualmodepb.RestoreRequest.SWITCH, id=9, staged_members=[1, 2**63])
     legacy = pb.Request(ID=1, Method="PUT", Path="/0/members/a1/attributes", Val='{"name":"m","clientURLs":["u"]}')
     inputs = {
-        _check_request: [put.SerializeToString(), txn, pb.TxnRequest(success=gets).SerializeToString()],
+        _check_request: [put.SerializeToString(), txn, swap, pb.TxnRequest(success=gets).SerializeToString()],
         _check_entry: [
             requests.encode(requests.PUT, put.SerializeToString(), 1 << 40),
             requests.encode(requests.TXN, txn, 1 << 50, Caller("alice", 7)),
+            requests.encode(requests.TXN, swap, 1 << 50),
+            requests.encode(requests.RESTORE, switch.SerializeToString(), 1 << 40, Caller("root", 7)),
             requests.encode(requests.DELETE_RANGE, b"\x0a\x01a", 1 << 20),
             requests.encode(requests.AUTH_USER_ADD, b"\x0a\x02\xfc\xfc", 1 << 20),
             missing_checks.encode(5, 1 << 20),
@@ -48,6 +54,7 @@ def seeds() -> list[bytes]:
             ConfChange(ConfChangeType.ADD_LEARNER_NODE, 2**63, b"{}", 7).encode(),
             ConfChangeV2((ConfChangeSingle(ConfChangeType.REMOVE_NODE, 2),), context=b"c").encode(),
         ],
+        _check_counting: [swap, txn, swap + b"\x78\x01"],
     }
     return [bytes((_CHECKS.index(target),)) + data for target, examples in inputs.items() for data in examples]
 
@@ -78,6 +85,10 @@ def _content(value: Any) -> Any:
         return compares, branches, value.is_too_long
     if isinstance(value, fast_path.SimplePut):
         return pb.PutRequest(key=value.key, value=value.value)
+    if isinstance(value, fast_path.SimpleRange):
+        return pb.RangeRequest(
+            **{field.name: getattr(value, field.name) for field in pb.RangeRequest.DESCRIPTOR.fields}
+        )
     if value is not None:
         value.DiscardUnknownFields()
     return value
@@ -105,6 +116,8 @@ def _check_entry(data: bytes) -> None:
     outcome(DecodeError, lenient_decoding.read, data)
     expected = _library(pb.InternalRaftRequest, data)
     if expected is REFUSED or data.startswith(b"\x08"):  # A v2 request has no counterpart in the library's result.
+        return
+    if decoded is REFUSED and requests.lease_change(data) == (requests.RESTORE, 0):  # The library skips the step.
         return
     assert decoded.request_id == (expected.header.ID or expected.ID)
     assert decoded.caller.username == expected.header.username
@@ -153,4 +166,14 @@ def _check_conf_change(data: bytes) -> None:
         assert new == ConfChangeV2(changes, expected.transition, expected.context)
 
 
-_CHECKS = (_check_request, _check_entry, _check_key_value, _check_lease, _check_conf_change)
+def _check_counting(data: bytes) -> None:
+    def count(txn: Any) -> int:
+        return len(txn.compare) + sum(1 + count(one.request_txn) for one in (*txn.success, *txn.failure))
+
+    if (expected := _library(pb.TxnRequest, _PADDING + data)) is REFUSED:
+        return
+    assert decode(pb.TxnRequest, _PADDING + data, count(expected)) == expected
+    assert outcome(TOO_MANY_OPERATIONS, decode, pb.TxnRequest, _PADDING + data, count(expected) - 1) is REFUSED
+
+
+_CHECKS = (_check_request, _check_entry, _check_key_value, _check_lease, _check_conf_change, _check_counting)

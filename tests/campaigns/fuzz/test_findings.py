@@ -18,6 +18,12 @@ FINDINGS = {
         "an entry has its transaction twice": b"\x012\x02\n\x002\x02\n\x00",
         "a v2 path is not UTF-8": b"\x01\x08\x01\x12\x03PUT\x1a\x02/\x92",
         "a v2 cluster version is not UTF-8": b'\x01\x08\x01\x12\x03PUT\x1a\x0a/0/version"\x01\x92',
+        "a restore's step ends inside its length": b"\x01Z\x00\x8a\xb5\x18\x80\x80",
+        "a restore's step has its request ID outside the header": b"\x01Z\x00\x8a\xb5\x18\x00\x08\x07",
+    },
+    "small_formats": {
+        "a member's state has an infinite number": b'\x00{"applied_index": 1e999}',
+        "a count is infinite": b'\x00{"client":"","user":"","key":"","range_end":"","is_behind":0,"count":1e999}',
     },
     "bbolt_files": {
         "the meta page declares no pages": Meta(512, 3, NO_FREELIST, 0, 1).encode(0),
