@@ -27,6 +27,7 @@ from dualmode.member.directory.epoch_record import write_epoch
 from dualmode.member.directory.kept_version import inherit_kept_version
 from dualmode.member.directory.log_snapshot import LogSnapshot
 from dualmode.member.directory.open_member import Bootstrap, OpenMember, open_member
+from dualmode.member.state.auth.accounts import Accounts
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.peer.codec import encode_conf_state
 from dualmode.peer.epoch import restored_epoch
@@ -66,6 +67,9 @@ class RestorePlan:
     #: If the snapshot was built from a backup and later changes, that backup's revision. The new cluster's backups name
     #: it, and so supersede its history.
     backup_revision: int = 0
+    #: If not 0, the auth revision rises above this one, which outdates the lost cluster's JWTs. etcdutl keeps it, so
+    #: this is only for a cluster of one.
+    lost_auth_revision: int = 0
     #: Returns the member's first Raft term, given the snapshot's. By default it starts in term 1, as after etcdutl.
     choose_term: Callable[[int], int] | None = None
 
@@ -195,6 +199,8 @@ def _fill(opened: OpenMember, mapped: MappedFile, records: list[LoadedRun], plan
     if not plan.keeps_alarms:
         for key, _ in mapped.bbolt.items(b"alarm"):
             store.bucket_delete(b"alarm", key)
+    if plan.lost_auth_revision:
+        Accounts(store).advance_past(plan.lost_auth_revision)
     membership = Membership(store)
     for entry in entries:
         membership.put(Member.from_json(json.loads(decode_change(entry).context)))

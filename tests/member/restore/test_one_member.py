@@ -204,25 +204,36 @@ def test_a_jwt_does_not_outlive_the_restore_of_another_password(tmp_path):
         assert client.UserList().users == ["app", "root"]
 
 
-@pytest.mark.parametrize("is_offline", [False, True])
-def test_a_jwt_of_a_lost_cluster_is_outdated_after_its_restore(tmp_path, is_offline):
+@pytest.mark.parametrize("way", ["restore", "backup restore", "backup restore with a small bump", "backup prepare"])
+def test_a_jwt_of_a_lost_cluster_is_outdated_after_its_restore(tmp_path, way):
+    def change_accounts(password):
+        for number in range(5):
+            client.RoleAdd(name=str(number))
+        client.UserChangePassword(name="root", password=password)
+
     (secret := tmp_path / "secret").write_bytes(b"s" * 32)
     options = {"auth_token": f"jwt,sign-method=HS256,priv-key={secret}", "bcrypt_cost": 4}
     with dualmode.Member(**options) as lost, Client(f"{lost.host}:{lost.port}") as client:
         enable_authentication(client, "old")
         run("snapshot", "save", file := tmp_path / "old.db", "--user=root:old", "--endpoints", lost.url)
-        for number in range(5):
-            client.RoleAdd(name=str(number))
-        client.UserChangePassword(name="root", password="an intruder's")
+        change_accounts("an intruder's")
         token = client.log_in("root", "an intruder's").token
-    options |= {"data_dir": tmp_path / "data", "await_restore": not is_offline}
-    if is_offline:
-        run("backup", "restore", file, "--data-dir", options["data_dir"])
+    options |= {"data_dir": tmp_path / "data", "await_restore": way == "restore"}
+    if way == "backup prepare":
+        run("backup", "prepare", file, "--output", prepared := tmp_path / "prepared.db")
+        run("snapshot", "restore", prepared, "--data-dir", options["data_dir"])
+    elif way != "restore":
+        bump = ["--bump-revision=1", "--mark-compacted"] * way.endswith("bump")
+        run("backup", "restore", file, "--data-dir", options["data_dir"], *bump)
     with dualmode.Member(**options) as member, Client(f"{member.host}:{member.port}") as client:
-        if not is_offline:
+        if way == "restore":
             run("restore", file, "--apply", "--endpoints", member.url)
         client.token = token
         refusal = grpc.StatusCode.INVALID_ARGUMENT, "etcdserver: revision of auth store is old"
+        assert error_of(client.Put, key=b"a") == error_of(client.AuthDisable) == refusal
+        client.log_in("root", "old")
+        change_accounts("new")  # These are as many changes as the lost cluster had.
+        client.token = token
         assert error_of(client.Put, key=b"a") == error_of(client.AuthDisable) == refusal
 
 

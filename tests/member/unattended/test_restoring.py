@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -13,8 +14,12 @@ from dualmode.config.load import load
 from dualmode.config.option import Mode
 from dualmode.config.settings import MemberSettings
 from dualmode.errors import StartError
+from dualmode.member.directory import store_directories
 from dualmode.member.directory.open_member import Bootstrap
+from dualmode.member.state.auth.accounts import Accounts
 from dualmode.member.unattended.restoring import Restorer
+from dualmode.storage.backend import Backend
+from dualmode.storage.mvcc.store import Store
 from tests.harness.notifications import EXTENSION, receiving_notifications
 
 
@@ -52,6 +57,18 @@ def test_a_restore_extends_the_start_timeout(tmp_path, monkeypatch):
     with receiving_notifications(monkeypatch) as take:
         assert trio.run(restorer.stage, Bootstrap("m1", {"m1": ("http://localhost:2380",)}, "token")) is True
         assert take() == [EXTENSION] * 2  # for the download, and for the restore
+
+
+@pytest.mark.slow
+def test_a_restore_raises_the_auth_revision_above_any_that_the_lost_cluster_had(tmp_path):
+    with Member() as member, member.client() as client:
+        client.snapshot(tmp_path / "snapshot.db")
+    restorer = make_restorer(str(tmp_path / "snapshot.db"), tmp_path / "data")
+    trio.run(restorer.stage, Bootstrap("m1", {"m1": ("http://localhost:2380",)}, "token"))
+    restorer.install()
+    with closing(Backend.open(store_directories.current(tmp_path / "data" / "member"))) as backend:
+        store = Store(backend)
+        assert Accounts(store).revision > store.revision > 10**9
 
 
 @pytest.mark.parametrize(

@@ -132,6 +132,11 @@ class Accounts:
         self._permissions, self._password_digests = {}, {}
         self._rows.bucket_put(_AUTH, _REVISION_ROW, self.revision.to_bytes(8, "big"))
 
+    def advance_past(self, revision: int) -> None:
+        """Raise the auth revision above both itself and `revision`, which outdates the tokens from before a restore."""
+        self.revision = max(self.revision, revision)
+        self.advance()
+
 
 def _read(message_class: type[Account], stored: bytes) -> Account:
     return message_class.FromString(stored if stored.isascii() else names.readable(stored, message_class.DESCRIPTOR))
