@@ -56,7 +56,7 @@ class Upload:
         self.restore = restore
         self.received_bytes = 0
         self.loaded_bytes = 0
-        #: Why this member cannot stage the store. Its files are then deleted.
+        #: Why this member cannot stage the store. Its files have then been deleted.
         self.error = ""
         self.was_staged = False
         self._member_dir = member_dir
@@ -93,8 +93,8 @@ class Upload:
 
     def fail(self, error: str) -> None:
         """Give up, and free the space. The store must not have been reported as staged."""
-        self.error = error
         store_directories.drop_staged(self._member_dir, self.restore.id)
+        self.error = error  # The event loop reports this immediately, and the next attempt may need the space.
 
     def load(self, engine: str, quota_bytes: float) -> None:
         """Create the staged store atomically from the complete file, or else set `error`."""
