@@ -17,8 +17,9 @@ from dualmode.client.drivers.blocking import BlockingLink
 from dualmode.ctl.invocation.global_flags import GlobalOptions
 from dualmode.ctl.invocation.session import Session
 from dualmode.main import main
+from dualmode.runtime.backoff import Backoff
 from tests.client.relay import Relay
-from tests.harness.servers import start_proxy
+from tests.harness.servers import free_port, start_proxy
 from tests.harness.waiting import eventually
 
 pytestmark = pytest.mark.slow
@@ -61,6 +62,30 @@ def urls() -> Iterator[tuple[str, str]]:
 def test_ctl_reaches_the_member_that_can_serve_its_command(urls, capfd, command: str, output: str) -> None:
     assert main(["ctl", *command.split(), f"--endpoints={','.join(urls)}"], {}) == 0
     assert output in capfd.readouterr().out
+
+
+@pytest.fixture
+def one_round(monkeypatch) -> None:
+    """Make a call fail after one attempt at each endpoint, so that its deadline cannot pass during an attempt."""
+    monkeypatch.setattr("dualmode.client.core.cluster.retry_backoff", lambda: Backoff(600.0, 600.0, lambda: 1.0))
+
+
+@pytest.mark.usefixtures("one_round")
+@pytest.mark.parametrize("command", ["member list", "endpoint status --cluster", "export", "put key 1"])
+def test_ctl_names_the_missing_leader_rather_than_the_stopped_members(urls, capfd, command: str) -> None:
+    endpoints = ",".join([urls[0], *(f"http://127.0.0.1:{free_port()}" for _ in range(2))])
+    assert main(["ctl", *command.split(), f"--endpoints={endpoints}"], {})
+    assert "no leader" in capfd.readouterr().err
+
+
+@pytest.mark.usefixtures("one_round")
+def test_a_write_that_only_found_no_leader_and_a_stopped_member_was_not_applied(urls) -> None:
+    stopped = f"http://127.0.0.1:{free_port()}"
+    with dualmode.Client(urls[0], stopped) as client, pytest.raises(dualmode.EtcdError, match="no leader") as caught:
+        client.put("key", "1")
+    assert not caught.value.may_have_left
+    assert "More than half" in caught.value.__notes__[0]
+    assert "onnection refused" in caught.value.__notes__[1]
 
 
 def test_a_lease_is_renewed_at_a_healthy_member(urls, capfd) -> None:

@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from dualmode.client.core.endpoints import ServerEndpoint
     from dualmode.client.core.link import CallStream, DriverLink, OneTimeEvent
     from dualmode.client.core.tracing import Trace
+    from dualmode.urls import Url
 
 #: The first and the longest delay between two rounds of attempts on all endpoints.
 CLIENT_RETRY_SECONDS: Final = 0.05
@@ -465,6 +466,8 @@ class Retries:
         self._stray_message = ""
         #: The latest failure that was not a timeout. The last attempt may have too little time to meet it again.
         self._failure: tuple[CallError, ServerEndpoint] | None = None
+        #: The endpoints whose latest failure was the lack of a leader.
+        self._leaderless: set[Url] = set()
 
     async def after(self, error: CallError, server: ServerEndpoint, metadata: Any, repeatable: bool) -> float:
         """Wait until the next attempt is due and return its timeout, or raise `error` if there will be none."""
@@ -475,11 +478,15 @@ class Retries:
             self._stray_message = error.message
         if error.is_outage and not error.is_silence:
             self._failure = error, server
+        if error.message == errors.NO_LEADER.message:
+            self._leaderless.add(server.url)
+        elif error.code != Code.DEADLINE_EXCEEDED:
+            self._leaderless.discard(server.url)
         if error.code == Code.DEADLINE_EXCEEDED and error.may_have_left:
             cluster.doubt_token(metadata)
         delay_seconds = self._delay_seconds(error, server, metadata, repeatable)
         if delay_seconds is None or monotonic() + delay_seconds + SHORTEST_ATTEMPT_SECONDS > self.deadline:
-            raise self._explained(error, server) from None
+            raise self._final(error, server) from None
         self._may_have_left |= repeatable and error.may_have_left
         cluster.last_retried = with_advice(error.code, error.message, server, is_other_cluster=error.is_other_cluster)
         LOGGER.info("retrying %s after it failed at %s: %s", self._path, server.url, error.message)
@@ -487,7 +494,7 @@ class Retries:
             await cluster.link.pause(delay_seconds)
         remaining_seconds = self.deadline - monotonic()
         if remaining_seconds <= 0:
-            raise self._explained(error, server) from None
+            raise self._final(error, server) from None
         return remaining_seconds
 
     def _delay_seconds(self, error: CallError, server: ServerEndpoint, metadata: Any, repeatable: bool) -> float | None:
@@ -516,6 +523,14 @@ class Retries:
             return 0.0
         # A proxy that hands a call back has already held it.
         return CLIENT_RETRY_SECONDS if error.message == status.UNSENT else self._backoff.next_delay_seconds()
+
+    def _final(self, error: CallError, server: ServerEndpoint) -> CallError:
+        """Return the error for the caller. A member's lack of a leader explains more than an unreachable endpoint."""
+        if not self._leaderless or error.may_have_left or not error.is_outage or error.is_other_cluster:
+            return self._explained(error, server)
+        cause = self._explained(CallError(Code.UNAVAILABLE, errors.NO_LEADER.message, may_have_left=False), server)
+        cause.add_note(f"The last attempt failed with: {error.message}")
+        return cause
 
     def _explained(self, error: CallError, server: ServerEndpoint) -> CallError:
         """Prepare the final error for the caller: add a remedy and drop the client's internal frames."""

@@ -8,6 +8,7 @@ import pytest
 
 import dualmode
 from dualmode.api import etcdserverpb as pb
+from tests.harness.servers import free_port
 
 ROUNDS = 5
 INVALID_TOKEN = grpc.StatusCode.UNAUTHENTICATED, "etcdserver: invalid auth token"
@@ -101,3 +102,26 @@ def test_reads_writes_and_renewals_log_in_again_after_every_expiry(refusal):
             client.put("key", "value")
             assert client.refresh_lease(7) == 60
     assert server.logins == 3 * ROUNDS
+
+
+@pytest.mark.slow
+def test_a_missing_leader_is_not_reported_once_that_member_fails_otherwise():
+    refusals = [NO_LEADER]
+
+    class Stopping(grpc.GenericRpcHandler):
+        def service(self, details):
+            return grpc.unary_unary_rpc_method_handler(self.refuse)
+
+        def refuse(self, request, context):
+            context.abort(*(refusals.pop() if refusals else (grpc.StatusCode.UNAVAILABLE, "server stopped")))
+
+    with ThreadPoolExecutor(1) as threads:
+        server = grpc.server(threads, [Stopping()])
+        ports = server.add_insecure_port("127.0.0.1:0"), free_port()
+        server.start()
+        client = dualmode.Client(*(f"127.0.0.1:{port}" for port in ports), timeout=2)
+        with client, pytest.raises(dualmode.EtcdError) as caught:
+            client.get("key")
+        server.stop(None).wait()
+    assert not refusals
+    assert "no leader" not in caught.value.message
