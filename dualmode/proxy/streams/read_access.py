@@ -52,6 +52,7 @@ _ACCESS_LOST: Final = fixed_error(Code.UNAVAILABLE, "dualmode: the member no lon
 
 #: A key and a range end, as in a request.
 KeyRange = tuple[bytes, bytes]
+_ALL_KEYS: Final = frozenset({(b"\0", b"\0")})
 
 
 class Reader(NamedTuple):
@@ -148,6 +149,11 @@ class ReadAccess:
     ) -> None:
         """Ask for all ranges of one login together, and for those of each stream only after a refusal."""
         ranges = frozenset().union(*(one.ranges for one in readers.values()))
+        # A caller without a token usually means that authentication is off, and one question then covers all ranges.
+        # A refusal decides nothing, because etcd may take the caller for the user in the proxy's certificate.
+        is_shortened = len(ranges) > _RANGES and not token_in(identity)
+        if is_shortened and await self._ask(connection, identity, _ALL_KEYS) is _Verdict.ALLOWED:
+            return
         verdicts = {ranges: await self._ask(connection, identity, ranges)}
         if verdicts[ranges] is _Verdict.ALLOWED:
             return

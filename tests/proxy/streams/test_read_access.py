@@ -40,10 +40,9 @@ class Member:
             assert not request.success
             assert len(request.failure) <= 128
             # Without `serializable`, each question would need a quorum.
-            assert all(
-                one.request_range.serializable and one.request_range.range_end == b"z" for one in request.failure
-            )
-            subjects = (fields.get(b"token", b"anonymous"), *(one.request_range.key for one in request.failure))
+            reads = [one.request_range for one in request.failure]
+            assert all(one.serializable and one.range_end == (b"\0" if one.key == b"\0" else b"z") for one in reads)
+            subjects = (fields.get(b"token", b"anonymous"), *(one.key for one in reads))
             error = next((self.refused[one] for one in subjects if one in self.refused), None)
         if error is None:
             call.on_response(200, (), frame(b""), ((b"grpc-status", b"0"),))
@@ -179,3 +178,21 @@ async def test_etcd_gets_one_question_for_each_login_and_dualmode_none(nursery, 
         member.add(str(number), "a.1", b"key%d" % number)
     await trio.sleep(15.1)
     assert len(member.paths) == calls
+
+
+async def test_without_authentication_one_question_covers_any_number_of_ranges(nursery, autojump_clock):
+    member = Member().check_in(nursery)
+    member.add("reader", None, *(b"key%d" % number for number in range(3000)))
+    await trio.sleep(15.1)
+    assert len(member.paths) == 11
+
+
+async def test_a_caller_without_a_token_may_be_the_limited_user_of_the_proxys_certificate(nursery, autojump_clock):
+    member = Member().check_in(nursery)
+    member.refused[b"\0"] = errors.PERMISSION_DENIED
+    for name in ("kept", "revoked"):
+        member.add(name, None, *(b"%s%d" % (name.encode(), number) for number in range(200)))
+    await trio.sleep(15.01)
+    member.refused[b"revoked199"] = errors.PERMISSION_DENIED
+    await trio.sleep(15)
+    assert member.ended_at == {"revoked": 19.5}
