@@ -53,7 +53,8 @@ class MemberRule:
             raise PeerError(  # The last release logs only the first 200 characters.
                 f"TLS: the certificate of {name or ''!r} names no member's host. For a member, reissue it with the "
                 "host of its peer URL, or list all members in --peer-cert-allowed-cn. For a new one, first add its "
-                "host to --cluster-hosts on the others, or run `dualmode ctl member add`. It is for "
+                "host to --cluster-hosts on the others, or run `dualmode ctl member add`. For a proxy, set "
+                "--endpoints, --cacert, --cert and --key. The certificate is for "
                 f"{', '.join([*names, *addresses][:_LISTED_HOSTS]) or 'no host'}"
             )
 

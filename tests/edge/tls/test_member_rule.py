@@ -74,7 +74,8 @@ def test_a_refusal_begins_with_the_remedies_for_a_member_and_lists_the_hosts(tmp
     refusal = peer_port(tmp_path)[0].refusal(issue("m2.etcd.example.org", ISSUING, hosts("m3", "10.0.0.9")), ISSUING)
     assert "reissue it" in refusal[:200]
     assert "--peer-cert-allowed-cn" in refusal[:200]
-    assert refusal.endswith("It is for m3, 10.0.0.9")
+    assert "For a proxy, set --endpoints" in refusal
+    assert refusal.endswith("The certificate is for m3, 10.0.0.9")
 
 
 def test_a_manual_cluster_may_list_a_url_that_cannot_be_dialled(tmp_path):
