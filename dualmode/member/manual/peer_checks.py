@@ -96,14 +96,15 @@ async def refuse_beside_second_cluster(settings: MemberSettings, own: Report, cl
 
     async def query(url: str) -> None:
         with suppress(PeerError):
-            _refuse_if_rival(own, filter(None, [await fetch_report(client, url)]))
+            keep_both = ". To keep both, remove that host from --initial-cluster"
+            _refuse_if_rival(own, filter(None, [await fetch_report(client, url)]), keep_both)
 
     async with trio.open_nursery() as nursery:
         for url in {str(url) for urls in settings.cluster.initial_cluster.values() for url in urls} - listed:
             nursery.start_soon(query, url)
 
 
-def _refuse_if_rival(own: Report, reports: Iterable[Report]) -> None:
+def _refuse_if_rival(own: Report, reports: Iterable[Report], last_remedy: str = "") -> None:
     # A member without a leader or an epoch may merely have lost its own data.
     for report in (one for one in reports if one.cluster_id == own.cluster_id and (one.has_leader or one.epoch)):
         if report.has_usable_data and not share_cluster(report, own) and not is_outcast(report, own):
@@ -111,5 +112,5 @@ def _refuse_if_rival(own: Report, reports: Iterable[Report]) -> None:
                 f"{report.name} at {','.join(report.peer_urls)} runs a second cluster with the same ID, because one "
                 "of the two was forced, restored or emptied. To keep this member's cluster, stop that one first. "
                 "Otherwise save this data with `dualmode snapshot export DATA-DIR FILE`, move the data directory "
-                "aside, run `dualmode ctl member add` there, and start with the printed options"
+                f"aside, run `dualmode ctl member add` there, and start with the printed options{last_remedy}"
             )

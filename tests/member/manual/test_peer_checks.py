@@ -102,7 +102,8 @@ def forced(number, **fields):
 async def test_a_forced_member_does_not_start_beside_a_second_cluster(tmp_path, autojump_clock, report, is_refused):
     check = refuse_beside_second_cluster(settings_of(tmp_path), forced(0), Peers([report]))
     if is_refused:
-        with trio.fail_after(1), pytest.RaisesGroup(pytest.RaisesExc(StartError, match="second cluster with the same")):
+        advice = "second cluster with the same.*To keep both, remove that host from --initial-cluster"
+        with trio.fail_after(1), pytest.RaisesGroup(pytest.RaisesExc(StartError, match=advice)):
             await check  # It does not wait for m2, which is silent.
     else:
         assert await check is None
