@@ -86,6 +86,20 @@ def test_a_proxy_ends_the_streams_of_exactly_those_who_have_lost_their_access(tm
         assert observers["kept"].is_active()
 
 
+@pytest.mark.parametrize("flags", [(), ("--workers=2",)])
+def test_a_namespaced_proxy_checks_the_keys_that_etcd_sees(tmp_path, flags):
+    with ExitStack() as stack:
+        member = stack.enter_context(start_etcd(tmp_path, flags=("--bcrypt-cost=4",)))
+        proxy = stack.enter_context(start_proxy(tmp_path, member.url, flags=("--namespace=app/", *flags)))
+        root, names = stack.enter_context(connect(member)), ("revoked", "kept")
+        add_users(root, *names)
+        revoked, kept = (watch(stack.enter_context(connect(proxy)).log_in(name, "p"), b"k") for name in names)
+        root.UserRevokeRole(name="revoked", role="revoked")
+        assert_ends(revoked)
+        root.Put(key=b"app/k")
+        assert next(kept).events
+
+
 def test_in_front_of_etcd_an_expired_web_token_keeps_its_watch_until_a_user_changes(tmp_path):
     (tmp_path / "key").write_text(secrets.token_hex(32))
     tls = make_certificates(tmp_path / "certs").without_user()
