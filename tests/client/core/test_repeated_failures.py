@@ -110,7 +110,7 @@ def test_a_missing_leader_is_not_reported_once_that_member_fails_otherwise():
 
     class Stopping(grpc.GenericRpcHandler):
         def service(self, details):
-            return grpc.unary_unary_rpc_method_handler(self.refuse)
+            return grpc.unary_unary_rpc_method_handler(self.refuse) if details.method.endswith("/Range") else None
 
         def refuse(self, request, context):
             context.abort(*(refusals.pop() if refusals else (grpc.StatusCode.UNAVAILABLE, "server stopped")))
