@@ -1,7 +1,7 @@
 """One process of the benchmark in `contention.py`. It uses only the public API, so that any release can run it.
 
-It takes a URL, a scenario, the index of its first contender, its number of contenders, the total and a duration. It
-prints a line when it is ready, starts after a line of input, and prints its results as JSON.
+It takes a URL, a scenario, the index of its first contender, its number of contenders and the total. It prints a line
+when it is ready. Three lines of input then start the contenders, begin the measurement and print its results as JSON.
 """
 
 from __future__ import annotations
@@ -96,8 +96,8 @@ async def _change_prices(etcd: dualmode.AsyncClient) -> None:
         await etcd.put("prices", "1")
 
 
-async def main(url: str, scenario: str, first: int, count: int, total: int, seconds: float) -> None:
-    """Run the contenders, and measure them from the second line of input on."""
+async def main(url: str, scenario: str, first: int, count: int, total: int) -> None:
+    """Run the contenders, and measure them from the second line of input to the third."""
     requests, timeouts, done, began_at, slowest = [0], [0], [0] * count, [0.0] * count, [0.0]
 
     def trace(call: dualmode.Call) -> nullcontext[None]:
@@ -131,11 +131,11 @@ async def main(url: str, scenario: str, first: int, count: int, total: int, seco
         tasks.append(asyncio.create_task(_change_prices(etcd)))
     await asyncio.to_thread(sys.stdin.readline)
     requests[0], done[:], cpu_seconds = 0, [0] * count, time.process_time()
-    await asyncio.sleep(seconds)
+    await asyncio.to_thread(sys.stdin.readline)
     result = {"requests": requests[0], "done": done, "failed": timeouts[0], "cpu": time.process_time() - cpu_seconds}
     print(json.dumps(result | {"slowest": max(slowest[0], time.monotonic() - min(began_at))}), flush=True)
     await asyncio.to_thread(sys.stdin.readline)  # The others may still be measuring.
 
 
 if __name__ == "__main__":
-    asyncio.run(main(sys.argv[1], sys.argv[2], *map(int, sys.argv[3:6]), float(sys.argv[6])))
+    asyncio.run(main(sys.argv[1], sys.argv[2], *map(int, sys.argv[3:6])))

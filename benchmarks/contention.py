@@ -3,6 +3,9 @@
 The contenders are asyncio tasks in one process or in three, which repeat an operation without a pause (see
 `contenders.py`). Every release uses a new member of this tree. A share is the fewest operations that a contender has
 completed, relative to the average. It means little where the average is below about 3.
+
+The releases of a row run concurrently, because a machine's speed can drift within seconds by more than they differ.
+Their costs are therefore comparable, but each release has only a part of the machine, which lengthens its slowest call.
 """
 
 from __future__ import annotations
@@ -50,28 +53,54 @@ class Result(NamedTuple):
         return "{} | {:.2f} | {:.2f} | {:.2f} | {:.2f} | {:.2f} | {}".format(*self)
 
 
-def measure(
-    scenario: str, contenders: int, processes: int, seconds: float, python: str = sys.executable, syncs: bool = False
-) -> Result | None:
-    """Run one row with the client that `python` imports. Return None if it lacks the recipe."""
-    count, seconds = contenders // processes, seconds * (1 + contenders // _CONTENDERS_PER_DURATION)
-    with dualmode.Member(unsafe_no_fsync=not syncs) as member, ExitStack() as stack:
-        children = []
-        for first in range(0, contenders, count):
-            command = [python, "-P", _PROGRAM, member.url, scenario, *map(str, (first, count, contenders, seconds))]
-            child = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, bufsize=1)
-            stack.enter_context(child)
-            stack.callback(child.kill)
-            children.append(child)
-        if {child.stdout.readline() for child in children} == {"missing\n"}:
-            return None
-        for pause_seconds in (0, 0.2 + _WARM_UP_SECONDS * contenders):
+class _Group(NamedTuple):
+    """The member and the contenders' processes of one release."""
+
+    member_pid: int
+    children: list[subprocess.Popen[str]]
+
+    def advance(self) -> float:
+        """Move each process to its next phase, and return the member's CPU time so far."""
+        for child in self.children:
+            child.stdin.write("\n")
+        return costs.cpu_seconds(self.member_pid)
+
+    def read(self) -> list[str]:
+        """Return the next line of each process."""
+        return [child.stdout.readline() for child in self.children]
+
+
+def measure(scenario: str, contenders: int, processes: int, seconds: float) -> Result | None:
+    """Run one row with this tree's client alone."""
+    return measure_together(scenario, contenders, processes, seconds, {_THIS: sys.executable}).get(_THIS)
+
+
+def measure_together(
+    scenario: str, contenders: int, processes: int, seconds: float, pythons: dict[str, str], syncs: bool = False
+) -> dict[str, Result]:
+    """Run one row for all releases concurrently, and return the result of each release that has the recipe."""
+    count, groups = contenders // processes, {}
+    with ExitStack() as stack:
+        for release, python in pythons.items():
+            member, children = stack.enter_context(dualmode.Member(unsafe_no_fsync=not syncs)), []
+            for first in range(0, contenders, count):
+                command = [python, "-P", _PROGRAM, member.url, scenario, *map(str, (first, count, contenders))]
+                child = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, bufsize=1)
+                stack.enter_context(child)
+                stack.callback(child.kill)
+                children.append(child)
+            groups[release] = _Group(member.pid, children)
+        groups = {release: group for release, group in groups.items() if set(group.read()) != {"missing\n"}}
+        warm_up_seconds = len(groups) * (0.1 + _WARM_UP_SECONDS * contenders)
+        readings = []
+        for pause_seconds in (0, warm_up_seconds, seconds * (1 + contenders // _CONTENDERS_PER_DURATION)):
             time.sleep(pause_seconds)
-            for child in children:
-                child.stdin.write("\n")
-        server_seconds = costs.cpu_seconds(member.pid)
-        reports = [json.loads(child.stdout.readline()) for child in children]
-        server_seconds = costs.cpu_seconds(member.pid) - server_seconds
+            readings.append({release: group.advance() for release, group in groups.items()})
+        _, before, after = readings
+        return {name: _result([*map(json.loads, groups[name].read())], after[name] - before[name]) for name in groups}
+
+
+def _result(reports: list[dict[str, Any]], server_seconds: float) -> Result:
     done = [one for report in reports for one in report["done"]]
     operations = max(sum(done), 1)
     requests, client_seconds, failures = (sum(one[name] for one in reports) for name in ("requests", "cpu", "failed"))
@@ -131,9 +160,9 @@ def main(
     for scenario in scenarios or SCENARIOS:
         for processes in spreads:
             for contenders in sizes:
-                for release, python in pythons.items():
-                    if (result := measure(scenario, contenders, processes, seconds, python, syncs)) is not None:
-                        click.echo(f"{scenario} | {processes} | {contenders} | {release} | {result}")
-                        row = {"scenario": scenario, "processes": processes, "contenders": contenders}
-                        rows.append(row | {"release": release} | result._asdict())
+                results = measure_together(scenario, contenders, processes, seconds, pythons, syncs)
+                for release, result in results.items():
+                    click.echo(f"{scenario} | {processes} | {contenders} | {release} | {result}")
+                    row = {"scenario": scenario, "processes": processes, "contenders": contenders}
+                    rows.append(row | {"release": release} | result._asdict())
     return rows, f"one run, beside {' and '.join(list(pythons)[1:]) or 'no other release'}"
