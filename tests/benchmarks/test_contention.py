@@ -1,4 +1,6 @@
-"""The table of the benchmark of contention."""
+"""The benchmark of contention."""
+
+import sys
 
 from benchmarks import contention
 from benchmarks.tables import parse_table
@@ -7,6 +9,15 @@ from benchmarks.tables import parse_table
 def row(release, processes, contenders, *figures):
     names = {"scenario": "lock", "release": release, "processes": processes, "contenders": contenders}
     return names | contention.Result(*figures, failures=0)._asdict()
+
+
+def test_each_release_that_has_the_recipe_gets_its_own_figures(tmp_path):
+    (lacking := tmp_path / "python").write_text("#!/bin/sh\necho missing\n")
+    lacking.chmod(0o755)
+    pythons = {"this": sys.executable, "old": str(lacking), "other": sys.executable}
+    results = contention.measure_together("counter", 3, 1, 0.5, pythons)
+    assert list(results) == ["this", "other"]
+    assert all(one.operations and one.client_ms and one.server_ms and not one.failures for one in results.values())
 
 
 def test_the_table_shows_the_worst_figures_and_skips_a_release_that_completed_nothing():
