@@ -42,18 +42,28 @@ class _Waiter:
 
 
 class _Flag:
-    """A `OneTimeEvent` for asyncio tasks."""
+    """A `OneTimeEvent` for asyncio tasks. It is cheaper than an `asyncio.Event` under `asyncio.timeout`."""
 
     def __init__(self) -> None:
-        self._event = asyncio.Event()
-        self.set = self._event.set
-        self.is_set = self._event.is_set
+        self._is_set = False
+        self._waiters: list[_Waiter] = []
+
+    def set(self) -> None:
+        self._is_set = True
+        for waiter in self._waiters:
+            waiter.wake()
+
+    def is_set(self) -> bool:
+        return self._is_set
 
     async def wait(self, timeout: float | None = None) -> bool:
-        with suppress(TimeoutError):
-            async with asyncio.timeout(None if timeout == math.inf else timeout):
-                await self._event.wait()
-        return self._event.is_set()
+        if not self._is_set:
+            self._waiters.append(waiter := _Waiter(asyncio.get_running_loop()))
+            try:
+                await waiter.wait(math.inf if timeout is None else timeout)
+            finally:
+                self._waiters.remove(waiter)
+        return self._is_set
 
 
 class _Connection(asyncio.Protocol):
