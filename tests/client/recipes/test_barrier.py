@@ -13,12 +13,19 @@ import pytest
 
 import dualmode
 from dualmode.client.core import watching
+from dualmode.client.recipes import barrier as barriers
 from tests.client.programs import OpenClient, on_every_driver, run_concurrently
 from tests.client.recipes.lasting import LONG_TTL, unique
 from tests.client.relay import Relay
 from tests.harness.waiting import eventually
 
 PARTIES = "phases/barrier/parties/"
+
+
+@pytest.fixture(autouse=True, params=[1, barriers._GATED_PARTIES], ids=["always gated", "default"])
+def gated_parties(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Run each test with a gate too, which small groups do not have otherwise."""
+    monkeypatch.setattr(barriers, "_GATED_PARTIES", request.param)
 
 
 @pytest.fixture
@@ -125,6 +132,11 @@ def test_a_phase_sends_each_party_a_few_events(url: str, monkeypatch: pytest.Mon
             eventually(lambda: sum(kv.version for kv in client.get_prefix(PARTIES)) == size + len(waits), "it waits")
         assert [one.result() for one in waits] == [None] * size
     assert len(events) <= 2 * size
+
+
+def test_only_a_large_group_has_a_gate(client: dualmode.Client, pool: ThreadPoolExecutor) -> None:
+    list(pool.map(dualmode.Barrier.wait, group(client, pool, 4)))
+    assert client.count("phases/barrier/gates/") == (barriers._GATED_PARTIES == 1)
 
 
 def wait_in_turn(client: dualmode.Client, pool: ThreadPoolExecutor, parties: list[dualmode.Barrier]) -> list:
