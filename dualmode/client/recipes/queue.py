@@ -24,12 +24,6 @@ def is_in_queue(key: bytes, prefix: bytes) -> bool:
     return b"/" not in key[len(prefix) :]
 
 
-async def join(cluster: Cluster, key: bytes, value: bytes, lease_id: int, timeout: float) -> int:
-    """Create a contender's key and return its create revision. Repeating this has no further effect."""
-    request = concurrency.enter(key, value, lease_id)
-    return concurrency.create_revision_of(await cluster.transact(request, timeout, repeatable=True))
-
-
 async def ahead(
     cluster: Cluster, key: bytes, joined_at: int, count: int, matches: Filter, keys_only: bool, timeout: float
 ) -> tuple[list[mvccpb.KeyValue], int]:
@@ -37,7 +31,8 @@ async def ahead(
 
     Raises CallError (NOT_FOUND) if `key` is no longer in the queue.
     """
-    prefix, limit = key[: key.rindex(b"/") + 1], count
+    # A reader skips other readers, and usually finds a writer without reading the whole queue.
+    prefix, limit = key[: key.rindex(b"/") + 1], 8 if key.endswith(b".read") else count
     while True:
         earlier = pb.RangeRequest(
             key=prefix,

@@ -110,6 +110,17 @@ def test_readers_share_and_do_not_overtake_a_writer(run, url: str, name: str) ->
     run(program)
 
 
+def test_a_reader_behind_readers_finds_its_writer_with_one_read(url: str, requests) -> None:
+    with ThreadPoolExecutor(3) as pool, dualmode.Client(url, namespace=unique("readers"), trace=requests) as client:
+        lock = client.read_write_lock("schema", ttl=LONG_TTL)
+        with lock.write():
+            for count in (1, 2, 3):
+                requests.clear()
+                pool.submit(lock.read().hold, 60)
+                eventually(lambda: requests.count("Txn") >= 2 and "Watch" in requests, "the reader waits")
+                assert (requests.count("Txn"), client.count("schema/")) == (2, count + 1)
+
+
 def test_a_release_makes_only_the_nearest_waiters_of_a_semaphore_read_again(url: str, requests) -> None:
     with ThreadPoolExecutor(8) as pool, dualmode.Client(url, namespace=unique("permits"), trace=requests) as client:
         holds = [pool.submit(client.semaphore("name", 2, ttl=600).hold) for _ in range(2)]
