@@ -73,8 +73,8 @@ class AsyncMirror(Mapping[Any, Value]):
         #: Replaced, never changed, and always before `_revision`, so that other threads read it without a mutex.
         self._contents = Contents(decode)
         self._revision = 0
-        #: Process id -> its `_mutex`. A thread of the parent may have held the parent's during a fork.
-        self._mutexes = {os.getpid(): threading.RLock()}
+        #: A forked child's ID -> its mutex for restarting the job. A thread may have held the parent's during the fork.
+        self._mutexes: dict[int, threading.RLock] = {}
         #: In a forked child, tells whether the changes since the fork have been applied.
         self._has_caught_up: Callable[[], bool] | None = None
         self._cluster: Cluster | None = None
@@ -90,21 +90,19 @@ class AsyncMirror(Mapping[Any, Value]):
         return f"<dualmode.{type(self).__name__} of {self._prefix!r}, {count} keys at {self._revision}>"
 
     def __getitem__(self, key: Text) -> Value:
-        self._check()
-        return self._contents.values[as_bytes(key)]
+        return self._checked().values[as_bytes(key)]
 
     def __iter__(self) -> Iterator[bytes]:
-        return iter(self._snapshot())
+        return iter(self._checked().values)
 
     def __len__(self) -> int:
-        self._check()
-        return len(self._contents.values)
+        return len(self._checked().values)
 
     def items(self) -> ItemsView[bytes, Value]:
-        return self._snapshot().items()
+        return self._checked().values.items()
 
     def values(self) -> ValuesView[Value]:
-        return self._snapshot().values()
+        return self._checked().values.values()
 
     def copy(self) -> dict[bytes, Value]:
         """Return the contents at one revision as a dict, sorted by key."""
@@ -113,8 +111,7 @@ class AsyncMirror(Mapping[Any, Value]):
     @property
     def errors(self) -> dict[bytes, Exception]:
         """The keys that the mapping lacks because `decode` raised for their current value, with its exceptions."""
-        self._check()
-        return dict(self._contents.errors.items())
+        return dict(self._checked().errors.items())
 
     @property
     def revision(self) -> int:
@@ -148,7 +145,7 @@ class AsyncMirror(Mapping[Any, Value]):
         """
         deadline = math.inf if timeout is None else monotonic() + timeout
         while True:
-            self._check()
+            self._checked()
             advanced = self._advanced
             if self._revision >= revision:
                 return True
@@ -172,17 +169,8 @@ class AsyncMirror(Mapping[Any, Value]):
     def _is_running(self) -> bool:
         return self._stop is not None and not self._stop.is_set()
 
-    @property
-    def _mutex(self) -> threading.RLock:
-        """The mutex that lets only one thread of a forked child restart the background job."""
-        return self._mutexes.get(os.getpid()) or self._mutexes.setdefault(os.getpid(), threading.RLock())
-
-    def _snapshot(self) -> Mapping[bytes, Value]:
-        self._check()
-        return self._contents.values
-
-    def _check(self) -> None:
-        """Raise if the contents cannot be trusted."""
+    def _checked(self) -> Contents[Value]:
+        """Return the contents, or raise if they cannot be trusted."""
         cluster = self._cluster
         if cluster is None or not self._revision:
             raise RuntimeError("the mirror has not been started: use it in an `async with` block, or call start()")
@@ -191,13 +179,14 @@ class AsyncMirror(Mapping[Any, Value]):
             cluster.link.check_owner()
         if self._error is not None:
             raise self._error.with_traceback(None)
+        return self._contents
 
     def _resume_after_fork(self) -> None:
         """In a forked child of a blocking client, restart the background job and wait briefly for it to catch up."""
         cluster = self._cluster
         if self._pid == os.getpid() or cluster is None or not self._is_running or not cluster.link.is_current():
             return
-        with self._mutex:
+        with self._mutexes.setdefault(os.getpid(), threading.RLock()):
             if self._pid != os.getpid():
                 self._has_caught_up = lambda: False
                 self._follow_in_background(cluster, self._watch(cluster))

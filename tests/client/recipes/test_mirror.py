@@ -208,7 +208,7 @@ def test_an_iteration_is_sorted_and_unaffected_by_changes_and_costs_no_copy_with
         keys = mirror.keys()
         assert mirror.wait_for(client.transact(then=[Put(name, "1") for name in "db"]).revision, 60)
         before = iter(mirror)
-        assert mirror._inner._snapshot() is mirror._inner._snapshot()
+        assert mirror._inner._checked().values is mirror._inner._checked().values
         mirror.copy().clear()
         assert mirror.wait_for(client.transact(then=[Put("c", "2"), Put("d", "3"), Put("a", "4")]).revision, 60)
         assert (list(before), list(mirror.values())) == ([b"b", b"d"], [4, 1, 2, 3])
