@@ -7,9 +7,9 @@ import os
 from contextlib import suppress
 from functools import lru_cache
 from time import monotonic
+from typing import Any
 
 from dualmode.client.core.cluster import Cluster
-from dualmode.client.core.link import OneTimeEvent
 from dualmode.client.recipes.leases import Grant
 from dualmode.client.recipes.turns import Lines
 from dualmode.client.recipes.work_line import Hints
@@ -72,8 +72,8 @@ class ClientState:
         self.pid = os.getpid()
         self.outage = Outage()
         self.lines = Lines()
-        #: The key of each worker that is in the line of a queue -> a flag that is set when it leaves.
-        self.workers: dict[bytes, OneTimeEvent] = {}
+        #: The key of each worker that is in the line of a queue -> that worker.
+        self.workers: dict[bytes, Any] = {}
         #: These return the same object for the same TTL, and for the same prefix of a queue's line.
         self.spare_leases = lru_cache(64)(SpareLeases)
         self.hints = lru_cache(1024)(lambda prefix: Hints())

@@ -3,7 +3,7 @@
 An item costs one transaction to put it, and one each to join the line, to take the item and to finish it. A worker
 that finds no item also opens a watch. Only the first few of those workers follow the whole line. Each of the others
 *sleeps* until one of its nearest predecessors leaves, as the waiters of a lock do, and then reads the line again.
-For a predecessor in its own client it needs no watch. Any others may be dead, so it also reads the line periodically.
+A predecessor in its own client wakes it and leaves it the watch. Any others may be dead, so it also reads periodically.
 
 No write of a waiting worker is repeated. After a failure it revokes its lease, which removes what it has written and
 rejects what is still in flight, and starts again with another.
@@ -131,6 +131,10 @@ class _Worker:
     """One wait in the line, under one lease."""
 
     _lease: Grant
+    #: The watch of the line. It may be behind the latest read, and dropping it cancels it.
+    _watch: RevisionFeed | None = None
+    #: The sleeper that inherits the watch.
+    _heir: _Worker | None = None
 
     def __init__(self, cluster: Cluster, keys: QueueKeys, ttl_seconds: int) -> None:
         state = state_of(cluster)
@@ -138,7 +142,7 @@ class _Worker:
         self._cluster, self._own_workers = cluster, state.workers
         self._keys = keys
         self._call_seconds = attempt_seconds(cluster, ttl_seconds)
-        self._own_key, self._has_removed_orphan = b"", False
+        self._own_key, self._has_removed_orphan, self._has_left = b"", False, cluster.link.flag()
 
     async def take(self, deadline: float) -> AsyncQueueItem | None:
         """Return an item, or None if none is assigned to this worker by the deadline. Raises CallError."""
@@ -155,13 +159,20 @@ class _Worker:
                 except CallError as error:
                     if not is_revision_gone(error):
                         raise
+                    self._watch = None
         except GeneratorExit:
             self._lease.let_go()
             is_abandoned = True
             raise
         finally:
-            with suppress(KeyError, RuntimeError):  # It has not joined, or its event loop has ended.
-                self._own_workers.pop(self._own_key).set()
+            if item and self._heir and not self._heir._has_left.is_set():
+                self._heir._watch = self._watch
+            elif self._watch:
+                self._watch.close()
+            self._watch = self._heir = None
+            self._own_workers.pop(self._own_key, None)
+            with suppress(RuntimeError):  # Its event loop has ended.
+                self._has_left.set()
             if item is None and not (is_abandoned or self._cluster.link.is_closed):
                 await self._lease.give_up()
         return item
@@ -174,7 +185,7 @@ class _Worker:
             workers.request.key = self._own_key
         else:  # Later workers sort first, so a worker's predecessors follow its key. A wrong clock only costs requests.
             self._own_key = prefix + IDLE + b"%016x-%x" % (2**64 - 1 - time_ns(), self._lease.id)
-            self._own_workers[self._own_key] = self._cluster.link.flag()
+            self._own_workers[self._own_key] = self
             request.success.append(Put(self._own_key, b"", lease=self._lease.id).message)
         first_items = _FIRST_PAGE_KEYS + self._hints.taken_count
         reads = (workers, _FIRST_PAGE_KEYS, None), (held, 0, None), (items, first_items, self._hints.horizon)
@@ -220,12 +231,15 @@ class _Worker:
         available = sorted(line.available)
         hints.taken_count += min(ahead_count, len(available))
         if len(available) > ahead_count:
+            self._watch = None
             return available[ahead_count]
         if ahead_count - len(available) >= _AWAKE_WORKERS and (awaited := self._awaited(nearest.kvs)):
+            self._watch = None
             if monotonic() >= deadline:
                 return None
-            if has_left := next(filter(None, (self._own_workers.get(kv.key) for kv in reversed(awaited))), None):
-                await has_left.wait(deadline - monotonic())
+            if own := next(filter(None, (self._own_workers.get(kv.key) for kv in reversed(awaited))), None):
+                own._heir = self
+                await own._has_left.wait(deadline - monotonic())
                 return b""
             deadline = min(deadline, monotonic() + min(_SLEEP_SECONDS * ahead_count, self._lease.ttl_seconds / 3))
             with closing(self._feed(awaited[0].key, awaited[-1].key + b"\0", revision, filters=["NOPUT"])) as feed:
@@ -247,15 +261,15 @@ class _Worker:
 
     async def _follow(self, line: WorkLine, revision: int, deadline: float) -> bytes | None:
         prefix = self._keys.line
-        with closing(self._feed(prefix, prefix_end(prefix), revision)) as feed:
-            while line.has_own_key and self._lease.is_alive:
-                if (item_id := line.assign()) is not None or monotonic() >= deadline:
-                    return item_id
-                changes = await self._lease.next_changes(feed, deadline)
-                for is_delete, kv, _ in changes.events if changes else ():
-                    if not is_delete and self._is_orphan(kv):
-                        return b""
-                    line.change(kv.key[len(prefix) :], 0 if is_delete else kv.create_revision)
+        feed = self._watch = self._watch or self._feed(prefix, prefix_end(prefix), revision)
+        while line.has_own_key and self._lease.is_alive:
+            if (item_id := line.assign()) is not None or monotonic() >= deadline:
+                return item_id
+            changes = await self._lease.next_changes(feed, deadline)
+            for is_delete, kv, _ in changes.events if changes and changes.revision > revision else ():
+                if not is_delete and self._is_orphan(kv):
+                    return b""
+                line.change(kv.key[len(prefix) :], 0 if is_delete else kv.create_revision)
         raise left_queue()
 
     def _feed(self, first: bytes, end: bytes, revision: int, **fields: object) -> RevisionFeed:

@@ -12,6 +12,7 @@ import pytest
 
 import dualmode
 from dualmode import Put
+from dualmode.client.core.watching import is_watching
 from dualmode.client.recipes import paging, work_queue
 from dualmode.client.recipes.leases import Grant
 from dualmode.client.recipes.work_line import WorkLine
@@ -206,9 +207,11 @@ def waiting_workers(client: dualmode.Client, pool: ThreadPoolExecutor, count: in
 def test_an_item_reaches_only_the_first_workers_and_wakes_one_more(
     url, namespace, requests, monkeypatch, client_count: int
 ) -> None:
-    """A worker that sleeps behind one of its own client needs no watch for that."""
+    """A worker that sleeps behind one of its own client needs no watch for that, and inherits the one of the line."""
     informed, change = set(), WorkLine.change
     monkeypatch.setattr(WorkLine, "change", lambda line, *key: informed.add(line._own_key) or change(line, *key))
+    followers, assign = set(), WorkLine.assign
+    monkeypatch.setattr(WorkLine, "assign", lambda line: followers.add(line._own_key) or assign(line))
     monkeypatch.setattr(work_queue, "_SLEEP_SECONDS", 600)
     with ThreadPoolExecutor(12) as pool, ExitStack() as stack:
         workers, watches = [], 12 if client_count == 12 else work_queue._AWAKE_WORKERS
@@ -220,8 +223,33 @@ def test_an_item_reaches_only_the_first_workers_and_wakes_one_more(
             informed.clear()
             client.queue("jobs").put(str(number))
             assert worker.result(60).text == str(number)
-            eventually(lambda n=number: requests.count("Watch") == watches + min(n + 1, 8), "the next worker is awake")
+            eventually(lambda n=number: len(followers) == min(n + 5, 12), "the next worker is awake")
             assert len(informed) <= work_queue._AWAKE_WORKERS + 1
+        assert requests.count("Watch") == watches + (8 if client_count == 12 else 0)
+
+
+def test_an_heir_skips_the_events_that_it_has_read_and_closes_the_watch(monkeypatch) -> None:
+    """An item appears and disappears before the second worker wakes, which must not try to take it."""
+    claimed, claim, followers, assign = [], work_queue._Worker._claim, set(), WorkLine.assign
+
+    async def claim_slowly(worker, item_id, deadline):
+        claimed.append(item_id)
+        item = await claim(worker, item_id, deadline)
+        if len(claimed) == 1:
+            client.put("jobs/queue/line/items/gone", "")
+            client.delete("jobs/queue/line/items/gone")
+        return item
+
+    monkeypatch.setattr(work_queue._Worker, "_claim", claim_slowly)
+    monkeypatch.setattr(work_queue, "_AWAKE_WORKERS", 1)
+    monkeypatch.setattr(WorkLine, "assign", lambda line: followers.add(line._own_key) or assign(line))
+    with dualmode.Member(unsafe_no_fsync=True) as member, member.client() as client, ThreadPoolExecutor(2) as pool:
+        for number, worker in enumerate(waiting_workers(client, pool, 2)):
+            eventually(lambda n=number: len(followers) > n, "the worker follows the line")
+            client.queue("jobs").put(str(number))
+            assert worker.result(60).text == str(number)
+        assert len(claimed) == 2
+        assert not is_watching(member.url)
 
 
 @pytest.mark.parametrize("dead_count", [1, 4])
