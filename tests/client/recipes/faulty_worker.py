@@ -16,8 +16,10 @@ from pathlib import Path
 
 import dualmode
 from dualmode import Key, Put
-from dualmode.client.recipes import stm, work_queue
+from dualmode.client.core.cluster import Cluster
+from dualmode.client.recipes import work_queue
 from dualmode.client.recipes.acquisition import Acquisition
+from dualmode.client.transactions import request_of
 from tests.client import programs
 from tests.client.relay import Relay
 from tests.harness.waiting import until
@@ -32,11 +34,9 @@ def plant(bug: str) -> None:
     if bug == "taking-removes-the-item":
         claim = work_queue._Worker._claim
 
-        async def claim_and_remove(worker, item_id):
-            item = await claim(worker, item_id)
-            await work_queue.commit(
-                worker._cluster, stm.request_of((), [dualmode.Delete(worker._keys.item(item_id))], []), 60
-            )
+        async def claim_and_remove(worker, item_id, deadline):
+            item = await claim(worker, item_id, deadline)
+            await worker._cluster.transact(request_of((), [dualmode.Delete(worker._keys.item(item_id).entry)], []), 60)
             return item
 
         work_queue._Worker._claim = claim_and_remove
@@ -45,8 +45,9 @@ def plant(bug: str) -> None:
         work_queue.QueueKeys.receipt = lambda keys, lease_id: b"receipt"
         sys.modules[work_queue.AsyncQueueItem.__module__].Put = lambda key, value, lease: Put(key, value)
     elif bug == "commits-are-repeated":
-        stm.commit = lambda cluster, request, timeout: cluster.call(
-            "/etcdserverpb.KV/Txn", request, stm.pb.TxnResponse, repeatable=True, timeout=timeout
+        transact = Cluster.transact
+        Cluster.transact = lambda cluster, request, timeout=None, repeatable=False: transact(
+            cluster, request, timeout, repeatable=repeatable or b"counter" in request.SerializeToString()
         )
     elif bug == "fence-checks-nothing":
         Acquisition.condition = Key("nothing").is_missing
