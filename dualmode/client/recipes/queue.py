@@ -31,22 +31,22 @@ async def ahead(
 
     Raises CallError (NOT_FOUND) if `key` is no longer in the queue.
     """
+    prefix = key[: key.rindex(b"/") + 1]
+    earlier = pb.RangeRequest(key=prefix, range_end=prefix_end(prefix), sort_order="DESCEND", sort_target="CREATE")
+    earlier.keys_only, earlier.max_create_revision = keys_only, joined_at - 1
     # A reader skips other readers, and usually finds a writer without reading the whole queue.
-    prefix, limit = key[: key.rindex(b"/") + 1], 8 if key.endswith(b".read") else count
+    earlier.limit = 8 if key.endswith(b".read") else count
     while True:
-        earlier = pb.RangeRequest(
-            key=prefix,
-            range_end=prefix_end(prefix),
-            limit=limit,
-            keys_only=keys_only,
-            sort_order="DESCEND",
-            sort_target="CREATE",
-            max_create_revision=joined_at - 1,
-        )
         request = pb.TxnRequest(
             compare=[concurrency.has_create_revision(key, joined_at)], success=[pb.RequestOp(request_range=earlier)]
         )
-        response = await cluster.transact(request, timeout, repeatable=True)
+        try:
+            response = await cluster.transact(request, timeout, repeatable=True)
+        except CallError as error:
+            if not (error.is_over_range_limit and earlier.limit > count):
+                raise
+            earlier.limit = count
+            continue
         if not response.succeeded:
             raise left_queue()
         page = response.responses[0].response_range
@@ -55,7 +55,7 @@ async def ahead(
             for kv in found[:count]:
                 await _refuse_copy(cluster, kv, timeout)
             return found[:count], response.header.revision
-        limit = 0
+        earlier.limit = 0
 
 
 async def first(

@@ -156,3 +156,13 @@ def test_a_released_permit_is_reported_only_to_the_nearest_waiters(url: str, req
         waiters[0].result(60).release()
         assert waiters[1].result(60).is_held
         assert len(events) <= 6
+
+
+@pytest.mark.slow
+def test_a_reader_waits_behind_more_writers_than_a_range_may_return() -> None:
+    with dualmode.Member(max_range_keys=2) as member, member.client() as client:
+        for number in range(3):
+            client.put(f"table/writer-{number}", "", ttl=60)
+        assert not client.read_write_lock("table").read().acquire(timeout=0)
+        client.delete_prefix("table/")
+        assert client.read_write_lock("table").read().acquire(timeout=0)
