@@ -5,12 +5,14 @@ The contenders are asyncio tasks in one process or in three, which repeat an ope
 completed, relative to the average. It means little where the average is below about 3.
 
 The releases of a row run concurrently, because a machine's speed can drift within seconds by more than they differ.
-Their costs are therefore comparable, but each release has only a part of the machine, which lengthens its slowest call.
+They share one core, because a release that happened to get its own would have warmer caches, and cost up to a third
+less. Their costs are therefore comparable, but each has only a part of that core, which lengthens its slowest call.
 """
 
 from __future__ import annotations
 
 import json
+import os
 import subprocess
 import sys
 import time
@@ -148,6 +150,8 @@ def main(
     syncs: bool,
 ) -> Measured:
     """Measure the recipes under contention."""
+    if hasattr(os, "sched_setaffinity"):
+        os.sched_setaffinity(0, {max(os.sched_getaffinity(0))})  # The members and contenders inherit it.
     pythons = {_THIS: sys.executable}
     for python in others:
         command = [python, "-P", "-c", "import dualmode; print(dualmode.__version__)"]
