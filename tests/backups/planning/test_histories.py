@@ -274,6 +274,8 @@ def test_an_encrypted_backup_that_does_not_fit_on_the_disk_replaces_nothing(memb
     command = [sys.executable, "-m", "dualmode", "backup", "take", tmp_path, "--keep=1h", f"--endpoints={member.url}"]
     result = subprocess.run(
         [*command, f"--encrypt-for={recipient.to_public()}"],
+        # The limit would also truncate a bytecode file, after which every import of its module fails.
+        env={**os.environ, "PYTHONDONTWRITEBYTECODE": "1"},
         preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_FSIZE, (limit, limit)),
         capture_output=True,
         text=True,
