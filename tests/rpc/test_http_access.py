@@ -105,6 +105,7 @@ def request_to(host: str, fields: dict[str, str], method: str = "POST", peer: Pe
         ("GET", "localhost:2379", {"sec-fetch-site": "cross-site", **SOCKET}, 403),
         ("GET", "10.0.0.1:2379", {"origin": "http://news.example", **PAGE_SOCKET}, 403),
         ("GET", "10.0.0.1:2379", {"origin": "http://news.example", "accept-language": "en", **SOCKET}, 403),
+        ("GET", "10.0.0.1:2379", {"origin": "http://news.example", "user-agent": "Mozilla/5.0 Other", **SOCKET}, 403),
         ("GET", "10.0.0.1:2379", {"origin": "http://10.0.0.1:8000", **PAGE_SOCKET}, 403),
         ("GET", "own:2379", {"origin": "http://own:2379", "x-forwarded-proto": "https", **PAGE_SOCKET}, 403),
         # Rebound names. Such a page can set most fields.
@@ -114,6 +115,7 @@ def request_to(host: str, fields: dict[str, str], method: str = "POST", peer: Pe
         ("GET", "news.example:2379", {"x-forwarded-host": "localhost", **BROWSER}, 421),
         ("GET", "news.example:2379", {"origin": "http://news.example:2379", **PAGE_SOCKET}, 421),
         ("GET", "news.example:2379", {"user-agent": "curl/8", "accept-language": ""}, 421),
+        ("HEAD", "news.example:2379", {"user-agent": "curl/8", "accept-language": "en"}, 421),
         ("GET", "news.example:2379", {"user-agent": "node", "accept-language": "*"}, 421),
         # A form that a page with TLS submits without TLS, after rebinding its name.
         ("POST", "news.example:2379", {"origin": "https://news.example:2379", **BROWSER}, 421),
@@ -138,6 +140,7 @@ def request_to(host: str, fields: dict[str, str], method: str = "POST", peer: Pe
         ("GET", "any.example:2379", {"user-agent": "node", "accept-language": "*", "sec-fetch-mode": "cors"}, None),
         ("GET", "upstream-of-nginx", {"origin": "http://front.example", **SOCKET}, None),
         ("POST", "any.example:2379", {}, None),
+        ("POST", "any.example:2379", {"origin": "http://localhost/"}, None),
         ("GET", "any.example:2379", {"user-agent": "Mozilla/5.0 (Windows NT 10.0) WindowsPowerShell/5.1"}, None),
         ("GET", "any.example:2379", {"origin": "http://any.example:2379", **SOCKET}, None),
         ("GET", "any.example:2379", {"origin": "http://any.example", **SOCKET}, None),

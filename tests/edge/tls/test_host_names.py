@@ -26,6 +26,7 @@ def certificate(*names, common_name="unrelated"):
         ("*.example.test", "my_member.example.test"),
         ("Exact.Example.test", "exact.EXAMPLE.test."),
         ("ip 0:0:0:0:0:0:0:1", "::1"),
+        ("ip 0:0:0:0:0:0:0:1", "[::1]"),
         ("ip 10.0.0.1", "::ffff:10.0.0.1"),
         ("ip FE80:0:0:0:0:0:0:1", "fe80::1%eth0"),
     ],
@@ -53,6 +54,7 @@ def test_matching_hosts_are_accepted(name, host):
         (" *.test", "good.test"),
         ("\N{KELVIN SIGN}.test", "k.test"),
         ("", ""),
+        (".", "."),
     ],
 )
 def test_hosts_that_do_not_match_the_certificate_are_refused(name, host):

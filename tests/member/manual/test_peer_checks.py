@@ -2,9 +2,12 @@
 
 import pytest
 import trio
+from structlog.testing import capture_logs
 
 from dualmode.config.load import load
 from dualmode.config.option import Mode
+from dualmode.diagnosis.findings import RemedyKind
+from dualmode.diagnosis.waits import WaitKind
 from dualmode.errors import StartError
 from dualmode.member.directory.vote_floor import VoteFloor
 from dualmode.member.manual.peer_checks import Witnesses, refuse_beside_second_cluster
@@ -56,9 +59,17 @@ async def test_the_printed_command_ends_the_wait_but_an_earlier_file_does_not(tm
         nursery.start_soon(witnesses.wait, restarting_report(0, size=0), Peers([running_report(1)]))
         await trio.sleep(60)
         assert "no response from m2," in witnesses.explanation.advice
+        assert witnesses.explanation.wait_kind is WaitKind.WITNESSES
+        assert witnesses.explanation.remedy_kind is RemedyKind.START_MEMBERS
         assert witnesses.explanation.advice.endswith(f"`touch {tmp_path}/start-anyway`")
         (tmp_path / "start-anyway").touch()
     assert (witnesses.floor, witnesses.explanation, list(tmp_path.iterdir())) == (OWN_FLOOR, None, [])
+
+
+async def test_the_reason_for_the_wait_is_logged_about_once_a_minute(tmp_path, autojump_clock):
+    with capture_logs() as lines, trio.move_on_after(170):
+        await Witnesses(settings_of(tmp_path)).wait(restarting_report(0, size=0), Peers([running_report(1)]))
+    assert ["no response from m2," in line["reason"] for line in lines] == [True] * 3
 
 
 async def test_the_wait_resumes_if_the_witness_with_the_longest_log_stops_before_an_election(tmp_path, autojump_clock):

@@ -47,6 +47,12 @@ from tests.member.startup.reports import empty_report, members, restarting_repor
         pytest.param(restarting_report(2, log_end=LogEnd(2, 51), cluster_id=8), False, id="another cluster"),
         pytest.param(restarting_report(0, is_forcing=True), True, id="also forcing, with an earlier name"),
         pytest.param(restarting_report(2, is_forcing=True), False, id="also forcing, with a later name"),
+        pytest.param(restarting_report(0), False, id="an equal log and an earlier name, but not forcing"),
+        pytest.param(
+            restarting_report(0, is_forcing=True, log_end=LogEnd(2, 49)),
+            False,
+            id="also forcing, with an earlier name and a shorter log",
+        ),
         pytest.param(
             restarting_report(2, log_end=LogEnd(2, 40), removed=frozenset({2})),
             True,
@@ -57,6 +63,13 @@ from tests.member.startup.reports import empty_report, members, restarting_repor
 def test_forcing_yields_to_a_longer_log_and_to_an_earlier_name(other, is_better: bool) -> None:
     """The flag is given to m1, whose log ends at entry 50 of term 2."""
     assert (better_survivor(restarting_report(1), Survey((other,))) is other) is is_better
+
+
+@pytest.mark.parametrize("step", [1, -1])
+def test_forcing_yields_to_the_longest_log_of_a_member_that_was_not_removed(step: int) -> None:
+    others = tuple(restarting_report(number, 4, log_end=LogEnd(2, 50 + number)) for number in (1, 2, 3))
+    own = restarting_report(0, removed=frozenset({4}))
+    assert better_survivor(own, Survey(others[::step])).name == "m2"
 
 
 def report_of_first(*numbers: int, removed: tuple[int, ...] = (), **fields):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 from contextlib import nullcontext
+from dataclasses import replace
 
 import pytest
 import trio
@@ -12,8 +13,9 @@ from dualmode.config.load import load
 from dualmode.config.option import Mode
 from dualmode.errors import StartError
 from dualmode.member.directory import origin_record
+from dualmode.member.directory.data_dir_record import new_record, write_record
 from dualmode.member.startup.forcing import is_flag_pending, set_flag_used
-from dualmode.member.startup.forcing_checks import refuse_if_clone, refuse_if_harmful
+from dualmode.member.startup.forcing_checks import refuse_if_clone, refuse_if_harmful, refuse_if_restored_together
 from dualmode.raft.log_end import LogEnd
 from tests.member.directory.creation_times import needs_creation_times, wait_for_later_creation_times
 from tests.member.startup.fake_peers import Peers, etcd
@@ -50,6 +52,31 @@ REPLACED = tuple(members(4)[number] for number in (0, 1, 3))
 )
 async def test_the_flag_is_refused_only_on_evidence(tmp_path, autojump_clock, reports, expected):
     assert await is_refused(tmp_path, Peers(reports)) is expected
+
+
+#: The member list of the cluster from before a restore, in which m0 has published its client URL.
+PUBLISHED = (replace(members(3)[0], client_urls=("http://m0:2379",)), *members(3)[1:])
+
+
+@pytest.mark.parametrize(
+    ("is_fresh", "reports", "expected"),
+    [
+        pytest.param(True, [restarting_report(2)], True, id="a peer that was restored too"),
+        pytest.param(True, [etcd(1)], True, id="an etcd member that was restored too"),
+        pytest.param(True, [], False, id="no response"),
+        pytest.param(True, [restarting_report(0)], False, id="only the member itself"),
+        pytest.param(True, [running_report(1, members=PUBLISHED)], False, id="a survivor of the lost cluster"),
+        pytest.param(True, [restarting_report(1, cluster_id=8)], False, id="another cluster"),
+        pytest.param(False, [restarting_report(1)], False, id="not the first start after the restore"),
+    ],
+)
+async def test_the_flag_is_refused_if_a_peer_was_restored_too(tmp_path, autojump_clock, is_fresh, reports, expected):
+    settings = load("member", [f"--data-dir={tmp_path}", "--force-new-cluster"], {}).settings(Mode.MEMBER)
+    settings.member_dir.mkdir()
+    write_record(settings.member_dir, new_record(5, is_fresh))
+    with trio.fail_after(15):
+        assert await refuse_if_restored_together(settings, restarting_report(0), Peers(reports)) is expected
+    assert is_flag_pending(settings) is not expected
 
 
 async def test_a_leader_that_has_just_lost_this_member_from_its_quorum_is_no_evidence(tmp_path, autojump_clock):

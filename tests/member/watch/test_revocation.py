@@ -158,3 +158,43 @@ async def test_a_pending_cancellation_spares_a_new_watch_with_the_same_id(autoju
     await trio.sleep(5)
     await revoker.check()
     assert watches.hub.watchers == 1
+
+
+@pytest.mark.parametrize("is_overdue", [False, True], ids=["after a change", "when cancellations are due"])
+async def test_other_tasks_run_during_the_check_of_many_watches(autojump_clock, is_overdue):
+    checked, seen = [], set()
+    permissions: Any = SimpleNamespace(
+        enabled_revision=5,
+        name_of=lambda call: "alice",
+        password_of=lambda user: "",
+        may_read=lambda user, key, end: checked.append(key),
+    )
+    watches = WatchHarness()
+    revoker, (_, stream) = WatchRevoker(watches.hub, permissions), watches.open()
+    for _ in range(1000):
+        watches.create(stream, key=b"a")
+    if is_overdue:
+        await revoker.check()
+        await trio.sleep(5)
+        checked.clear()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(revoker.check)
+        while nursery.child_tasks:
+            await trio.lowlevel.checkpoint()
+            seen.add(len(checked))
+    assert len(checked) == 1000
+    assert 1 <= len(seen - {0, 1000}) <= 20, "it pauses now and then, but not for each watch"
+
+
+async def test_a_cancellation_names_its_reason(autojump_clock):
+    permissions: Any = SimpleNamespace(
+        enabled_revision=5, name_of=lambda call: "alice", password_of=lambda user: "", may_read=lambda *_: False
+    )
+    watches = WatchHarness()
+    revoker, (transport, stream) = WatchRevoker(watches.hub, permissions), watches.open()
+    watches.create(stream, key=b"a")
+    transport.take_responses()
+    await revoker.check()
+    await trio.sleep(5)
+    await revoker.check()
+    assert cancelled(transport) == [0]

@@ -196,3 +196,42 @@ async def test_a_caller_without_a_token_may_be_the_limited_user_of_the_proxys_ce
     member.refused[b"revoked199"] = errors.PERMISSION_DENIED
     await trio.sleep(15)
     assert member.ended_at == {"revoked": 19.5}
+
+
+async def test_an_expired_web_token_does_not_count_if_the_revision_was_never_known(nursery, autojump_clock):
+    member = Member().check_in(nursery)
+    member.revision = SILENCE
+    member.add("reader", web_token(1), b"key")
+    member.refused[web_token(1).encode()] = errors.INVALID_AUTH_TOKEN
+    await trio.sleep(60)
+    assert list(member.ended_at) == ["reader"]
+
+
+async def test_a_stream_forgets_its_refusals_although_another_of_its_login_is_refused(nursery, autojump_clock):
+    """The checks are 1.5 s apart, and only 3 refusals in a row end a stream."""
+    member = Member().check_in(nursery)
+    for key in (b"a", b"b"):
+        member.add(key.decode(), "a.1", key)
+    await trio.sleep(0.1)
+    for key in (b"a", b"b") * 5:
+        member.refused = {key: errors.PERMISSION_DENIED}
+        await trio.sleep(1.5)
+    assert not member.ended_at
+
+
+async def test_a_member_without_a_leader_gets_no_question_for_each_stream(nursery, autojump_clock):
+    member = Member().check_in(nursery)
+    member.refused[b"a.1"] = errors.NO_LEADER
+    for number in range(50):
+        member.add(str(number), "a.1", b"key%d" % number)
+    await trio.sleep(15.1)
+    assert len(member.paths) == 11
+
+
+async def test_a_watch_from_the_empty_key_is_checked_as_one_from_the_lowest_key(nursery, autojump_clock):
+    member = Member().check_in(nursery)
+    member.add("reader", "a.1")
+    member.readers["reader"] = member.readers["reader"]._replace(ranges=frozenset({(b"", b"\0")}))
+    member.refused[b"\0"] = errors.PERMISSION_DENIED
+    await trio.sleep(5)
+    assert list(member.ended_at) == ["reader"]
