@@ -14,17 +14,20 @@ from dualmode.backups.planning.relations import Origin
 from dualmode.backups.recording.currency import Currency, CurrencyCheck
 from dualmode.backups.recording.source import Source
 from dualmode.client.status import NO_RESPONSE, CallError
-from dualmode.errors import Code
+from dualmode.errors import Code, StartError
 from dualmode.main import main
 
 
-def check_of(*states, scheme="https", learners=()):
+def check_of(*states, scheme="https", learners=(), first_urls=()):
     """Return the check of the first of several scripted members, and the URLs that it calls."""
     urls = ["https://m1", *(f"{scheme}://m{number}" for number in range(2, len(states) + 1))]
-    members = [pb.Member(ID=n, clientURLs=[url], isLearner=n in learners) for n, url in enumerate(urls, 1)]
+    members = [pb.Member(ID=n, clientURLs=[*first_urls, url], isLearner=n in learners) for n, url in enumerate(urls, 1)]
     called = []
 
     def cluster(link, url):
+        if url not in urls:
+            raise StartError(f"cannot use {url}")
+
         async def call(path, request, response_class, repeatable):
             state = states[urls.index(url)]
             if state == "recovering":
@@ -75,6 +78,12 @@ def test_a_member_that_lists_no_members_rules_out_nothing():
 def test_the_error_names_the_member_with_a_quorum():
     with pytest.raises(CutOffError, match=r"https://m1 is cut off.*--endpoints https://m3$"):
         check_of("cut off", "silent", "current")[0].ask_others()
+
+
+@pytest.mark.parametrize("first_url", ["http://without-tls", "https://unusable"])
+def test_the_next_url_of_a_member_is_tried_if_the_first_cannot_be_used(first_url):
+    with pytest.raises(CutOffError, match=r"--endpoints https://m2$"):
+        check_of("cut off", "current", "silent", first_urls=[first_url])[0].ask_others()
 
 
 def test_a_member_whose_election_has_ended_is_not_refused():

@@ -10,7 +10,7 @@ import pytest
 from dualmode.client.core.cluster import Cluster
 from dualmode.client.core.endpoints import ServerEndpoint
 from dualmode.client.status import UNSENT, CallError
-from dualmode.errors import Code
+from dualmode.errors import NO_LEADER, Code
 from dualmode.urls import parse_address
 
 REFUSED = "connection refused"
@@ -52,3 +52,32 @@ def test_a_call_pauses_after_each_round_and_backs_off_unless_a_proxy_has_held_it
     endpoints = [ServerEndpoint(parse_address(f"http://127.0.0.1:{port}"), None) for port in ports]
     assert asyncio.run(Cluster(link, endpoints, "", "", 600).call_raw("/write", b"")) == b"done"
     assert link.steps == pytest.approx(steps)
+
+
+@pytest.mark.parametrize(
+    ("first", "code", "flags", "is_replaced"),
+    [
+        pytest.param(NO_LEADER.message, Code.DEADLINE_EXCEEDED, {}, True, id="an unreachable endpoint"),
+        pytest.param(REFUSED, Code.DEADLINE_EXCEEDED, {}, False, id="no member has lacked a leader"),
+        pytest.param(NO_LEADER.message, Code.UNAVAILABLE, {"may_have_left": True}, False, id="a write that was sent"),
+        pytest.param(NO_LEADER.message, Code.INVALID_ARGUMENT, {}, False, id="a rejection"),
+        pytest.param(NO_LEADER.message, Code.DEADLINE_EXCEEDED, {"is_other_cluster": True}, False, id="a stranger"),
+    ],
+)
+def test_a_missing_leader_is_reported_only_instead_of_an_unreachable_endpoint(first, code, flags, is_replaced):
+    last = CallError(code, "the last failure", **{"may_have_left": False, **flags})
+
+    class TwoFailures(FailingLink):
+        async def unary(self, server: ServerEndpoint, *_: object) -> bytes:
+            await super().unary(server)
+            raise last
+
+    endpoints = [ServerEndpoint(parse_address(f"http://127.0.0.1:{port}"), None) for port in (7, 8)]
+    with pytest.raises(CallError) as caught:
+        asyncio.run(Cluster(TwoFailures([first]), endpoints, "", "", 600).call_raw("/write", b""))
+    error = caught.value
+    if is_replaced:
+        assert (error.code, error.message, error.may_have_left) == (Code.UNAVAILABLE, NO_LEADER.message, False)
+        assert "The last attempt failed with: the last failure" in error.__notes__
+    else:
+        assert error is last

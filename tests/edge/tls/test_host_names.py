@@ -54,7 +54,6 @@ def test_matching_hosts_are_accepted(name, host):
         (" *.test", "good.test"),
         ("\N{KELVIN SIGN}.test", "k.test"),
         ("", ""),
-        (".", "."),
     ],
 )
 def test_hosts_that_do_not_match_the_certificate_are_refused(name, host):

@@ -69,7 +69,8 @@ async def test_the_printed_command_ends_the_wait_but_an_earlier_file_does_not(tm
 async def test_the_reason_for_the_wait_is_logged_about_once_a_minute(tmp_path, autojump_clock):
     with capture_logs() as lines, trio.move_on_after(170):
         await Witnesses(settings_of(tmp_path)).wait(restarting_report(0, size=0), Peers([running_report(1)]))
-    assert ["no response from m2," in line["reason"] for line in lines] == [True] * 3
+    reasons = [line["reason"] for line in lines if line["event"] == "waiting to start"]
+    assert ["no response from m2," in reason for reason in reasons] == [True] * 3
 
 
 async def test_the_wait_resumes_if_the_witness_with_the_longest_log_stops_before_an_election(tmp_path, autojump_clock):

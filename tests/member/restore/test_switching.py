@@ -11,35 +11,26 @@ import trio
 
 from dualmode.api import dualmodepb, etcdserverpb
 from dualmode.backups.format.folded_snapshots import row_name
+from dualmode.errors import StorageError
 from dualmode.member.directory import store_directories
 from dualmode.member.directory.store_switch import StoreSwitch
 from dualmode.member.restore import staging
 from dualmode.member.restore.upload import Upload
 from dualmode.member.state import restores
+from dualmode.member.state.doubts import Doubts
 from dualmode.storage.backend import Backend
 from dualmode.storage.bbolt.writer import Writer
 from dualmode.storage.mvcc.store import Store
-from tests.backups.model_cluster import Cluster
 from tests.harness.waiting import until
 from tests.member.harness import running_member, submit
-from tests.member.restore.commands import compressed
-
-Request = dualmodepb.RestoreRequest
+from tests.member.restore.stores import Request, stage
 
 
 @asynccontextmanager
 async def staged_member(directory, **options):
     """Provide a member that has staged a store with the key `a`, and the entry that switches to it."""
-    (source := Cluster(1, 7, 1)).write(b"a", 1)
-    data = compressed(source.snapshot())
     async with running_member(directory, **options) as member:
-        await submit(member, Request(action=Request.BEGIN, size=len(data), sha256=hashlib.sha256(data).digest()))
-        begun = restores.begun(member.store)
-        upload = Request(action=Request.UPLOAD, id=begun.id, sha256=begun.sha256, data=data)
-        while not (progress := await member.restoring.staging.step(upload)).is_staged:
-            assert not progress.error
-        members = [member.opened.member_id]
-        yield member, Request(action=Request.SWITCH, id=begun.id, sha256=begun.sha256, staged_members=members)
+        yield member, await stage(member)
 
 
 async def test_a_member_is_not_ready_to_switch_during_a_defragmentation(tmp_path):
@@ -47,6 +38,7 @@ async def test_a_member_is_not_ready_to_switch_during_a_defragmentation(tmp_path
         async with member.resources.store_guard:
             progress = await member.restoring.staging.step(switch)
         assert (progress.is_staged, progress.is_transient) == (False, True)
+        assert "defragmenting" in progress.error
         assert (await member.restoring.staging.step(switch)).is_staged
 
 
@@ -101,6 +93,31 @@ async def test_a_lease_that_expires_during_the_switch_does_not_end_the_restored_
             last_index = member.replica.node.last_index
             await trio.sleep(2)  # Nothing may happen.
             assert member.replica.node.last_index == last_index
+
+
+async def test_a_switch_keeps_the_members_and_records_what_it_has_done(tmp_path):
+    copied = {"backup_revision": 2, "command_digest": b"digest", "least_term": 50, "unix_seconds": 1234}
+    async with staged_member(tmp_path) as (member, switch):
+        for _ in range(2):
+            await submit(member, etcdserverpb.PutRequest(key=b"last"))
+        switch.MergeFrom(Request(least_revision=1000, **copied))
+        await submit(member, switch)
+        assert restores.completed(member.store) == dualmodepb.CompletedRestore(
+            id=switch.id, sha256=switch.sha256, revision=1000, replaced_revision=3, **copied
+        )
+        assert [one.id for one in member.state.membership.members()] == [member.opened.member_id]
+        assert not restores.begun(member.store).id, "the same entry cannot switch again"
+        assert [one.revision for one in store_directories.replaced(tmp_path / "member")] == [3]
+        assert member.state.accounts.revision > 1000, "no token of a lost cluster is valid"
+        assert Doubts(member.store).has_dependent_entry, "a member that joins cannot replay the switch"
+        await until(lambda: member.replica.node.term >= 50)
+
+
+async def test_a_switch_without_its_store_fails_instead_of_starting_empty(tmp_path):
+    async with staged_member(tmp_path) as (member, switch):
+        store_directories.drop_staged(tmp_path / "member", switch.id)
+        with pytest.raises(StorageError, match="the store that entry 99 restores is missing"):
+            StoreSwitch(member.store, switch, 99, 2).run()
 
 
 async def test_no_alarm_stays_in_force(tmp_path):

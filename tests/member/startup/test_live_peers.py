@@ -58,6 +58,14 @@ async def test_the_flag_is_refused_only_on_evidence(tmp_path, autojump_clock, re
 PUBLISHED = (replace(members(3)[0], client_urls=("http://m0:2379",)), *members(3)[1:])
 
 
+class SlowPeers(Peers):
+    """Peers that take a second to respond."""
+
+    async def get_optional(self, *arguments):
+        await trio.sleep(1)
+        return await super().get_optional(*arguments)
+
+
 @pytest.mark.parametrize(
     ("is_fresh", "reports", "expected"),
     [
@@ -75,7 +83,7 @@ async def test_the_flag_is_refused_if_a_peer_was_restored_too(tmp_path, autojump
     settings.member_dir.mkdir()
     write_record(settings.member_dir, new_record(5, is_fresh))
     with trio.fail_after(15):
-        assert await refuse_if_restored_together(settings, restarting_report(0), Peers(reports)) is expected
+        assert await refuse_if_restored_together(settings, restarting_report(0), SlowPeers(reports)) is expected
     assert is_flag_pending(settings) is not expected
 
 

@@ -71,6 +71,9 @@ async def test_the_whole_log_is_applied_at_its_own_revisions_before_the_revision
         revision = forced.store.revision
         assert forced.conf_state.voters == (forced.member_id,)
         assert forced.raft_storage.first_index() > forced.store.applied_index, "a new member gets a snapshot"
+        assert forced.raft_storage.snapshot().metadata.conf_state == forced.log_snapshot.conf_state == forced.conf_state
+        hard_state = forced.raft_storage.initial_state()[0]
+        assert (hard_state.term > 10**12, hard_state.commit) == (True, forced.store.applied_index)
     with await start(tmp_path) as restarted:
         store = restarted.store
         assert store.compacted == store.revision == revision > RAISED
@@ -80,6 +83,13 @@ async def test_the_whole_log_is_applied_at_its_own_revisions_before_the_revision
         assert restarted.raft_storage.initial_state()[0].term > 10**12, "the lost members may have had later terms"
         assert restarted.raft_storage.first_index() > store.applied_index
         store.verify(lambda rows: None)
+
+
+@pytest.mark.parametrize("requests", [[], PUTS], ids=["empty", "with keys"])
+async def test_forcing_leaves_an_empty_member_waiting_for_its_restore(tmp_path, requests):
+    crash_with(tmp_path, 3, requests)
+    with await start(tmp_path, FORCE, "--await-restore") as forced:
+        assert forced.store.revision > RAISED if requests else forced.store.revision == 1
 
 
 async def test_a_deletion_that_exceeds_a_batch_is_applied_too(tmp_path):
@@ -139,6 +149,13 @@ async def test_a_start_without_the_flag_completes_an_interrupted_forcing_only_if
     with await start(tmp_path) as opened:
         assert (opened.store.revision > RAISED) is has_removed_others
     assert not revision_raising.is_due(tmp_path / "member")
+
+
+async def test_a_withdrawn_forcing_raises_nothing_although_the_whole_log_is_committed(tmp_path):
+    crash_with(tmp_path, 3, adds_voter=True)
+    begin_epoch(settings_of(tmp_path, FORCE), empty_report(0), LogEnd())
+    with await start(tmp_path) as opened:
+        assert opened.store.revision < RAISED
 
 
 @pytest.mark.parametrize("engine", ["auto", "sqlite"])

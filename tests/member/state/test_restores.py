@@ -39,7 +39,7 @@ def test_a_member_that_was_added_after_the_staging_voids_the_switch() -> None:
 @pytest.mark.parametrize("between", [BEGIN, Request(action=Request.CANCEL, id=7)], ids=["begin", "cancel"])
 def test_a_late_switch_is_void(between: Request) -> None:
     rows, membership = begun_at_7()
-    restores.apply(rows, membership, between, 8)
+    assert not restores.apply(rows, membership, between, 8)
     with pytest.raises(restores.ENDED):
         restores.apply(rows, membership, SWITCH, 9)
 

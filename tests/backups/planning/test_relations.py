@@ -1,0 +1,61 @@
+"""The first backup of a new epoch supersedes a history only on evidence that its cluster began from that history."""
+
+import pytest
+
+from dualmode.api.snapshot_epochs import SnapshotEpochs
+from dualmode.backups.locations.directory import Directory
+from dualmode.backups.restoring.past import Past
+from tests.backups.model_cluster import Cluster
+
+OLD_ID, NEW_ID = "0" * 16, "f" * 16
+FORCED = SnapshotEpochs((NEW_ID,))
+
+
+def restored(revision, replaced_revision=0):
+    return SnapshotEpochs((NEW_ID,), revision, replaced_revision)
+
+
+def is_superseded_by(site, letters, epochs, cluster_id=7):
+    """Back up a cluster that was recovered after writing `letters`, and return whether it is the only current one."""
+    site.cluster, site.epochs = Cluster(2, cluster_id, 2), epochs
+    site.write(letters)
+    site.cluster.bump(1000)
+    site.take()
+    with Past(Directory(site.directory), None) as past:
+        return [history.epoch_id for history in past.histories.current] == [NEW_ID]
+
+
+@pytest.mark.parametrize(
+    ("letters", "epochs", "cluster_id", "expected"),
+    [
+        pytest.param("a", FORCED, 7, True, id="forced with some of its writes"),
+        pytest.param("a", FORCED, 8, True, id="forced under another cluster ID, with a sampled write"),
+        pytest.param("", FORCED, 7, False, id="wiped and forced"),
+        pytest.param("xy", FORCED, 7, False, id="wiped, written to and forced"),
+        pytest.param("ay", FORCED, 7, False, id="forced with one equal write and one other"),
+        pytest.param("ab", restored(3), 8, True, id="restored from its backup"),
+        pytest.param("", restored(3), 8, True, id="the same, after the sampled writes were compacted"),
+        pytest.param("xy", restored(3), 7, False, id="restored from another backup with that revision"),
+        pytest.param("", restored(5), 8, True, id="restored from the end of its chain"),
+        pytest.param("wxyz", restored(5), 7, False, id="restored from another chain with that revision"),
+        pytest.param("", restored(9), 7, False, id="restored from a revision that it lacks"),
+        pytest.param("", restored(1), 7, False, id="restored from any empty cluster"),
+        pytest.param("x", restored(9, 5), 7, True, id="its data was replaced at its end"),
+        pytest.param("x", restored(9, 4), 7, False, id="data was replaced before its end"),
+        pytest.param("x", restored(9, 5), 8, False, id="another cluster's data was replaced"),
+    ],
+)
+def test_a_history_without_an_epoch(site, letters, epochs, cluster_id, expected):
+    """Cluster 7 has backups at revision 1 and, with a and b, at revision 3. Its chain ends at revision 5."""
+    site.take()
+    site.write("ab")
+    site.write("cd", site.begin_chain())
+    assert is_superseded_by(site, letters, epochs, cluster_id) is expected
+
+
+@pytest.mark.parametrize(("ids", "expected"), [((OLD_ID, NEW_ID), True), ((NEW_ID,), False)])
+def test_a_forced_cluster_supersedes_the_epoch_that_it_names(site, ids, expected):
+    site.epochs = SnapshotEpochs((OLD_ID,))
+    site.write("ab")
+    site.take()
+    assert is_superseded_by(site, "", SnapshotEpochs(ids)) is expected
