@@ -59,3 +59,13 @@ def test_a_forced_cluster_supersedes_the_epoch_that_it_names(site, ids, expected
     site.write("ab")
     site.take()
     assert is_superseded_by(site, "", SnapshotEpochs(ids)) is expected
+
+
+def test_a_second_forcing_supersedes_the_first_after_the_oldest_samples_are_gone(site):
+    for ids, letters in ((), "ab"), ((OLD_ID,), ""), ((OLD_ID, NEW_ID), "ab"):
+        site.epochs = SnapshotEpochs(ids)
+        site.write(letters)
+        site.cluster.compact()  # Forcing a sole voter does not raise the revision.
+        site.take()
+    with Past(Directory(site.directory), None) as past:
+        assert [history.epoch_id for history in past.histories.current] == [NEW_ID]
