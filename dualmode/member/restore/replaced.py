@@ -71,9 +71,10 @@ class ReplacedStores:
         self._unwanted += [one.directory for one in found]
         self._wake.set()
 
-    async def discard(self) -> None:
-        """Delete the kept store, or have that done when its readers have finished. Raises `OSError`."""
+    async def discard(self) -> int:
+        """Delete the kept store once its readers have finished, and return its `revision`. Raises `OSError`."""
         async with self._files:
+            revision = self.revision
             if kept := self._kept:
                 await self._run_blocking(store_directories.release_replaced, kept.directory)
                 _log.warning("discarding the state that a restore has replaced", revision=kept.revision)
@@ -81,6 +82,7 @@ class ReplacedStores:
                 self._unwanted.append(kept.directory)
                 self._wake.set()
                 await self._delete_unused()
+        return revision
 
     async def _delete_unused(self) -> None:
         self._opened = [one for one in self._opened if one.is_in_use]

@@ -8,6 +8,7 @@ import pytest
 import trio
 
 from dualmode import datadir
+from dualmode.api import etcdserverpb
 from dualmode.config.option import Mode
 from dualmode.member.directory import store_directories
 from dualmode.member.restore import staging
@@ -110,3 +111,11 @@ async def test_only_the_time_since_the_last_call_cancels_a_restore_even_with_aut
         assert restores.begun(member.store).id == switch.id
         now += 2 * staging.ABANDONED_SECONDS
         await until(lambda: not store_directories.restore_ids(tmp_path / "member"))
+
+
+async def test_a_discard_right_after_the_switch_reports_the_state_that_it_deletes(tmp_path):
+    async with running_member(tmp_path) as member:
+        await submit(member, etcdserverpb.PutRequest(key=b"replaced"))
+        await submit(member, await stage(member))
+        discard = Request(action=Request.DISCARD_REPLACED)
+        assert [(await member.restoring.staging.step(discard)).replaced_revision for _ in range(2)] == [2, 0]
