@@ -263,7 +263,7 @@ class Scenario:
             with self.checks.open() as past:
                 state = past.find(None)
                 rows, _, (source, *_) = self.checks.restore(past, state)
-            epochs = SnapshotEpochs((epoch_id,), state.entry.backup.revision)
+            epochs = SnapshotEpochs((epoch_id,), state.entry.backup.revision or state.revision)
             return Life.restored(lost.cluster_id, state.revision, rows, epochs, source, state.revision)
 
         self._recover(restored)
