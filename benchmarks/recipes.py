@@ -98,8 +98,9 @@ async def queue_items(
     async def produce() -> None:
         for number in range(items):
             if is_idle:
-                waiting = min(number + workers, items)
-                await until(lambda waiting=waiting: meter.methods.count("Watch") >= waiting, interval_seconds=0.002)
+                # One transaction joins the line, and three put, take and finish each earlier item.
+                calls = min(number + workers, items) + 3 * number
+                await until(lambda calls=calls: meter.methods.count("Txn") >= calls, interval_seconds=0.002)
             await queue.put("x" * 100, priority=number * 7 % priorities)
 
     if is_idle:
