@@ -69,3 +69,23 @@ def test_a_second_forcing_supersedes_the_first_after_the_oldest_samples_are_gone
         site.take()
     with Past(Directory(site.directory), None) as past:
         assert [history.epoch_id for history in past.histories.current] == [NEW_ID]
+
+
+def test_a_restored_cluster_with_a_backup_that_names_no_epoch_supersedes_no_other_cluster_later(site):
+    """An earlier release has stored its first backup. A wiped cluster has since reached the restored revision too."""
+    recovered, wiped = Cluster(1, 7, 1), Cluster(2, 7, 2)
+
+    def take(cluster, letters):
+        site.cluster = cluster
+        site.write(letters)
+        cluster.compact()
+        site.take()
+
+    take(recovered, "ab")
+    take(wiped, "xy")
+    recovered.bump(1000)
+    take(recovered, "ab")
+    site.epochs = restored(3)
+    take(recovered, "ab")
+    with Past(Directory(site.directory), None) as past:
+        assert sorted(history.last_revision for history in past.histories.current) == [3, 3, 1005, 1007]
