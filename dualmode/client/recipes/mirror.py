@@ -6,7 +6,7 @@ import inspect
 import math
 import os
 import threading
-from collections.abc import Awaitable, Callable, ItemsView, Iterable, Iterator, Mapping, ValuesView
+from collections.abc import Awaitable, Callable, ItemsView, Iterable, Iterator, KeysView, Mapping, ValuesView
 from functools import partial
 from itertools import groupby
 from time import monotonic
@@ -97,6 +97,9 @@ class AsyncMirror(Mapping[Any, Value]):
 
     def __len__(self) -> int:
         return len(self._checked().values)
+
+    def keys(self) -> KeysView[bytes]:
+        return KeysView(self)
 
     def items(self) -> ItemsView[bytes, Value]:
         return self._checked().values.items()
