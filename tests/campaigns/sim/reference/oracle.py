@@ -259,7 +259,7 @@ class Oracle:
         if error in _TRANSIENT_REFUSALS:
             return True
         may_be_full = self.has_had_full_disk and not self._is_healthy(call)
-        if error == errors.PERMISSION_DENIED and may_be_full and self._is_forbidden_deletion(call):
+        if error == errors.PERMISSION_DENIED and self._is_checked_first(call, may_be_full) and self._is_forbidden(call):
             return True
         if error == errors.NO_SPACE:
             has_cause = may_be_full or any(state.alarms for state in self.states_since(call.local_index))
@@ -276,10 +276,19 @@ class Oracle:
             return call.identity.token is not None and not call.identity.jwt_revision
         return any(refusal is not None and refusal.allows(error) for refusal in self._admissions(call))
 
-    def _is_forbidden_deletion(self, call: Call) -> bool:
-        """Return whether the model denies a deletion, whose permissions a full member checks like a read's."""
-        if not any(isinstance(leaf, pb.DeleteRangeRequest) for leaf in leaves(call.request)):
-            return False
+    def _is_checked_first(self, call: Call, may_be_full: bool) -> bool:
+        """Return whether a member may check a write's permissions like a read's, before proposing it.
+
+        A full member does so for a deletion. One that has a CORRUPT alarm does so if it then learns of the alarm's end.
+        """
+        if may_be_full and any(isinstance(leaf, pb.DeleteRangeRequest) for leaf in leaves(call.request)):
+            return True
+        return _is_logged(call) and any(
+            is_stopped_by_corruption(state, call.request) for state in self.states_since(call.local_index)
+        )
+
+    def _is_forbidden(self, call: Call) -> bool:
+        """Return whether the model denies the request at some moment of the call."""
         return any(
             reads.result_of(lambda state=state: state.authorize(call.request, call.identity.user))
             for state in self.states_since(call.applied_index)
