@@ -160,8 +160,8 @@ BUGS: Final = (
     Bug(
         "transaction-gives-up-at-its-first-conflict",
         "client/recipes/stm.py",
-        "if monotonic() >= deadline:",
-        "if monotonic() <= deadline:",
+        "if not updated or turn.is_first or turn.join(*updated):",
+        "raise TimeoutError(_CONFLICTS)\n                if False:",
         (2, _CALM | {"applications": ("counters",), "pause_seconds": 0.02, "calm_seconds": 3.0}),
     ),
     # Nor does the timeout of the wait for witnesses.
