@@ -223,9 +223,9 @@ BUGS: Final = (
         (0, _RESTORING),
     ),
     Bug(
-        "replaced-store-is-not-flushed",
+        "replaced-store-is-not-kept",
         "member/directory/store_switch.py",
-        "self._old.flush()",
+        "store_directories.keep_replaced(self._old.directory, self._old_revision)",
         "pass",
         (0, _RESTORING),
     ),
