@@ -100,7 +100,8 @@ class MemberPool(Pool[Member]):
             if start_afresh(lent.shared):
                 return lent.shared
         lent.close()
-        # Fixtures of a wider scope keep the object.
-        lent.shared._replace({"listen_client_urls": lent.shared.url, **options})
+        # Fixtures of a wider scope keep the object. Their clients need its cluster ID, which depends on the peer URLs.
+        peers = {name: urls for name, urls in lent.shared._plan.options.items() if name == "listen_peer_urls"}
+        lent.shared._replace({"listen_client_urls": lent.shared.url, **options, **peers})
         self._lent = _start(lent.shared, options)
         return self._lent.shared
