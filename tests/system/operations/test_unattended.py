@@ -16,7 +16,8 @@ import pytest
 import dualmode
 from dualmode.api import etcdserverpb
 from dualmode.main import main
-from dualmode.member.directory import origin_record
+from dualmode.member.directory import origin_record, store_directories
+from dualmode.member.directory.start_checks import StoredState
 from tests.harness.namespaces import unshare_command
 from tests.harness.processes import environment, free_port
 from tests.harness.servers import DUALMODE, make_certificates
@@ -591,12 +592,18 @@ def test_forcing_without_the_unattended_options_protects_a_longer_log_too(site: 
 def test_a_cluster_is_not_forced_until_its_record_is_saved(site: Site) -> None:
     lose_m2_while_m1_is_behind(site)
     member_dir = site.data_dir(1) / "member"
-    log = {path: path.read_bytes() for path in member_dir.glob("wal/*.wal")}
+
+    def read_log():
+        wal_dir = member_dir / "wal"
+        found = StoredState.read(store_directories.select(member_dir, wal_dir)).read_log(wal_dir)
+        return found.hard_state, [(entry.term, entry.index, entry.data) for entry in found.entries]
+
+    log = read_log()
     (member_dir / "epoch.tmp").mkdir()
     site.launch(1, flags=FORCE)
     assert site.members[1].running.wait_for_exit() != 0
     assert "epoch.json" in site.members[1].running.log_path.read_text()
-    assert {path: path.read_bytes() for path in member_dir.glob("wal/*.wal")} == log
+    assert read_log() == log
 
 
 @pytest.mark.full
