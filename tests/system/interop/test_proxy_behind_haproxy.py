@@ -58,6 +58,7 @@ class Site:
             *(
                 f"--listen-addr=127.0.0.1:{own}",
                 "--proxy-dial-timeout=10000",
+                "--follow-any-cluster",  # `new` is empty, so its revision is lower.
                 *tls.client_flags(),
                 *tls.server_flags()[:3],
             ),
