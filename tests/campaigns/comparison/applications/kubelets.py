@@ -71,7 +71,9 @@ async def run_kubelets(api: Api) -> None:
     ready = {"type": "Ready", "status": "True", "lastHeartbeatTime": _now(), "lastTransitionTime": _now()}
     for name in NODES:
         await api.create("/api/v1/nodes", name, status={"capacity": capacity, "conditions": [ready]})
-        await api.create(_LEASES, name, spec={"holderIdentity": name, "leaseDurationSeconds": 40})
+        # The node controller ignores all renewals of a lease that it has first seen without a time.
+        spec = {"holderIdentity": name, "leaseDurationSeconds": 40, "renewTime": _now()}
+        await api.create(_LEASES, name, spec=spec)
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(_follow_pods(api))
         while True:
