@@ -25,3 +25,23 @@ def test_a_checkpoint_applies_only_at_the_revision_of_its_backup(tmp_path, is_ba
     with open_mapped(tmp_path / "folded") as result:
         leases = [decode_lease(value) for _, value in result.bbolt.items(b"lease")]
     assert leases == [LeaseRow(9, 340, remaining_seconds)]
+
+
+@pytest.mark.parametrize("stored", [None, 5, 100, 7000])
+def test_a_new_revision_outdates_all_tokens_and_keeps_authentication_enabled(tmp_path, stored):
+    with (tmp_path / "backup").open("w+b") as file:
+        writer = Writer(file)
+        with writer.bucket(b"auth") as bucket:
+            bucket.put_all([(b"authEnabled", b"\x01"), *([(b"authRevision", stored.to_bytes(8))] if stored else [])])
+        writer.finish()
+
+    with open_mapped(tmp_path / "backup") as backup:
+        folded = Folded(backup.bbolt, iter([]), {}, keeps_leases=True, revision=100, is_bumped=True)
+        write_folded(folded, tmp_path / "folded", lambda *_: None)
+
+    with open_mapped(tmp_path / "folded") as result:
+        rows = dict(result.bbolt.items(b"auth"))
+    raised = rows.pop(b"authRevision")
+    assert len(raised) == 8, "etcd reads the first 8 bytes"
+    assert int.from_bytes(raised) > max(stored or 0, 100)
+    assert rows == {b"authEnabled": b"\x01"}

@@ -3,6 +3,7 @@
 import pytest
 
 from dualmode.api.snapshot_epochs import SnapshotEpochs
+from dualmode.backups.format.names import SourceHealth
 from dualmode.backups.locations.directory import Directory
 from dualmode.backups.restoring.past import Past
 from tests.backups.model_cluster import Cluster
@@ -89,3 +90,66 @@ def test_a_restored_cluster_with_a_backup_that_names_no_epoch_supersedes_no_othe
     take(recovered, "ab")
     with Past(Directory(site.directory), None) as past:
         assert sorted(history.last_revision for history in past.histories.current) == [3, 3, 1005, 1007]
+
+
+def current_revisions(site):
+    with Past(Directory(site.directory), None) as past:
+        return sorted(history.last_revision for history in past.histories.current)
+
+
+@pytest.mark.parametrize(
+    ("old_ids", "cluster_id", "expected"),
+    [
+        pytest.param((), 7, True, id="the same cluster"),
+        pytest.param((), 8, False, id="another cluster"),
+        pytest.param((OLD_ID,), 7, False, id="an epoch that it does not name"),
+    ],
+)
+def test_a_forced_cluster_that_has_only_the_writes_of_an_older_backup(site, old_ids, cluster_id, expected):
+    site.epochs = SnapshotEpochs(old_ids)
+    for letters in "ab", "cd":
+        site.write(letters)
+        site.take()
+    assert is_superseded_by(site, "abxy", FORCED, cluster_id) is expected
+
+
+@pytest.mark.parametrize("health", [SourceHealth.ISOLATED, SourceHealth.CORRUPT])
+def test_only_a_sound_backup_of_a_forced_cluster_supersedes_its_source(site, health):
+    site.write("ab")
+    site.take()
+    site.epochs = FORCED
+    site.cluster.bump(1000)
+    site.take(health)
+    assert current_revisions(site) == [3, 1003]
+    site.take()
+    assert current_revisions(site) == [1003]
+
+
+@pytest.mark.parametrize(("letters", "expected"), [("", [5]), ("a", [2, 5]), ("ab", [3, 5])])
+def test_a_later_backup_supersedes_another_cluster_only_if_that_is_empty(site, letters, expected):
+    """The other cluster is an older copy, so the later backup has all its writes."""
+    original = site.cluster
+    site.write("abcd")
+    site.take()
+    site.cluster = Cluster(2, 8, 1)
+    site.write(letters)
+    site.take()
+    site.cluster = original
+    site.take()
+    assert current_revisions(site) == expected
+
+
+def test_a_backup_that_names_no_epoch_continues_the_history_of_its_forced_cluster(site):
+    """A member of an earlier release supplies the second backup."""
+    for epochs in FORCED, SnapshotEpochs():
+        site.epochs = epochs
+        site.write("ab")
+        site.take()
+    with Past(Directory(site.directory), None) as past:
+        assert [len(history.entries) for history in past.histories.current] == [2]
+
+
+def test_a_cluster_that_is_restored_from_a_backup_with_one_compacted_write_supersedes_it(site):
+    site.write("a")
+    site.take()
+    assert is_superseded_by(site, "", restored(2), cluster_id=8)

@@ -160,3 +160,23 @@ async def test_the_replaced_store_is_found_as_soon_as_the_switch_is_acknowledged
         await submit(member, switch)
         await member.restoring.replaced.discard()
         assert not store_directories.replaced(tmp_path / "member")
+
+
+async def test_a_discarded_store_is_deleted_before_the_response(tmp_path):
+    async with staged_member(tmp_path) as (member, switch):
+        await submit(member, etcdserverpb.PutRequest(key=b"last"))
+        await submit(member, switch)
+        assert await member.restoring.replaced.discard() == 2
+        assert not (tmp_path / "member" / "store").exists()
+        assert await member.restoring.replaced.discard() == 0
+
+
+async def test_a_store_that_is_discarded_during_a_download_stays_readable_but_no_restart_keeps_it(tmp_path):
+    async with staged_member(tmp_path) as (member, switch):
+        await submit(member, etcdserverpb.PutRequest(key=b"last"))
+        await submit(member, switch)
+        async with member.restoring.replaced.opened(2) as backend:
+            await member.restoring.replaced.discard()
+            assert (tmp_path / "member" / "store").exists()
+            assert Store(backend).get(b"last")
+            assert not store_directories.replaced(tmp_path / "member")
