@@ -72,7 +72,8 @@ def test_a_second_forcing_supersedes_the_first_after_the_oldest_samples_are_gone
         assert [history.epoch_id for history in past.histories.current] == [NEW_ID]
 
 
-def test_a_restored_cluster_with_a_backup_that_names_no_epoch_supersedes_no_other_cluster_later(site):
+@pytest.mark.parametrize(("accepts", "revisions"), [(False, [3, 3, 1005, 1007]), (True, [3, 1007])])
+def test_a_restored_cluster_with_a_backup_that_names_no_epoch_supersedes_no_other_later(site, accepts, revisions):
     """An earlier release has stored its first backup. A wiped cluster has since reached the restored revision too."""
     recovered, wiped = Cluster(1, 7, 1), Cluster(2, 7, 2)
 
@@ -80,16 +81,18 @@ def test_a_restored_cluster_with_a_backup_that_names_no_epoch_supersedes_no_othe
         site.cluster = cluster
         site.write(letters)
         cluster.compact()
-        site.take()
+        return site.take()
 
     take(recovered, "ab")
-    take(wiped, "xy")
+    other = take(wiped, "xy")
     recovered.bump(1000)
     take(recovered, "ab")
+    if accepts:
+        site.run("accept", other.name)
     site.epochs = restored(3)
     take(recovered, "ab")
     with Past(Directory(site.directory), None) as past:
-        assert sorted(history.last_revision for history in past.histories.current) == [3, 3, 1005, 1007]
+        assert sorted(history.last_revision for history in past.histories.current) == revisions
 
 
 def current_revisions(site):
@@ -153,3 +156,16 @@ def test_a_cluster_that_is_restored_from_a_backup_with_one_compacted_write_super
     site.write("a")
     site.take()
     assert is_superseded_by(site, "", restored(2), cluster_id=8)
+
+
+def test_an_empty_history_is_superseded_by_a_cluster_that_was_restored_while_empty(site):
+    recovered = Cluster(1, 7, 1)
+    site.cluster, site.epochs = recovered, restored(9, 1)
+    site.write("ab")
+    site.take()
+    site.cluster, site.epochs = Cluster(2, 7, 2), SnapshotEpochs()
+    site.take()
+    site.cluster, site.epochs = recovered, restored(9, 1)
+    site.take()
+    with Past(Directory(site.directory), None) as past:
+        assert [history.epoch_id for history in past.histories.current] == [NEW_ID]
