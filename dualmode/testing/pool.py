@@ -14,6 +14,7 @@ from dualmode.testing.reset import empty, needs_replacing, restore_member, start
 Shared = TypeVar("Shared")
 #: The errors of a reset. RuntimeError means that a test has closed the member.
 _FAILURES = (EtcdError, StartError, TimeoutError, RuntimeError)
+_URL_OPTIONS = ("listen_client_urls", "listen_peer_urls")
 
 
 @dataclass
@@ -101,7 +102,7 @@ class MemberPool(Pool[Member]):
                 return lent.shared
         lent.close()
         # Fixtures of a wider scope keep the object. Their clients need its cluster ID, which depends on the peer URLs.
-        peers = {name: urls for name, urls in lent.shared._plan.options.items() if name == "listen_peer_urls"}
-        lent.shared._replace({"listen_client_urls": lent.shared.url, **options, **peers})
+        chosen = {name: urls for name, urls in lent.shared._plan.options.items() if name in _URL_OPTIONS}
+        lent.shared._replace(options | chosen)
         self._lent = _start(lent.shared, options)
         return self._lent.shared

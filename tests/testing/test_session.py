@@ -113,3 +113,14 @@ def test_a_failed_test_reports_what_its_members_logged_during_it(tmp_path):
     assert single.count("shutting down") == single.count("ready to serve client requests") == 1, output
     assert "Captured log of member m2 (not running)" in cluster, output
     assert "Captured log of member" not in without, output
+
+
+@pytest.mark.full
+def test_the_sessions_member_keeps_a_port_that_the_system_has_chosen(tmp_path):
+    options = """
+@pytest.fixture(scope="session")
+def etcd_options():
+    return {"listen_client_urls": "http://127.0.0.1:0"}
+"""
+    output = run_pytest(APPLICATION + options, tmp_path, "-k", "close or none")
+    assert "2 passed" in output, output
