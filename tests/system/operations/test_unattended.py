@@ -596,7 +596,7 @@ def test_a_cluster_is_not_forced_until_its_record_is_saved(site: Site) -> None:
     def read_log():
         wal_dir = member_dir / "wal"
         found = StoredState.read(store_directories.select(member_dir, wal_dir)).read_log(wal_dir)
-        return found.hard_state, [(entry.term, entry.index, entry.data) for entry in found.entries]
+        return found.hard_state, [(entry.type, entry.term, entry.index, entry.data) for entry in found.entries]
 
     log = read_log()
     (member_dir / "epoch.tmp").mkdir()

@@ -283,9 +283,11 @@ class Oracle:
         """
         if may_be_full and any(isinstance(leaf, pb.DeleteRangeRequest) for leaf in leaves(call.request)):
             return True
-        return _is_logged(call) and any(
-            is_stopped_by_corruption(state, call.request) for state in self.states_since(call.local_index)
+        seen, during = (
+            [is_stopped_by_corruption(state, call.request) for state in self.states_since(index)]
+            for index in (call.local_index, call.applied_index)
         )
+        return _is_logged(call) and any(seen) and not all(during)
 
     def _is_forbidden(self, call: Call) -> bool:
         """Return whether the model denies the request at some moment of the call."""
