@@ -1,5 +1,7 @@
 """The first backup of a new epoch supersedes a history only on evidence that its cluster began from that history."""
 
+import shutil
+
 import pytest
 
 from dualmode.api.snapshot_epochs import SnapshotEpochs
@@ -169,3 +171,25 @@ def test_an_empty_history_is_superseded_by_a_cluster_that_was_restored_while_emp
     site.take()
     with Past(Directory(site.directory), None) as past:
         assert [history.epoch_id for history in past.histories.current] == [NEW_ID]
+
+
+def test_the_backup_of_a_cluster_that_was_replaced_during_it_is_not_pruned(site, tmp_path, monkeypatch):
+    """Two jobs begin a history at once, which merges them. The second one's cluster has other writes."""
+    directory, site.directory = site.directory, tmp_path / "in-flight"
+    site.write("abcd")
+    lost = site.take()
+    site.directory, site.cluster = directory, Cluster(2, site.cluster.cluster_id, 2)
+    site.write("xxxxxyzw")
+    snapshot = site.cluster.snapshot()
+
+    def download_while_the_other_job_finishes():
+        shutil.copytree(lost.parent, directory, dirs_exist_ok=True)
+        return snapshot
+
+    with monkeypatch.context() as patch:
+        patch.setattr(site.cluster, "snapshot", download_while_the_other_job_finishes)
+        site.take(keep_changes_seconds=0)
+    assert len(list(directory.glob(".merged_*"))) == 1
+    site.now += 2 * 3600
+    site.take(keep_changes_seconds=0)
+    assert (directory / lost.name).exists()
