@@ -87,8 +87,8 @@ class World:
         self._chain_times, self.late_chains = {}, set()
         #: Whether the location may hold writes that no recovery has given up, so that an operator must choose.
         self.may_be_ambiguous = False
-        #: The writes that the location has sampled, by life, and the first lives whose samples a forced one has had.
-        self._sampled, self._recognised = defaultdict(set), set()
+        #: The writes that the location has sampled, by life, and the first lives with a forced descendant's backup.
+        self._sampled, self._forced = defaultdict(set), set()
         #: The life of each backup that has been stored.
         self.backed_up = []
         #: The writes (see `Life.writes`) in each backup by its name, and up to each segment by its path.
@@ -263,17 +263,17 @@ class World:
         self.may_be_ambiguous |= life is not self.server.life  # It was in flight during a recovery.
         self.backed_up.append(life)
         self.stored_revisions[life] = max(self.stored_revisions[life], revision)
-        if life.epochs.ids and not life.epochs.restored_revision:
-            self._note_forced_backup(life, revision)
+        if life.epochs.ids and not life.epochs.restored_revision and life.root not in self._forced:
+            self._forced.add(life.root)
+            self._note_first_forced_backup(life, revision)
 
-    def _note_forced_backup(self, life, revision):
+    def _note_first_forced_backup(self, life, revision):
         """The first epoch has no ID, so a survivor that has none of its sampled writes resembles a wiped member."""
         first, samples = life.root, self._sampled[life.root]
         inherited = life.writes(revision).get(first, 0)
         kept = {name[:17] for at, rows in life.rows.items() if at <= inherited for name, _ in rows}
-        if any(row_name(sample.revision, sample.sub_revision) in kept for sample in samples):
-            self._recognised.add(first)
-        self.may_be_ambiguous |= bool(samples) and first not in self._recognised
+        has_sample = any(row_name(sample.revision, sample.sub_revision) in kept for sample in samples)
+        self.may_be_ambiguous |= bool(samples) and not has_sample
 
     def _note_segment(self, segment):
         taken_at = parse_stem(segment.stem).taken_at
