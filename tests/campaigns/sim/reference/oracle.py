@@ -287,7 +287,7 @@ class Oracle:
             [is_stopped_by_corruption(state, call.request) for state in self.states_since(index)]
             for index in (call.local_index, call.applied_index)
         )
-        return _is_logged(call) and any(seen) and not all(during)
+        return call.method in _KEY_METHODS and _is_logged(call) and any(seen) and not all(during)
 
     def _is_forbidden(self, call: Call) -> bool:
         """Return whether the model denies the request at some moment of the call."""
