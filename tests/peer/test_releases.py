@@ -40,7 +40,7 @@ async def test_a_recent_peer_is_accepted(tmp_path, monkeypatch, release):
         await until(lambda: a.receiver.messages)
 
 
-@pytest.mark.parametrize("release", ["", "0.9.0", "0.11.0"])
+@pytest.mark.parametrize("release", ["", "0.9.0", "0.12.0"])
 async def test_an_older_peer_is_refused_until_it_is_upgraded(tmp_path, monkeypatch, release):
     async with running_peer(A, tmp_path) as a, running_peer(B, tmp_path) as b:
         pose_as(b, monkeypatch, release)

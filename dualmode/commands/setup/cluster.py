@@ -40,4 +40,4 @@ class RunningCluster:
         if loaded.status not in (200, 404):
             findings = [f"{one['summary']}. {one['evidence']}" for one in diagnosis.json().get("findings", ())]
             return Report(error=" ".join(findings) or loaded.summary)
-        return Report(diagnosis.json(), loaded.json(), diagnosis.serial)
+        return Report(diagnosis.json(), loaded.json())

@@ -34,10 +34,8 @@ class Report:
     """What a member has returned. Without a diagnosis, `error` says why."""
 
     diagnosis: dict[str, Any] = field(default_factory=dict)
-    #: Empty if its release does not report this.
+    #: Empty if its release is older than any that `setup` installs.
     loaded: dict[str, Any] = field(default_factory=dict)
-    #: The serial number of its server certificate.
-    serial: int = 0
     error: str = ""
 
 
@@ -54,11 +52,7 @@ class Use:
 def differences(deployment: Deployment, wheels: Wheels, host: str, report: Report) -> list[str]:
     """Return in what a member that has responded differs from the directory."""
     if not report.loaded:
-        server = deployment.host_certificates(host).get("server")
-        is_same = not wheels.has_reports and report.diagnosis["release"].split()[-1] == wheels.release
-        return ["program"] * (not is_same) + ["certificates"] * bool(
-            server and server.certificate.serial_number != report.serial
-        )
+        return ["program"]
     contents, digests = host_contents(deployment, host), report.loaded["files"]
     found = [
         label

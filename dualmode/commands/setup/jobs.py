@@ -291,8 +291,7 @@ def _status(job: _Job) -> tuple[list[str], bool]:
         is_well &= not problems
         warnings = comparison.findings(report, WARNING)  # A slow disk must not fail every job.
         facts = [report.diagnosis[name] for name in ("state", "release") if name in report.diagnosis]
-        result = "up to date" if report.loaded else "this release does not report its options and revocations"
-        lines.append(f"{host}: {', '.join([*facts, '; '.join(problems) or result, *warnings])}")
+        lines.append(f"{host}: {', '.join([*facts, '; '.join(problems) or 'up to date', *warnings])}")
     state, missing = "not checked", []
     with suppress(CallError):
         if any(report.diagnosis for report in reports.values()):

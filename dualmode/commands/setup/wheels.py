@@ -12,8 +12,8 @@ from dualmode.commands.setup.host.manifest import BACKUP_UNITS, MEMBER_UNIT
 from dualmode.commands.setup.host.program import unpack
 from dualmode.commands.setup.host.rules import version
 
-#: The first release whose units and options a host file can use.
-_OLDEST_RELEASE: Final = "0.12.0"
+#: The first release whose members report what they have loaded.
+_OLDEST_RELEASE: Final = "0.13.0"
 
 
 class Wheels:
@@ -30,11 +30,10 @@ class Wheels:
         self.files = dict(sorted(files.items()))
         own = unpack(list(files.values())[projects.index("dualmode")])
         constants = dict(re.findall(r'^(\w+)[^=\n]*= "(.*)"', own["dualmode/version.py"].decode(), re.MULTILINE))
-        self.release, self.oldest_peer = constants["__version__"], constants.get("OLDEST_PEER", "")
+        self.release = constants["__version__"]
         if version(self.release) < version(_OLDEST_RELEASE):
             raise ValueError(f"`setup` cannot install dualmode {self.release}, only {_OLDEST_RELEASE} or later")
+        self.oldest_peer = constants["OLDEST_PEER"]
         #: A release's own units, because those of another may pass flags that it lacks.
         self.units = {name: own[f"dualmode/{INSTALLED_DIRECTORY}/conf/{name}"] for name in (MEMBER_UNIT, *BACKUP_UNITS)}
-        #: Whether its members report what they have loaded.
-        self.has_reports = "dualmode/member/diagnosis/loaded.py" in own
         self.digest = hashlib.sha256(b"".join(self.files.values())).hexdigest()[:12]

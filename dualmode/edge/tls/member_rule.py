@@ -50,7 +50,7 @@ class MemberRule:
         if any(not issuer or issuer in authorities for issuer, _ in session.peer_chain().certificates):
             self.refused.set()
             names, addresses = hosts_of(session.certificate)
-            raise PeerError(  # The last release logs only the first 200 characters.
+            raise PeerError(
                 f"TLS: the certificate of {name or ''!r} names no member's host. For a member, reissue it with the "
                 "host of its peer URL, or list all members in --peer-cert-allowed-cn. For a new one, first add its "
                 "host to --cluster-hosts on the others, or run `dualmode ctl member add`. For a proxy, set "

@@ -16,12 +16,10 @@ from dualmode.edge.tls.certificates import read_certificates
 HOSTS = ["m1", "m2", "m3"]
 
 
-def write_wheels(directory, release="0.13.0"):
+def write_wheels(directory, release="0.14.0"):
     """Write a wheel that has only what `setup` reads."""
     files = {f"dualmode/manual-files/conf/{unit}": release.encode() for unit in (MEMBER_UNIT, *BACKUP_UNITS)}
-    files["dualmode/version.py"] = f'__version__ = "{release}"\nOLDEST_PEER: Final = "0.12.0"\n'.encode()
-    if release != "0.12.0":
-        files["dualmode/member/diagnosis/loaded.py"] = b""
+    files["dualmode/version.py"] = f'__version__ = "{release}"\nOLDEST_PEER: Final = "0.13.0"\n'.encode()
     Path(directory).mkdir()
     Path(directory, f"dualmode-{release}-py3-none-any.whl").write_bytes(archive(files))
 
@@ -82,8 +80,7 @@ class Members:
         diagnosis = {"state": "follower", "release": f"dualmode {applied.release}", "members": members}
         digests = {f"/etc/dualmode/{name}": hashlib.sha256(content).hexdigest() for name, content in file.items()}
         loaded = {"files": digests, "prefix": f"/opt/{applied.program}-python3.13", "clients": self.clients}
-        serial = certificate(file["tls/server.pem"]).serial_number if "tls/server.pem" in file else 0
-        return Report(diagnosis | {"findings": self.findings}, {} if applied.release == "0.12.0" else loaded, serial)
+        return Report(diagnosis | {"findings": self.findings}, loaded)
 
     def call(self, method, **fields):
         self.calls.append(method)

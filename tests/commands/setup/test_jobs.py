@@ -71,7 +71,7 @@ JOBS = {
 @pytest.mark.full
 @pytest.mark.parametrize("job", JOBS)
 def test_a_job_can_be_previewed_and_interrupted_after_any_file(cluster, job, capsys, monkeypatch):
-    write_wheels("previous", "0.12.0")
+    write_wheels("previous", "0.13.0")
     if JOBS[job]:
         edit(*JOBS[job])
     shutil.copytree("deployment", "before")
@@ -109,7 +109,7 @@ def test_init_can_be_repeated_but_replaces_no_directory(members, capsys):
     assert (setup("init --hosts m1,m2,m3 --wheels wheels --dry-run"), Path("deployment").exists()) == (0, False)
     assert setup("init --hosts m1,m2 --hosts m3 --wheels wheels") == 0
     before = contents()
-    write_wheels("previous", "0.12.0")
+    write_wheels("previous", "0.13.0")
     assert setup("init --hosts m1,m2,m3 --wheels wheels") == 0
     assert capsys.readouterr().out.endswith("\nunchanged\n")
     assert setup("init --hosts m1,m2,m4 --wheels wheels") == setup("init --hosts m1,m2,m3 --wheels previous") == 1
@@ -264,7 +264,7 @@ def test_status_names_what_differs_and_what_was_not_checked(cluster, capsys):
         assert setup("status") == status
         return capsys.readouterr().out.splitlines()
 
-    assert lines(0)[0] == "m1: follower, dualmode 0.13.0, up to date"
+    assert lines(0)[0] == "m1: follower, dualmode 0.14.0, up to date"
     edit("1h", "2h")
     assert setup("status") == 1
     setup("revoke anna")
@@ -280,12 +280,18 @@ def test_status_names_what_differs_and_what_was_not_checked(cluster, capsys):
     cluster.is_auth_enabled = False
     assert "Authentication: off" in lines(1)
     cluster.is_auth_enabled = True
-    write_wheels("previous", "0.12.0")
-    for wheels, result in (("previous", "does not report"), ("wheels", "up to date")):
+    write_wheels("previous", "0.13.0")
+    for wheels in ("previous", "wheels"):
         setup(f"build --wheels {wheels}")
         assert "differs in its program" in lines(1)[0]
         cluster.apply()
-        assert result in lines(0)[0]
+        assert "up to date" in lines(0)[0]
+
+
+def test_a_release_before_the_last_one_is_not_installed(cluster, capsys):
+    write_wheels("older", "0.12.0")
+    assert setup("build --wheels older") == 1
+    assert "only 0.13.0 or later" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("remedy", ["user anna --read a/", "revoke anna"])

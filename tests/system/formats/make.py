@@ -5,7 +5,8 @@
 
 Later releases do not have the bugs that produce the `damaged-*` directories, so use `--only` for them. Format 2 has
 `closed`, `killed` and `of-three`; format 3 also has `upgraded`. A commit's directory has format 3 as it wrote that.
-Format 4 is SQLite's, as is `COMMIT-sqlite`. Write those with an installation that lacks rocksdict.
+Format 4 is SQLite's, as is `COMMIT-sqlite`. Write those with an installation that lacks rocksdict. Format 5 is
+`staged`, which d2c6d237 was the first to write.
 
 Each data directory is stored as a sparse archive, next to a JSON file of what that release reported to be in it. A new
 format gets a new directory here; existing archives never change.
@@ -13,6 +14,7 @@ format gets a new directory here; existing archives never change.
 
 from __future__ import annotations
 
+import hashlib
 import json
 import shutil
 import subprocess
@@ -29,10 +31,12 @@ import grpc
 from dualmode.api import authpb
 from dualmode.api import etcdserverpb as pb
 from tests.harness.cluster import PROGRAMS, Cluster
+from tests.harness.grpc_client import connect
 from tests.harness.processes import is_http_ok
 from tests.harness.servers import Server, start_member
 from tests.harness.waiting import eventually
 from tests.harness.writer import PAIRS_AND_NEW_KEYS, ConcurrentWriters
+from tests.member.restore.commands import STEP, Request, compressed, run, upload
 from tests.system.formats.facts import ROOT, MemberConnection, all_facts, local_facts
 
 #: RocksDB's info log is left out: it holds no data, and contains paths of the machine that wrote it.
@@ -122,6 +126,25 @@ def killed(program: str, work: Path) -> tuple[Path, dict[str, Any]]:
         with MemberConnection(server.target) as connection:
             fill(connection)
         write_load(server, 0.3)
+        return _copy_and_restart(server, work)
+
+
+def staged(program: str, work: Path) -> tuple[Path, dict[str, Any]]:
+    """Create a directory by killing the member during its second restore, so that it has three stores."""
+    with start_member((program, "member"), "staged", work, flags=FLAGS) as server:
+        endpoints, file = f"--endpoints={server.url}", work / "snapshot.db"
+        with MemberConnection(server.target) as connection:
+            fill(connection)
+            run("snapshot", "save", file, endpoints)
+            fill_more(connection, 5)
+            subprocess.run([program, "restore", file, "--apply", endpoints], check=True, timeout=120)
+            fill_more(connection, 3)
+        with connect(server) as client:
+            data, last = compressed(file.read_bytes()), client(STEP, action=Request.CHECK).completed.id
+            sha256 = hashlib.sha256(data).digest()
+            begun = client(STEP, action=Request.BEGIN, size=len(data), sha256=sha256, known_id=last)
+            assert all(one.is_staged for one in upload(client, {"id": begun.id, "sha256": sha256}, data))
+        server.kill()
         return _copy_and_restart(server, work)
 
 
@@ -250,6 +273,7 @@ def without_members(program: str, work: Path) -> tuple[Path, dict[str, Any]]:
 _GENERATORS: Final[dict[str, Callable[[str, Path], tuple[Path, dict[str, Any]]]]] = {
     "closed": closed,
     "killed": killed,
+    "staged": staged,
     "log-snapshots": with_log_snapshots,
     "of-three": of_three,
     "upgraded": upgraded,

@@ -28,7 +28,7 @@ from dualmode.storage.failures import CORRUPTION_MARKER
 from dualmode.storage.layout import FORMAT, STATE_ROW
 from tests.harness.processes import ServerProcess, free_port, is_http_ok
 from tests.harness.servers import DUALMODE
-from tests.releases import V0_5_0, V0_6_0, V0_7_0, on_both_engines
+from tests.releases import V0_5_0, V0_6_0, V0_7_0, V0_13_0, on_both_engines
 from tests.system.formats.facts import ROOT, MemberConnection, all_facts
 
 ARCHIVES = Path(__file__).parent
@@ -41,6 +41,7 @@ SINGLE_MEMBER = [
     *(f"{V0_6_0}/closed", f"{V0_6_0}/killed"),
     *("format4/closed", "format4/killed"),
     *(f"{release}/{state}" for release in on_both_engines() for state in ("closed", "killed")),
+    *(f"{V0_13_0}/staged", f"{V0_13_0}-sqlite/staged"),
 ]
 #: The directories of one member of three.
 OF_THREE = ["format1/of-three", "format2/of-three", "format3/of-three"]
