@@ -31,6 +31,7 @@ from dualmode.peer.codec import encode_conf_state
 from dualmode.raft import HardState
 from dualmode.runtime import log, systemd
 from dualmode.runtime.directories import sync_directory, unfinished_path, write_durably
+from dualmode.storage import authors
 from dualmode.storage.directory_lock import DirectoryLock
 from dualmode.storage.failures import classify
 from dualmode.storage.mvcc.skipping import skip_to
@@ -113,6 +114,10 @@ def _raise_revision(settings: MemberSettings, opened: OpenMember) -> None:
     # A raise would open the gate of --await-restore to an empty store. The restore raises the revision instead.
     awaits_restore = settings.core.awaits_restore and last_revision == FIRST_REVISION
     if not awaits_restore:
+        # The last leader may have written further revisions, which only the lost members have.
+        store.begin_batch()
+        authors.write(store, [*authors.read(store), authors.Author(last_revision)])
+        store.end_batch(base.index, base.term)
         skip_to(store, new_revision([last_revision], time.time()))
     store.begin_batch()
     if not awaits_restore:

@@ -27,6 +27,7 @@ from dualmode.peer.member import Member
 from dualmode.raft import Entry, HardState
 from dualmode.raft.log_end import LogEnd
 from dualmode.runtime.directories import unfinished_path
+from dualmode.storage import authors
 from dualmode.storage.backend import Backend
 from tests.member.directory.creation_times import needs_creation_times, wait_for_later_creation_times
 from tests.member.startup.reports import empty_report
@@ -78,6 +79,8 @@ async def test_the_whole_log_is_applied_at_its_own_revisions_before_the_revision
         store = restarted.store
         assert store.compacted == store.revision == revision > RAISED
         assert [mvccpb.KeyValue.FromString(store.get(key)).mod_revision for key in (b"a", b"b")] == [2, 3]
+        named = authors.read(store)
+        assert [bool(authors.author_of(named, one)) for one in (2, 3, 4)] == [True, True, False], "4 may be lost"
         assert store.digest.is_complete
         assert (restarted.log_snapshot, restarted.conf_state) == (forced.log_snapshot, forced.conf_state)
         assert restarted.raft_storage.initial_state()[0].term > 10**12, "the lost members may have had later terms"
