@@ -44,5 +44,5 @@ async def test_a_retried_download_discards_the_first_attempt(tmp_path: Path) -> 
 
     link = SimpleNamespace(in_thread=trio.to_thread.run_sync)
     cluster: Any = SimpleNamespace(read_stream=read_stream, timeout=5, link=link)
-    assert (await save_snapshot(cluster, tmp_path / "snapshot")).size_bytes == len(data + digest)
+    assert await save_snapshot(cluster, tmp_path / "snapshot") == len(data + digest)
     assert (tmp_path / "snapshot").read_bytes() == data + digest

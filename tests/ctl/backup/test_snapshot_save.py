@@ -75,7 +75,7 @@ def blob_responses(*blobs: bytes) -> list[Any]:
 
 @pytest.fixture
 def save(server: Server, tmp_path: Path) -> Callable[..., int]:
-    return lambda **options: snapshot_save.save(GlobalOptions(options), tmp_path / "s.db", server.url).size_bytes
+    return lambda **options: snapshot_save.save(GlobalOptions(options), tmp_path / "s.db", server.url)
 
 
 def test_the_file_contains_the_streamed_bytes(server: Server, save: Callable[..., int], tmp_path: Path) -> None:
