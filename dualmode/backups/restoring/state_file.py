@@ -21,6 +21,7 @@ from dualmode.backups.locations.scratch import private_file, scratch_in
 from dualmode.backups.locations.space import describe_full, require_space
 from dualmode.backups.planning.routes import PastState
 from dualmode.backups.restoring.past import Past
+from dualmode.backups.restoring.state_survey import StateSurvey
 from dualmode.storage.bbolt.compressed import CompressingFile
 
 
@@ -28,25 +29,26 @@ class CompressedState(NamedTuple):
     """A state in the form in which it is sent to the members."""
 
     file: BufferedReader
-    database_bytes: int
-    database_checksum: int
     keys: KeyCounts
 
 
 @contextmanager
-def compressed_state(past: Past, state: PastState, reserve_bytes: int | None) -> Iterator[CompressedState]:
+def compressed_state(
+    past: Past, state: PastState, reserve_bytes: int | None, survey: StateSurvey, *, renames_leases: bool
+) -> Iterator[CompressedState]:
     """Provide `state` in an open file, and leave the reserve of `require_space` free. Raises StorageError.
 
-    The file has no name, so even a kill leaves no plain text behind.
+    The file has no name, so even a kill leaves no plain text behind. `survey` counts the state's rows.
     """
     with ExitStack() as stack:
         with private_file() as path, _writing_to(path.parent):
             with open(os.open(path, os.O_WRONLY | os.O_CREAT, 0o600), "wb") as written:
-                output = CompressingFile(written)
+                folded = past.folded(state, state.revision)
+                folded = folded._replace(rows=survey.watch(folded.rows), renames_leases=renames_leases)
                 check_space = partial(require_space, path.parent, reserve_bytes=reserve_bytes)
-                keys = write_database(past.folded(state, state.revision), output, past.progress, check_space)
+                keys = write_database(folded, CompressingFile(written), past.progress, check_space)
             file = stack.enter_context(path.open("rb"))
-        yield CompressedState(file, output.size_bytes, output.checksum, keys)
+        yield CompressedState(file, keys)
 
 
 def export_state(

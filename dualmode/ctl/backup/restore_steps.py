@@ -19,14 +19,20 @@ from dualmode.ctl.invocation.session import BLOCKING_LINK, Session
 from dualmode.ctl.terminal.progress import ProgressPrinter, print_status
 from dualmode.errors import Code
 
+#: The revision of a cluster in which no key was ever written.
+FIRST_REVISION: Final = 1
 #: A member accepts a request of this size whatever its --max-request-bytes.
 _CHUNK_BYTES: Final = 500 * 1024
-#: The chunks that are in flight at once, so that the command and all members work at the same time.
+#: The most chunks that are in flight at once, so that the command and all members work at the same time.
 _WINDOW_CHUNKS: Final = 6
 _POLL_SECONDS: Final = 0.1
-#: A database of this size takes at least several seconds to load.
+#: A store of this size takes at least several seconds to load.
 _LARGE_BYTES: Final = 500_000_000
 _CALL_SECONDS: Final = 20.0
+#: A chunk arrives in this time over a link of 40 kbit/s.
+_CHUNK_SECONDS: Final = 120.0
+#: Another chunk is put in flight only while they take less than this. They share the link, so each takes longer then.
+_QUICK_CHUNK_SECONDS: Final = 2.0
 _UNCHANGED: Final = "This command has changed no data. Preview it again before you repeat it"
 
 Request = dualmodepb.RestoreRequest
@@ -36,9 +42,10 @@ Completed = dualmodepb.CompletedRestore
 
 async def step(cluster: Cluster, request: Request) -> Response:
     """Perform one step. Raises CallError, and CommandError if the endpoint has no such command."""
+    seconds = _CHUNK_SECONDS if request.action == Request.UPLOAD and request.data else _CALL_SECONDS
     try:
         response: Response = await cluster.call(
-            "/dualmodepb.Restore/Step", request, Response, repeatable=True, timeout=_CALL_SECONDS
+            "/dualmodepb.Restore/Step", request, Response, repeatable=True, timeout=seconds
         )
     except CallError as error:
         if error.code != Code.UNIMPLEMENTED:
@@ -73,7 +80,8 @@ async def step_patiently(cluster: Cluster, request: Request, wait_seconds: float
         if time.monotonic() - began >= 1 and not is_reported:
             print_status(f"waiting for up to {wait_seconds:.0f} s: {problems}")
             is_reported = True
-        request.data = b""  # Only a call without data finds that the restore has ended.
+        if request.action == Request.UPLOAD:
+            request.data = b""  # Only a call without data finds that the restore has ended.
         await BLOCKING_LINK.pause(_POLL_SECONDS)
 
 
@@ -81,9 +89,20 @@ class Transfer:
     """The steps that change something. Each is repeated while a member is absent, for up to `wait_seconds`."""
 
     def __init__(
-        self, session: Session, cluster: Cluster, file: IO[bytes], switch: Request, wait_seconds: float
+        self,
+        session: Session,
+        cluster: Cluster,
+        file: IO[bytes],
+        switch: Request,
+        wait_seconds: float,
+        *,
+        expects_no_keys: bool = False,
     ) -> None:
-        """`switch` is the request for the last step, except for its ID, and has the sizes and the hash of `file`."""
+        """`switch` is the request for the last step, except for its ID, and has the sizes and the hash of `file`.
+
+        With `expects_no_keys`, the restore was prepared for a cluster that has never had a key.
+        """
+        self._expects_no_keys = expects_no_keys
         self._session = session
         self._cluster = cluster
         self._file = file
@@ -97,7 +116,7 @@ class Transfer:
         switch = self._switch
         try:
             begin = Request(action=Request.BEGIN, size=switch.size, sha256=switch.sha256, known_id=switch.known_id)
-            begin.database_bytes = switch.database_bytes
+            begin.store_bytes, begin.compressed_store_bytes = switch.store_bytes, switch.compressed_store_bytes
             switch.id = (await self._patiently(begin)).id
             completed = await self._until_switched()
         except (CallError, CommandError) as error:
@@ -115,10 +134,8 @@ class Transfer:
     def _describe_failure(self) -> str:
         if not self._may_have_switched:
             return _UNCHANGED
-        return (
-            "The cluster may still complete the restore, and then has the backup's passwords. A preview shows "
-            "when it was last restored"
-        )
+        passwords = "" if self._switch.keeps_accounts else ", and then has the backup's passwords"
+        return f"The cluster may still complete the restore{passwords}. A preview shows when it was last restored"
 
     async def _settle(self) -> Completed | None:
         """Cancel the restore, and return its result if it has switched before that."""
@@ -144,6 +161,8 @@ class Transfer:
     async def _until_switched(self) -> Completed:
         switch, request = self._switch, self._chunk_at(self._switch.size)
         while not (response := await self._patiently(request)).completed.id:
+            if self._expects_no_keys and response.header.revision > FIRST_REVISION:
+                raise CommandError("the cluster was empty, but its clients have begun to write keys")
             # A member that has restarted or joined may have less than the others.
             offset = min(one.received_bytes for one in response.members)
             loaded_bytes = [one.loaded_bytes for one in response.members if not one.is_staged]
@@ -152,7 +171,7 @@ class Transfer:
             elif offset == switch.size and loaded_bytes:
                 self._progress("bytes loaded by the slowest member", min(loaded_bytes))
                 # Each question takes some milliseconds from the loading.
-                await BLOCKING_LINK.pause(_POLL_SECONDS if switch.database_bytes < _LARGE_BYTES else 1.0)
+                await BLOCKING_LINK.pause(_POLL_SECONDS if switch.store_bytes < _LARGE_BYTES else 1.0)
             request = self._chunk_at(offset) if loaded_bytes else switch
             self._may_have_switched |= request is switch
         return response.completed
@@ -162,24 +181,31 @@ class Transfer:
         switch = self._switch
         self._file.seek(offset)
         data = self._file.read(min(_CHUNK_BYTES, switch.size - offset))
-        return Request(action=Request.UPLOAD, id=switch.id, sha256=switch.sha256, offset=offset, data=data)
+        chunk = Request(action=Request.UPLOAD, id=switch.id, sha256=switch.sha256, offset=offset, data=data)
+        chunk.keeps_leases = switch.keeps_leases
+        return chunk
 
     def _stream_from(self, offset: int) -> int:
         """Upload several chunks at a time until one fails, and return the offset at which to continue."""
 
-        def send(chunk: Request) -> bool:
+        def send(chunk: Request) -> float | None:
+            began = time.monotonic()
             with suppress(CallError):  # The caller repeats that chunk, and then meets the error itself.
-                members = finish(step(self._cluster, chunk)).members
-                return all(one.received_bytes > chunk.offset for one in members)
-            return False
+                if all(one.received_bytes > chunk.offset for one in finish(step(self._cluster, chunk)).members):
+                    return time.monotonic() - began
+            return None
 
-        sent: deque[tuple[int, Future[bool]]] = deque()
+        size, window_chunks = self._switch.size, 1
+        sent: deque[tuple[int, Future[float | None]]] = deque()
         with ThreadPoolExecutor(_WINDOW_CHUNKS, "upload") as pool:
-            for start in range(offset, self._switch.size, _CHUNK_BYTES):
-                sent.append((start, pool.submit(send, self._chunk_at(start))))
-                if len(sent) == _WINDOW_CHUNKS:
-                    offset, has_arrived = sent.popleft()
-                    if not has_arrived.result():
-                        break
-                    self._progress(f"bytes uploaded, of {self._switch.size}", offset)
-        return offset
+            while sent or offset < size:
+                while offset < size and len(sent) < window_chunks:
+                    sent.append((offset, pool.submit(send, self._chunk_at(offset))))
+                    offset += _CHUNK_BYTES
+                start, call = sent.popleft()
+                if (seconds := call.result()) is None:
+                    return start
+                window_chunks += 1 if seconds < _QUICK_CHUNK_SECONDS else -1
+                window_chunks = max(1, min(window_chunks, _WINDOW_CHUNKS))
+                self._progress(f"bytes uploaded, of {size}", start)
+        return size

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import os
 import shutil
+from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 from typing import Final
@@ -13,14 +14,15 @@ from google.protobuf.message import DecodeError
 
 from dualmode import limits
 from dualmode.api import dualmodepb
+from dualmode.api.key_range import prefix_end
 from dualmode.errors import StorageError
 from dualmode.member.directory import store_directories
 from dualmode.member.snapshots.file import pause
-from dualmode.member.snapshots.receiver import space_check
 from dualmode.member.state.auth.accounts import Accounts
 from dualmode.runtime import platform
 from dualmode.runtime.directories import sync_directory
 from dualmode.storage.backend import Backend
+from dualmode.storage.mvcc import rows
 from dualmode.storage.mvcc.store import Store
 
 #: Far above any real revision, and far below the point at which one would overflow.
@@ -44,6 +46,10 @@ def _check_state(store: Store) -> None:
     users, _, _ = accounts.users(), accounts.roles(), store.leases.all()
     if accounts.is_enabled and not any(user.name == b"root" and "root" in user.roles for user in users):
         raise StorageError("it has authentication enabled, but no user root with the role root")
+    marks = rows.history_prefix(b"")  # The records without a key, which only carry a revision.
+    keys = store.backend.count(rows.HEAD, rows.HEAD_END)
+    if store.state.record_count != keys + store.backend.count(marks, prefix_end(marks)):
+        raise StorageError("it has earlier versions of keys")  # `carrying.py` replaces only the newest.
 
 
 class Upload:
@@ -96,21 +102,24 @@ class Upload:
         store_directories.drop_staged(self._member_dir, self.restore.id)
         self.error = error  # The event loop reports this immediately, and the next attempt may need the space.
 
-    def load(self, engine: str, quota_bytes: float) -> None:
-        """Create the staged store atomically from the complete file, or else set `error`."""
+    def load(self, engine: str, quota_bytes: float, check_space: Callable[[int], None]) -> None:
+        """Create the staged store atomically from the complete file, or else set `error`.
+
+        `check_space` raises `NoSpaceError` unless the disk can spare that many bytes.
+        """
         loading = store_directories.staging(self._member_dir, self.restore.id)
         try:
             if self._digest.digest() != self.restore.sha256:
                 raise StorageError("its copy of the file has another hash")
             shutil.rmtree(loading, ignore_errors=True)
-            self._fill(loading, engine, quota_bytes)
+            self._fill(loading, engine, quota_bytes, check_space)
             self._file.unlink()
             loading.rename(store_directories.staged(self._member_dir, self.restore.id))
             self.was_staged = True
         except (StorageError, OSError, DecodeError) as error:
             self.fail(f"cannot load the state: {error}")
 
-    def _fill(self, directory: Path, engine: str, quota_bytes: float) -> None:
+    def _fill(self, directory: Path, engine: str, quota_bytes: float, check_space: Callable[[int], None]) -> None:
         # Imported late: few members ever restore.
         from dualmode.storage.bbolt.compressed import CompressedData
         from dualmode.storage.bbolt.load import load
@@ -119,11 +128,10 @@ class Upload:
 
         with self._file.open("rb") as file, closing(Backend.open(directory, new_engine=engine)) as backend:
             database = BboltFile(CompressedData(file))  # It validates each page that the loading reads.
-            check_space = space_check(directory)
 
             def between_rows() -> None:
                 pause()
-                check_space()
+                check_space(2 * _CHECKED_BYTES)
                 self.loaded_bytes += _CHECKED_BYTES
 
             loaded = load(

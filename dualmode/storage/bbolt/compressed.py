@@ -11,8 +11,6 @@ import struct
 from bisect import bisect_right
 from typing import IO, TYPE_CHECKING, Final, NamedTuple
 
-import google_crc32c
-
 from dualmode.errors import StorageError
 from dualmode.runtime.lazy_imports import lazily
 
@@ -36,10 +34,6 @@ class CompressingFile:
     def __init__(self, file: IO[bytes]) -> None:
         self._file = file
         self._offset = 0
-        #: How much has been written.
-        self.size_bytes = 0
-        #: The CRC of that. Unlike the blocks, it does not depend on the compressor's version.
-        self.checksum = 0
 
     def seek(self, offset: int, /) -> None:
         """Continue at this offset in the database."""
@@ -52,9 +46,7 @@ class CompressingFile:
             frame = memoryview(cramjam.zstd.compress(content, _LEVEL))
             self._file.write(_HEADER.pack(self._offset + start, len(content), len(frame)))
             self._file.write(frame)
-        self.checksum = google_crc32c.extend(self.checksum, data)
         self._offset += len(data)
-        self.size_bytes += len(data)
 
 
 class _Block(NamedTuple):

@@ -67,7 +67,7 @@ class Scripted:
 
     def _act(self, request):
         if request.action == Request.BEGIN:
-            fields = request.size, request.sha256, request.known_id, request.database_bytes
+            fields = request.size, request.sha256, request.known_id, request.store_bytes
             assert fields == (len(self.data), SHA256, 3, 99)
             return Response(id=ID)
         assert request.id == ID
@@ -85,7 +85,7 @@ class Scripted:
 
     def restore(self):
         session = Session(GlobalOptions({"user": "root", "password": "old", "auth_jwt_token": "old"}))
-        switch = Request(action=Request.SWITCH, size=len(self.data), sha256=SHA256, known_id=3, database_bytes=99)
+        switch = Request(action=Request.SWITCH, size=len(self.data), sha256=SHA256, known_id=3, store_bytes=99)
         transfer = Transfer(session, self, io.BytesIO(self.data), switch, WAIT_SECONDS)
         finish(transfer.run(lambda completed: self.reported.append(completed.id)))
 

@@ -6,9 +6,12 @@ import io
 import re
 
 from dualmode.api import dualmodepb
+from dualmode.backups.format.folded_snapshots import Folded, live_rows, revision_in, write_database
+from dualmode.backups.locations.interface import no_progress
 from dualmode.main import main
 from dualmode.storage.bbolt.compressed import CompressingFile
 from dualmode.storage.bbolt.files import HASH_BYTES
+from dualmode.storage.bbolt.reader import BboltFile
 from tests.harness.waiting import eventually
 
 Request = dualmodepb.RestoreRequest
@@ -38,8 +41,17 @@ def restore_files(data_dir):
 
 
 def compressed(snapshot):
-    """Return the form in which the contents of a snapshot file are uploaded."""
-    CompressingFile(file := io.BytesIO()).write(snapshot[:-HASH_BYTES])
+    """Return the form in which the newest state in the contents of a snapshot file is uploaded."""
+    base = BboltFile(snapshot[:-HASH_BYTES])
+    revision = max([1, *(revision_in(name) for name, _ in base.items(b"key"))])
+    folded = Folded(base, live_rows(base, revision, no_progress), {}, True, revision, False)
+    write_database(folded, CompressingFile(file := io.BytesIO()), no_progress)
+    return file.getvalue()
+
+
+def compressed_unchanged(database):
+    """Return the compressed blocks of any bytes."""
+    CompressingFile(file := io.BytesIO()).write(database)
     return file.getvalue()
 
 

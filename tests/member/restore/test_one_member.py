@@ -1,6 +1,5 @@
 """`dualmode restore` and its steps, against a single member."""
 
-import json
 import shutil
 import threading
 import time
@@ -23,6 +22,7 @@ from tests.member.restore.commands import (
     Request,
     begin,
     compressed,
+    compressed_unchanged,
     failing_switch,
     keys_of,
     replaced_revision,
@@ -32,51 +32,9 @@ from tests.member.restore.commands import (
     switch,
     upload,
 )
+from tests.member.restore.sites import BAD, GOOD, enable_authentication
 
 pytestmark = pytest.mark.slow
-GOOD, BAD = {"a": "good"}, {"a": "bad", "b": "bad"}
-
-
-class Site:
-    """A member, and a snapshot file of its state `GOOD`."""
-
-    def __init__(self, member, client, directory):
-        self.member, self.client, self.data_dir, self.file = member, client, directory / "data", directory / "good.db"
-
-    def run(self, *words, status=0):
-        return run(*words, "--endpoints", self.member.url, status=status)
-
-    def restore(self, *flags, status=0):
-        return self.run("restore", self.file, *flags, status=status)
-
-    def put(self, keys):
-        for key, value in keys.items():
-            self.client.Put(key=key.encode(), value=value.encode())
-
-    def restart(self):
-        self.member.kill()
-        self.member.start()
-        self.client.close()
-        self.client = Client(f"{self.member.host}:{self.member.port}")
-
-    def findings(self):
-        found = httpx.get(f"{self.member.url}/status/diagnosis", trust_env=False).json()["findings"]
-        return {one["problem"]: one for one in found}
-
-    def marker(self):
-        return json.loads((self.data_dir / "member" / "dualmode.json").read_text())["format"]
-
-
-@pytest.fixture
-def site(tmp_path, request):
-    with dualmode.Member(data_dir=tmp_path / "data", bcrypt_cost=4, **getattr(request, "param", {})) as member:
-        site = Site(member, Client(f"{member.host}:{member.port}"), tmp_path)
-        if not getattr(request, "param", {}).get("await_restore"):
-            site.put(GOOD)
-            site.run("snapshot", "save", site.file)
-            site.put(BAD)
-        yield site
-        site.client.close()
 
 
 @pytest.mark.parametrize(
@@ -103,7 +61,7 @@ def test_a_restore_is_previewed_applied_and_undone(site, tmp_path):
     site.run("ctl", "diagnose")
     assert "ends at revision 4" in site.run("snapshot", "save", "--replaced=3", tmp_path / "bad.db", status=5)
     site.run("snapshot", "save", "--replaced=4", tmp_path / "bad.db")
-    assert "also deletes the state" in site.run("restore", tmp_path / "bad.db", "--apply")
+    site.run("restore", tmp_path / "bad.db", "--apply")
     assert keys_of(site.client) == BAD
     eventually(lambda: len(list(site.data_dir.glob("member/store*"))) == 2, "only the last replaced store is kept")
     assert "has deleted" in site.run("restore", "--discard-replaced")
@@ -128,7 +86,7 @@ def test_a_repeated_command_loses_nothing(site, tmp_path, monkeypatch):
     site.put({"last": "1"})
     site.restore(*advised, status=1)
     assert keys_of(site.client).keys() == {"a", "last"}
-    site.restore("--apply", "--again")
+    site.restore("--apply", "--again", "--discard-replaced")
     assert keys_of(site.client) == GOOD
     assert "meanwhile" in error_of(begin, client=site.client, database=b"from a command that has seen no restore")[1]
 
@@ -137,20 +95,12 @@ def test_the_same_arguments_are_a_repetition_for_a_location_but_not_for_a_file(s
     site.restore("--apply")
     site.put({"later": "1"})
     site.run("snapshot", "save", site.file)
-    site.restore("--apply")
+    site.restore("--apply", "--discard-replaced")
     site.run("snapshot", "save", other := tmp_path / "other.db")
     assert "add --again=" in site.run("restore", other, "--apply", "--again=5", status=1)
     for status in (0, 1):
         site.run("backup", "take", tmp_path / "backups")
-        site.run("restore", tmp_path / "backups", "--apply", status=status)
-
-
-def enable_authentication(client, password):
-    client.UserAdd(name="root", password=password)
-    client.UserGrantRole(user="root", role="root")
-    client.UserAdd(name="app", password="app")
-    client.AuthEnable()
-    client.log_in("root", password)
+        site.run("restore", tmp_path / "backups", "--apply", "--discard-replaced", status=status)
 
 
 def test_only_root_restores_and_no_token_or_permission_survives(site, tmp_path, monkeypatch):
@@ -161,8 +111,9 @@ def test_only_root_restores_and_no_token_or_permission_survives(site, tmp_path, 
     for login in ((), ("--user=app:app",)):
         site.run("restore", secured, "--apply", *login, status=1)
         site.run("restore", "--discard-replaced", *login, status=1)
-    assert "--without-authentication" in site.restore("--apply", "--user=root:new", status=1)
-    assert "--accept-other-password" in site.run("restore", secured, "--apply", "--user=root:new", status=1)
+    flags = "--apply", "--restore-users", "--discard-replaced"
+    assert "--without-authentication" in site.restore(*flags, "--user=root:new", status=1)
+    assert "--accept-other-password" in site.run("restore", secured, *flags, "--user=root:new", status=1)
     real_step = restore_steps.step
 
     async def losing_the_response(cluster, request):
@@ -171,12 +122,15 @@ def test_only_root_restores_and_no_token_or_permission_survives(site, tmp_path, 
         return await real_step(cluster, request)
 
     monkeypatch.setattr(restore_steps, "step", losing_the_response)
-    assert "Restored 2 keys" in site.run("restore", secured, "--apply", "--user=root:new", "--accept-other-password")
+    printed = site.run("restore", secured, *flags, "--user=root:new", "--accept-other-password")
+    assert "Restored 2 keys" in printed
+    assert "restore that file with --restore-users" in printed
+    assert ":new" not in printed
     site.run("restore", secured, "--user=root:old")
     assert error_of(site.client.Range, key=b"a")[0] is grpc.StatusCode.UNAUTHENTICATED
     site.client.token = ""
     assert not site.client("dualmodepb.Restore/Outcome", id=0).completed.id
-    site.restore("--apply", "--user=root:old", "--without-authentication")
+    site.restore(*flags, "--user=root:old", "--without-authentication")
     assert "--accept-other-password" in site.run("restore", secured, "--apply", status=1)
     assert keys_of(site.client) == GOOD
 
@@ -194,6 +148,7 @@ def test_a_jwt_does_not_outlive_the_restore_of_another_password(tmp_path):
             file,
             "--apply",
             "--user=root:an intruder's",
+            "--restore-users",
             "--accept-other-password",
             "--endpoints",
             member.url,
@@ -237,12 +192,12 @@ def test_a_jwt_of_a_lost_cluster_is_outdated_after_its_restore(tmp_path, way):
         assert error_of(client.Put, key=b"a") == error_of(client.AuthDisable) == refusal
 
 
-def test_restored_leases_expire_and_others_are_gone(site):
+def test_on_request_all_leases_end_and_restored_ones_expire(site):
     site.client.Put(key=b"leased", lease=site.client.LeaseGrant(TTL=2, ID=7).ID)
     site.run("snapshot", "save", site.file)
     site.client.LeaseGrant(TTL=600, ID=8)
-    assert "lease revoke" in site.restore("--apply")
-    assert site.client.LeaseTimeToLive(ID=8).TTL == -1
+    assert "every running lease ends" in site.restore("--apply", "--restore-leases")
+    assert [site.client.LeaseTimeToLive(ID=lease).TTL for lease in (7, 8)] == [-1, -1]
     eventually(lambda: keys_of(site.client) == BAD, "the restored lease expires")
 
 
@@ -277,16 +232,16 @@ def test_a_file_that_cannot_be_staged_changes_nothing_and_is_deleted(site):
     for announced, sent, reason in (
         (database, bytes(len(database)), "hash"),
         (b"x" * 9999, b"x" * 9999, "invalid compressed block"),
-        (compressed(b"x" * 9999), compressed(b"x" * 9999), "invalid database"),
+        (compressed_unchanged(b"x" * 9999), compressed_unchanged(b"x" * 9999), "invalid database"),
     ):
         restore = begin(site.client, announced)
         assert reason in upload(site.client, restore, sent)[0].error
         assert not site.client(STEP, action=Request.SWITCH, **restore).completed.id
         assert (keys_of(site.client), restore_files(site.data_dir)) == (BAD, [])
     assert "--quota-backend-bytes" in site.client(STEP, record_bytes=10**12).members[0].error
-    for size in ("size", "database_bytes"):
+    for size in ("size", "store_bytes"):
         assert "its disk can spare" in site.client(STEP, **{size: 10**15}).members[0].error
-    too_large = {"action": Request.BEGIN, "size": 1, "sha256": bytes(32), "database_bytes": 10**15}
+    too_large = {"action": Request.BEGIN, "size": 1, "sha256": bytes(32), "store_bytes": 10**15}
     assert "its disk can spare" in error_of(lambda: site.client(STEP, **too_large))[1]
     for fields in ({"action": Request.BEGIN, "size": 1}, {"action": Request.SWITCH}, {"action": 9, "id": 1}):
         assert error_of(lambda fields=fields: site.client(STEP, **fields))[0] is grpc.StatusCode.INVALID_ARGUMENT
@@ -316,7 +271,7 @@ def test_a_staged_store_outlasts_a_restart_and_bars_other_programs_until_it_is_c
     usual = site.marker()
     restore = stage(site.client, site.file)
     site.member.stop()
-    assert site.marker() == 5
+    assert site.marker() == 6
     assert "during a restore" in run("back-to-etcd", "--data-dir", site.data_dir, status=1)
     site.member.start()
     site.restart()
@@ -375,7 +330,7 @@ def test_the_backups_continue_in_the_same_location(site, tmp_path):
         assert site.run("restore", backups, "--to", point).endswith(
             f".db@{point} --apply\n" if point == 2 else "--apply\n"
         )
-        site.run("restore", backups, "--to", point, "--apply")
+        site.run("restore", backups, "--to", point, "--apply", "--discard-replaced")
         assert keys_of(site.client) == keys
         assert seen < (seen := site.client.Range(key=b"a").header.revision)
         site.run("backup", "take", backups)
@@ -386,7 +341,7 @@ def test_the_backups_continue_in_the_same_location(site, tmp_path):
 def test_the_recipes_of_the_python_client_carry_on(site):
     is_lost = threading.Event()
     with site.member.client() as etcd, etcd.mirror("") as mirror, etcd.lock("door", on_lost=is_lost.set):
-        site.restore("--apply")
+        site.restore("--apply", "--restore-leases")
         mirror.wait_for(etcd.put("later", "1").revision, timeout=30)
         assert {key.decode(): mirror[key].text for key in mirror} == GOOD | {"later": "1"}
         assert is_lost.wait(30)

@@ -22,9 +22,9 @@ from tests.member.restore.stores import Request, begin, database_with_a, stage
 @pytest.mark.parametrize(
     ("sizes", "is_full", "error"),
     [
-        ({"record_bytes": 999_999, "size": 20, "database_bytes": 30}, False, ""),
+        ({"record_bytes": 999_999, "size": 20, "store_bytes": 30}, False, ""),
         ({"record_bytes": 1_000_000}, False, "raise --quota-backend-bytes"),
-        ({"size": 20, "database_bytes": 31}, False, "need 51 bytes, and its disk can spare 50; enlarge it, or free"),
+        ({"size": 20, "store_bytes": 31}, False, "need 51 bytes, and its disk can spare 50; enlarge it, or free"),
         ({}, True, "its disk is nearly full; enlarge it, or free"),
     ],
 )

@@ -2,6 +2,7 @@
 
 import hashlib
 import io
+import re
 import shutil
 from contextlib import asynccontextmanager, closing
 from unittest.mock import patch
@@ -20,9 +21,11 @@ from dualmode.member.state import restores
 from dualmode.member.state.doubts import Doubts
 from dualmode.storage.backend import Backend
 from dualmode.storage.bbolt.writer import Writer
+from dualmode.storage.mvcc import keyvalue
 from dualmode.storage.mvcc.store import Store
 from tests.harness.waiting import until
 from tests.member.harness import running_member, submit
+from tests.member.restore.commands import compressed_unchanged
 from tests.member.restore.stores import Request, stage
 
 
@@ -78,8 +81,15 @@ async def test_a_switch_that_is_repeated_after_a_failure_gives_the_same_store(tm
     for name, function in (("once", run), ("twice", run_twice)):
         monkeypatch.setattr(StoreSwitch, "run", function)
         async with staged_member(tmp_path / name) as (member, switch):
+            await submit(member, etcdserverpb.AuthUserAddRequest(name="app", options={"no_password": True}))
+            await submit(member, etcdserverpb.LeaseGrantRequest(ID=7, TTL=600))
+            await submit(member, etcdserverpb.PutRequest(key=b"lock", lease=7))
+            switch.keeps_accounts = switch.keeps_leases = True
             await submit(member, switch)
-            found.append((member.store.revision, member.state.accounts.revision, member.store.state.record_count))
+            store, accounts = member.store, member.state.accounts
+            await until(lambda store=store: store.state.compaction_finished == store.revision)
+            found.append((store.revision, accounts.revision, store.state.record_count, store.digest.value))
+            assert (store.leases.keys_of(7), [user.name for user in accounts.users()]) == ([b"lock"], [b"app"])
     assert found[0] == found[1]
 
 
@@ -137,8 +147,9 @@ async def test_no_alarm_stays_in_force(tmp_path):
         {b"auth": [(b"authEnabled", b"\x01")]},
         {b"lease": [(bytes(8), b"\x08")]},
         {b"key": [(row_name(1 << 62), b"")]},
+        {b"key": [(row_name(number), keyvalue.encode(b"a", 2, number, number - 1, b"", 0)) for number in (2, 3)]},
     ],
-    ids=["auth revision", "user", "role", "no root", "lease", "revision"],
+    ids=["auth revision", "user", "role", "no root", "lease", "revision", "history"],
 )
 async def test_damage_that_would_stop_all_members_after_the_switch_prevents_it(tmp_path, buckets):
     writer = Writer(file := io.BytesIO())
@@ -146,12 +157,12 @@ async def test_damage_that_would_stop_all_members_after_the_switch_prevents_it(t
         with writer.bucket(name) as bucket:
             bucket.put_all(rows)
     writer.finish()
-    data = file.getvalue()
+    data = compressed_unchanged(file.getvalue())
     upload = Upload(tmp_path, Request(id=1, size=len(data), sha256=hashlib.sha256(data).digest()))
     upload.append(0, data)
-    upload.load("auto", 1 << 30)
+    upload.load("auto", 1 << 30, lambda size_bytes: None)
     assert upload.error.startswith("cannot load the state")
-    assert "hash" not in upload.error
+    assert not re.search("hash|compressed", upload.error)
     assert not store_directories.restore_ids(tmp_path)
 
 

@@ -23,20 +23,10 @@ def test_parts_that_are_written_in_any_order_are_read_in_any_slices(seed):
         for number in numbers:
             output.write(parts[number])
     data = CompressedData(io.BytesIO(file.getvalue()))
-    assert len(data) == output.size_bytes == len(expected)
+    assert len(data) == len(expected)
     bounds = [max(0, offset + shift) for offset in offsets for shift in (-1, 0, 1)]
     for start, end in [(None, None), *(rng.choices(bounds, k=2) for _ in range(20))]:
         assert data[start:end] == expected[start:end]
-
-
-def test_the_checksum_tells_contents_of_one_size_apart():
-    def checksum(*parts):
-        output = CompressingFile(io.BytesIO())
-        for part in parts:
-            output.write(part)
-        return output.checksum
-
-    assert checksum(b"ab", b"c") == checksum(b"abc") != checksum(b"xb", b"c")
 
 
 class CountedFile(io.BytesIO):

@@ -172,7 +172,7 @@ class Restores:
 
     def _start_command(self) -> Process:
         endpoints = ",".join(one.url for one in self._rng.sample(self._world.members, self._world.size))
-        arguments = ["restore", str(self._file), "--apply", "--again", "--wait=30s", f"--endpoints={endpoints}"]
+        arguments = ["restore", str(self._file), "--apply", "--again", "--discard-replaced", "--wait=30s", f"--endpoints={endpoints}"]
         return Process("command", self._world.operator_host, lambda: dualmode_main(arguments, {}))
 
     async def _restore(self, *, must_succeed: bool = False) -> bool:
