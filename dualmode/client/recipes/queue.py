@@ -7,16 +7,26 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from typing import NamedTuple
 
 from dualmode.api import concurrency, mvccpb
 from dualmode.api import etcdserverpb as pb
 from dualmode.api.key_range import prefix_end
 from dualmode.client.core.cluster import Cluster
 from dualmode.client.status import CallError
+from dualmode.client.transactions import is_owned, request_of
 from dualmode.client.values import KeyValue
 from dualmode.errors import Code
 
 Filter = Callable[[mvccpb.KeyValue], bool]
+
+
+class Place(NamedTuple):
+    """A contender's key, as it was created."""
+
+    key: bytes
+    create_revision: int
+    lease: int
 
 
 def is_in_queue(key: bytes, prefix: bytes) -> bool:
@@ -25,21 +35,21 @@ def is_in_queue(key: bytes, prefix: bytes) -> bool:
 
 
 async def ahead(
-    cluster: Cluster, key: bytes, joined_at: int, count: int, matches: Filter, keys_only: bool, timeout: float
+    cluster: Cluster, own: Place, count: int, matches: Filter, keys_only: bool, timeout: float
 ) -> tuple[list[mvccpb.KeyValue], int]:
-    """Return the nearest `count` matching keys ahead of `key`, and the revision at which they were read.
+    """Return the nearest `count` matching keys ahead of `own`, and the revision at which they were read.
 
-    Raises CallError (NOT_FOUND) if `key` is no longer in the queue.
+    Raises CallError (NOT_FOUND) if `own` is no longer in the queue.
     """
+    key, joined_at, _ = own
     prefix = key[: key.rindex(b"/") + 1]
     earlier = pb.RangeRequest(key=prefix, range_end=prefix_end(prefix), sort_order="DESCEND", sort_target="CREATE")
     earlier.keys_only, earlier.max_create_revision = keys_only, joined_at - 1
     # A reader skips other readers, and usually finds a writer without reading the whole queue.
     earlier.limit = 8 if key.endswith(b".read") else count
     while True:
-        request = pb.TxnRequest(
-            compare=[concurrency.has_create_revision(key, joined_at)], success=[pb.RequestOp(request_range=earlier)]
-        )
+        request = request_of(is_owned(*own), [], [])
+        request.success.add(request_range=earlier)
         try:
             response = await cluster.transact(request, timeout, repeatable=True)
         except CallError as error:

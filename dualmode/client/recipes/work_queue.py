@@ -3,7 +3,8 @@
 An item costs one transaction to put it, and one each to join the line, to take the item and to finish it. A worker
 that finds no item also opens a watch. Only the first few of those workers follow the whole line. Each of the others
 *sleeps* until one of its nearest predecessors leaves, as the waiters of a lock do, and then reads the line again.
-A predecessor in its own client wakes it and leaves it the watch. Any others may be dead, so it also reads periodically.
+A predecessor in its own client that leaves soon wakes it and leaves it the watch. Any others may be dead, so it also
+reads periodically.
 
 No write of a waiting worker is repeated. After a failure it revokes its lease, which removes what it has written and
 rejects what is still in flight, and starts again with another.
@@ -12,7 +13,6 @@ rejects what is still in flight, and starts again with another.
 from __future__ import annotations
 
 import logging
-import math
 import os
 from collections.abc import Sequence
 from contextlib import closing, suppress
@@ -165,8 +165,8 @@ class _Worker:
             is_abandoned = True
             raise
         finally:
-            if item and self._heir and not self._heir._has_left.is_set():
-                self._heir._watch = self._watch
+            if item and (heir := self._heir) and not heir._has_left.is_set():
+                heir._watch = self._watch
             elif self._watch:
                 self._watch.close()
             self._watch = self._heir = None
@@ -238,8 +238,7 @@ class _Worker:
             if monotonic() >= deadline:
                 return None
             if own := next(filter(None, (self._own_workers.get(kv.key) for kv in reversed(awaited))), None):
-                own._heir = self
-                await own._has_left.wait(deadline - monotonic())
+                await self._sleep_behind(own, revision, deadline)
                 return b""
             deadline = min(deadline, monotonic() + min(_SLEEP_SECONDS * ahead_count, self._lease.ttl_seconds / 3))
             with closing(self._feed(awaited[0].key, awaited[-1].key + b"\0", revision, filters=["NOPUT"])) as feed:
@@ -249,13 +248,26 @@ class _Worker:
             await self._read_page(line, IDLE, workers, revision)
         return b"" if self._has_removed_orphan else await self._follow(line, revision, deadline)
 
+    async def _sleep_behind(self, own: _Worker, revision: int, deadline: float) -> None:
+        """Wait until a worker of this client leaves the line. Raises CallError if `revision` is gone.
+
+        Only a watch reports a restore. A short sleep saves its cost, because the line is read again anyway.
+        """
+        own._heir = self
+        seconds = min(deadline - monotonic(), self._lease.ttl_seconds / 3)
+        if await own._has_left.wait(seconds) or monotonic() >= deadline:
+            return
+        own._heir = None
+        with closing(self._feed(own._own_key, b"", revision, filters=["NOPUT"])) as feed:
+            await self._lease.next_changes(feed, deadline)
+
     def _is_orphan(self, kv: mvccpb.KeyValue | KeyValue) -> bool:
         """Return whether a key stands for no worker: an import has dropped its lease, or a restore has revived it."""
         return kv.lease in (0, self._lease.id) and kv.key != self._own_key and not kv.key.startswith(self._keys.items)
 
     def _awaited(self, workers: Sequence[mvccpb.KeyValue]) -> list[mvccpb.KeyValue]:
-        """Return the nearest workers that have joined before this one, or none if there are too few."""
-        joined_at = next((kv.create_revision for kv in workers if kv.key == self._own_key), math.inf)
+        """Return the nearest workers that have joined before this one, or none if there are too few or it has left."""
+        joined_at = next((kv.create_revision for kv in workers if kv.key == self._own_key), 0)
         earlier = [kv for kv in workers if kv.create_revision < joined_at][:_AWAKE_WORKERS]
         return earlier if len(earlier) == _AWAKE_WORKERS else []
 

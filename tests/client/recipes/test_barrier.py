@@ -275,3 +275,24 @@ def test_a_restore_that_forgets_an_arrival_breaks_the_barrier(tmp_path: Path) ->
         member.start()
         with pytest.raises(BrokenBarrierError, match="restored"):
             barrier.wait(0)
+
+
+@pytest.mark.parametrize("size", [1, 2])
+def test_a_running_group_repairs_the_record_that_a_restore_has_rewound(client, pool, size) -> None:
+    """A restore keeps the parties' keys, which have leases. A newcomer must neither join them nor wait for them."""
+    running = group(client, pool, size)
+    client.delete("phases/barrier/formed")
+    newcomers = pool.submit(group, client, pool, size)
+    eventually(lambda: client.count(PARTIES) == 2 * size, "the newcomers have entered")
+    with ThreadPoolExecutor(size) as others:
+        list(others.map(lambda party: party.wait(60), running))
+    list(pool.map(lambda party: party.wait(60), newcomers.result(60)))
+
+
+def test_a_newcomer_forms_no_group_with_a_party_whose_record_a_restore_has_removed(client, pool) -> None:
+    left, stayed = group(client, pool, 2)
+    list(pool.map(lambda party: party.wait(60), (left, stayed)))
+    left.__exit__(None, None, None)
+    client.delete("phases/barrier/formed")
+    with pytest.raises(TimeoutError), client.barrier("phases", 2, timeout=0.5):
+        pass

@@ -7,7 +7,7 @@ import pytest
 from dualmode.api import etcdserverpb as pb
 from dualmode.api import mvccpb
 from dualmode.client.core.link import finish
-from dualmode.client.recipes.queue import ahead
+from dualmode.client.recipes.queue import Place, ahead
 from dualmode.client.status import CallError
 from dualmode.errors import Code, LimitReached
 
@@ -22,7 +22,7 @@ class Queue:
         self.most, self.error, self.limits = most, error, []
 
     async def transact(self, request, timeout, repeatable):
-        (compare,), read = request.compare, request.success[0].request_range
+        compare, read = request.compare[0], request.success[0].request_range
         assert (repeatable, read.sort_order, read.sort_target) == (True, read.DESCEND, read.CREATE)
         self.limits.append(read.limit)
         assert len(self.limits) < 10, "the same read is repeated"
@@ -37,8 +37,8 @@ class Queue:
         )
 
     def writers_ahead_of_last(self, count=1, joined_at=None):
-        key, joined_at = self.kvs[-1].key, joined_at or len(self.kvs)
-        found, revision = finish(ahead(self, key, joined_at, count, lambda kv: b".read" not in kv.key, True, 1))
+        place = Place(self.kvs[-1].key, joined_at or len(self.kvs), self.kvs[-1].lease)
+        found, revision = finish(ahead(self, place, count, lambda kv: b".read" not in kv.key, True, 1))
         assert revision == 99
         return [kv.key for kv in found]
 

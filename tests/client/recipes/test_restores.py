@@ -1,13 +1,14 @@
 """Recipes after a restore that brings back their former keys and leases."""
 
 import shutil
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import suppress
 
 import pytest
 
 import dualmode
 from dualmode.embed.member import wait_until
+from tests.client.recipes.lasting import unique
 from tests.member.restore.commands import run
 
 pytestmark = pytest.mark.slow
@@ -85,3 +86,77 @@ def test_the_recipes_carry_on_through_a_restore_into_the_running_cluster(tmp_pat
         assert (lost.wait_lost(60), etcd.transact(kept.condition).succeeded) == (True, True)
         wait_until(lambda: mirror["config/n"].text == "1" and etcd.get("web").text == "later", 60, "both are current")
         assert etcd.counter("config/n").add() == 2
+
+
+def revive_under_another_lease(etcd, key):
+    """Change a key as a restore does that brings it back after its deletion: only its lease differs."""
+    etcd.put(key, etcd.get(key).value, lease=etcd.lease(600, keep_alive=False).grant())
+
+
+def test_a_revived_key_gives_its_former_holder_no_authority(shared_member):
+    with shared_member.client(namespace=unique("revived")) as etcd:
+        held, queue = etcd.lock("lock", ttl=600).hold(), etcd.queue("jobs", ttl=600)
+        queue.put("item")
+        item = queue.take()
+        assert etcd.transact([held.condition, item.condition])
+        revive_under_another_lease(etcd, held.key)
+        revive_under_another_lease(etcd, etcd.get_prefix("jobs/queue/line/held/")[0].key)
+        assert not etcd.transact(held.condition)
+        assert not item.finish()
+
+
+def test_a_waiter_and_a_holder_do_not_take_a_revived_key_for_their_own(shared_member):
+    with shared_member.client(namespace=unique("revived")) as etcd, ThreadPoolExecutor(1) as pool:
+        first = etcd.lock("lock", ttl=600).hold()
+        waiter = pool.submit(etcd.lock("lock", ttl=600).hold, 60)
+        wait_until(lambda: etcd.count("lock/") == 2, 60, "it waits")
+        revive_under_another_lease(etcd, next(kv.key for kv in etcd.get_prefix("lock/") if kv.key != first.key))
+        first.release()
+        assert waiter.exception().code == dualmode.Code.NOT_FOUND
+        held = etcd.lock("other", ttl=3).hold()
+        revive_under_another_lease(etcd, held.key)
+        assert held.wait_lost(30)
+
+
+def lose_all_but(snapshot, member, data):
+    """Replace a member's data with a snapshot, whose leases keep their IDs, as after a total loss."""
+    with member.client() as etcd:
+        [own] = etcd.members()
+    member.kill()
+    shutil.rmtree(data)
+    flags = (f"--initial-cluster={own.name}={own.peer_urls[0]}", f"--initial-advertise-peer-urls={own.peer_urls[0]}")
+    run("backup", "restore", snapshot, f"--data-dir={data}", f"--name={own.name}", *flags)
+    member.start()
+
+
+def test_a_holder_reads_its_key_as_soon_as_its_watch_reports_a_restore(tmp_path):
+    """Its next periodic read, and its next renewal, are 200 s away."""
+    with dualmode.Member(data_dir=tmp_path / "data") as member, member.client(timeout=60) as etcd:
+        kept = etcd.lock("kept", ttl=600).hold()
+        etcd.snapshot(tmp_path / "snapshot.db")
+        lost = etcd.lock("lost", ttl=600).hold()
+        lose_all_but(tmp_path / "snapshot.db", member, tmp_path / "data")
+        assert lost.wait_lost(60)
+        assert kept.is_held
+
+
+@pytest.mark.parametrize("workers", [8, pytest.param(20, marks=pytest.mark.full)])
+def test_a_sleeping_worker_notices_a_restore_that_revives_a_key_under_its_lease(tmp_path, workers):
+    """The first worker has since finished an item, and sleeps at the end of the line under the same lease."""
+    data, waiting = tmp_path / "data", []
+    with dualmode.Member(data_dir=data) as member, ThreadPoolExecutor(workers) as pool, member.client() as etcd:
+        queue = etcd.queue("jobs", ttl=15)
+
+        def add_worker(count):
+            waiting.append(pool.submit(queue.take, 120))
+            wait_until(lambda: etcd.count("jobs/queue/line/idle/") == count, 60, "the worker waits")
+
+        for count in range(1, workers + 1):
+            add_worker(count)
+        etcd.snapshot(tmp_path / "snapshot.db")
+        queue.put("first")
+        assert waiting.pop(0).result().finish()
+        add_worker(workers)
+        lose_all_but(tmp_path / "snapshot.db", member, data)
+        queue.put("second", timeout=60)
+        assert next(as_completed(waiting, 60)).result().text == "second"
