@@ -77,6 +77,7 @@ async function roundOfKeys() {
   }
   if (!tree.root) {
     byId("empty").textContent = live.revision = "";
+    await checkedRevision();
     await tree.begin();
     await readAddress();
   }

@@ -53,6 +53,7 @@ async function readAddress() {
 byId("all").onclick = () => choose("", true);
 addEventListener("popstate", () => { if (tree.root) readAddress(); else if (isSignedOut()) hideAddress(); });
 follow(() => panel?.queries() ?? []);
+onRevisionGone(() => panel && showPanel(panel.key, panel instanceof FolderPanel));
 onForget(() => {
   panel?.leave();
   panel = null;

@@ -2,9 +2,9 @@
 // Live updates: when the store's revision changes, one request reloads everything visible. A query is a range request
 // with callbacks: {range, onResult(result), onDenied()}. The second is optional.
 
-// `generation` counts the times the store may have been replaced, for example by a restore. Cached data is then
-// reloaded. At `repeatAt`, the queries run even if the revision has not changed.
-const live = { queries: [], revision: "", generation: 0, most: 100, areTransactionsServed: true, nextAt: 0, repeatAt: Infinity };
+// `generation` counts the times that values must be transferred again. At `repeatAt`, the queries run even if the
+// revision has not changed. No restore has happened between the page's cached reads and the revision `checkedAt`.
+const live = { queries: [], rereaders: [], revision: "", checkedAt: "", generation: 0, most: 100, areTransactionsServed: true, nextAt: 0, repeatAt: Infinity };
 
 // The refresh interval when each query needs its own request.
 const REST_MILLISECONDS = 5000;
@@ -22,9 +22,28 @@ async function revisionNow(seconds) {
   return first ? (await range(first[0], "", { count_only: true })).revision : "0";
 }
 
+// Register a function that reads a part of the page again, because the store may have been restored.
+const onRevisionGone = reread => live.rereaders.push(reread);
+
+// Return a request that reads nothing, and fails if `revision` is gone. The user must be allowed to read `key`.
+const probeOf = (key, revision) => rangeOf(key, "", { count_only: true, revision });
+
+// Return the store's revision, after dropping everything that a restore may have outdated.
+async function checkedRevision() {
+  const revision = await revisionNow(3), { checkedAt } = live, [first] = access.intervals;
+  try {
+    if (checkedAt && checkedAt !== revision && first) await readRange(probeOf(first[0], checkedAt)).catch(unlessDenied);
+  } catch (error) {
+    if (!isRevisionGone(error)) throw error;
+    invalidate();
+    access.learnAgainAt = 0;
+    for (const reread of live.rereaders) reread();
+  }
+  return live.checkedAt = revision;
+}
+
 async function followStore() {
-  const revision = await revisionNow(3).catch(error => { invalidate(); throw error; });
-  if (live.revision && BigInt(revision) < BigInt(live.revision)) invalidate();
+  const revision = await checkedRevision().catch(error => { invalidate(); throw error; });
   if ((revision === live.revision && performance.now() < live.repeatAt) || performance.now() < live.nextAt) return;
   live.repeatAt = Infinity;
   await runQueries(live.queries.flatMap(queries => queries())).catch(error => { repeatQueriesAt(0); throw error; });

@@ -61,6 +61,7 @@ const typedFolder = (typed, like) => typedKey(typed.endsWith("/") ? typed : type
 
 async function askToMove(prefix, isMove) {
   const { count, revision } = await countKeys(prefix), rename = new FolderRename(prefix, revision);
+  const confirmation = await Confirmation.of(prefix, { count, revision });
   showDialog({
     title: `${isMove ? "Rename" : "Copy"} ${keyText(prefix)}`, action: isMove ? "Rename" : "Copy", shows: readable(prefix, endOf(prefix)),
     text: `${counted(count, "key")}.${stepsNote(count, STEP_KEYS)} Existing keys are not overwritten.${unreadableNote(prefix)}`,
@@ -70,36 +71,36 @@ async function askToMove(prefix, isMove) {
       const to = typedFolder(folder, prefix);
       if (to.startsWith(prefix)) throw new Conflict("The destination is inside the source folder. Nothing was written.");
       const summary = isMove
-        ? await new BulkWrite("renamed", dialog, ` Any other keys are still in ${keyText(prefix)}.`).run(bulk => rename.attempt(bulk, to))
-        : await new BulkWrite("copied", dialog).run(bulk => copyAll(bulk, prefix, to, revision, leased));
+        ? await new BulkWrite("renamed", dialog, confirmation, ` Any other keys are still in ${keyText(prefix)}.`).run(bulk => rename.attempt(bulk, to))
+        : await new BulkWrite("copied", dialog, confirmation).run(bulk => copyAll(bulk, prefix, to, revision, leased));
       await arrive(to, true);
       return summary + unreadableNote(prefix);
     },
   });
 }
 
-// Return the question of the dialog that deletes a folder, and the revision that it describes.
+// Return the question of the dialog that deletes a folder, and the confirmation of what it describes.
 async function previewDeletion(prefix) {
   const { count, kvs, revision } = await range(prefix, endOf(prefix), { limit: SAMPLE, keys_only: true });
   const names = kvs.map(kv => element("li", { className: "key" }, keyText(kv.key)));
   const more = count > kvs.length ? [element("li", { className: "quiet" }, `and ${counted(count - kvs.length, "more", "more")}`)] : [];
   const text = [element("ul", {}, ...names, ...more), stepsNote(count, Math.min(PAGE_KEYS, session.mostKeys))];
-  return { title: `Delete ${counted(count, "key")} in ${keyText(prefix)}?`, text, action: `Delete ${counted(count, "key")}`, revision };
+  const confirmation = await Confirmation.of(prefix, { count, revision });
+  return { title: `Delete ${counted(count, "key")} in ${keyText(prefix)}?`, text, action: `Delete ${counted(count, "key")}`, confirmation };
 }
 
 // After a conflict, the user may delete the folder whatever it holds, because its keys may never stop changing.
 async function askToDeleteFolder(prefix) {
-  const preview = await previewDeletion(prefix);
-  let confirmed = preview.revision;
+  let preview = await previewDeletion(prefix), confirmed = preview.confirmation.revision;
   async function offerToForce(dialog) {
-    const { title, text } = await previewDeletion(prefix);
-    dialog.ask({ title, text: [...text, "This will also delete keys that other clients write meanwhile."], action: "Delete anyway" });
+    preview = await previewDeletion(prefix);
+    dialog.ask({ title: preview.title, text: [...preview.text, "This will also delete keys that other clients write meanwhile."], action: "Delete anyway" });
     confirmed = null;
   }
   showDialog({
     ...preview, isDangerous: true, shows: [[prefix, endOf(prefix)]],
     async act(_, dialog) {
-      const summary = await new BulkWrite("deleted", dialog).run(bulk => deleteAll(bulk, prefix, confirmed)).catch(async error => {
+      const summary = await new BulkWrite("deleted", dialog, preview.confirmation).run(bulk => deleteAll(bulk, prefix, confirmed)).catch(async error => {
         if (error.cause instanceof Conflict) await offerToForce(dialog).catch(() => {}); // The conflict matters more.
         throw error;
       });

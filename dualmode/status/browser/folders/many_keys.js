@@ -15,14 +15,12 @@ async function* steps(pairs) {
   if (step.length) yield step;
 }
 
-const isAfter = (revision, other) => BigInt(revision) > BigInt(other);
-
 // One run of a bulk write. All its transactions pass through it, so that it can say what was done however it stops.
 class BulkWrite {
-  // `verb` is a past participle, such as "renamed". `dialog` shows the progress, and `rest` says where a stop leaves the
-  // other keys.
-  constructor(verb, dialog, rest = "") {
-    Object.assign(this, { verb, dialog, rest, done: 0, skipped: new Map(), isWriting: false });
+  // `verb` is a past participle, such as "renamed". `dialog` shows the progress. `confirmation` is that of the folder
+  // which the dialog has described, if any, and `rest` says where a stop leaves the other keys.
+  constructor(verb, dialog, confirmation = null, rest = "") {
+    Object.assign(this, { verb, dialog, confirmation, rest, done: 0, skipped: new Map(), isWriting: false });
   }
 
   get summary() {
@@ -34,11 +32,16 @@ class BulkWrite {
 
   // Run a transaction unless the user has cancelled, and return its responses.
   async commit(compare, success, conflict) {
+    const { confirmation } = this;
     this.dialog.report(this.summary);
     this.isWriting = true;
-    const { responses } = await commit(compare, success, conflict);
+    const result = await commit(compare, confirmation ? [...success, confirmation.guard] : success, conflict).catch(error => {
+      if (!(confirmation && isRevisionGone(error))) throw error;
+    });
     this.isWriting = false;
-    return responses;
+    if (!result) return confirmation.checkAgain().then(() => this.commit(compare, success, conflict));
+    if (confirmation) confirmation.checkedAt = result.header.revision;
+    return result.responses.slice(0, success.length);
   }
 
   // Run `work` and return the summary. Any error becomes a Conflict that includes the summary so far.
@@ -98,11 +101,10 @@ async function copyAll(bulk, from, to, confirmed, leased) {
 // Delete a folder. If `confirmed` is a revision, throw Conflict if a key was written after it. etcd loads all values
 // that a transaction compares, so each transaction covers one page of keys. All pages are checked before the first is deleted.
 async function deleteAll(bulk, prefix, confirmed) {
-  const conflict = "some keys have changed since this dialog opened", parts = [];
+  const parts = [];
   let from = prefix;
-  for await (const { kvs, more, revision } of pages(prefix, endOf(prefix), { keys_only: true })) {
-    // The revision falls if the store is restored from a backup.
-    if (confirmed && (isAfter(confirmed, revision) || kvs.some(kv => isAfter(kv.mod_revision, confirmed)))) throw new Conflict(conflict);
+  for await (const { kvs, more } of pages(prefix, endOf(prefix), { keys_only: true })) {
+    if (confirmed && kvs.some(kv => isAfter(kv.mod_revision, confirmed))) throw new Conflict(CHANGED);
     const to = more ? kvs[kvs.length - 1].key + "\0" : endOf(prefix), { key, range_end } = rangeOf(from, to);
     parts.push({ key, range_end });
     from = to;
@@ -110,7 +112,7 @@ async function deleteAll(bulk, prefix, confirmed) {
   }
   for (const part of parts) {
     const unseen = confirmed ? [{ ...part, target: "MOD", result: "LESS", mod_revision: String(BigInt(confirmed) + 1n) }] : [];
-    const [response] = await bulk.commit(unseen, [{ request_delete_range: part }], conflict);
+    const [response] = await bulk.commit(unseen, [{ request_delete_range: part }], CHANGED);
     bulk.done += Number(response.response_delete_range.deleted ?? 0);
   }
 }

@@ -27,7 +27,7 @@ class LastVersion {
   async missedAt(revision) {
     const gone = BigInt(revision);
     if (this.search) return repeatQueriesAt(0);
-    if (gone < this.searchedTo) this.saw(null, 1); // The store was restored.
+    if (gone < this.searchedTo) this.saw(null, 1); // A serializable read has reached a member that lags.
     if (this.hasSearched && gone > this.followsTo) return this.record({ doubt: this.doubt || `the revisions after ${this.searchedTo} were not read`, failure: "" });
     const search = this.search = newestVersion(this.key, this.searchedTo + 1n, gone).catch(error => ({ failure: error.message }));
     const { kv, doubt, failure = "" } = await search;

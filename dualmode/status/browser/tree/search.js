@@ -5,7 +5,7 @@
 const FOUND = 50, READ_BYTES = 30_000_000, EXCERPT = 30;
 
 const search = {
-  form: byId("find"), place: byId("found"), folder: "",
+  form: byId("find"), place: byId("found"), folder: "", text: "",
 
   within(prefix) {
     this.folder = prefix;
@@ -18,12 +18,16 @@ const search = {
   },
 
   begin(text) {
+    this.text = text;
     const results = new SearchResults(text, this.folder, this.form.elements.where.value === "names");
     this.show(element("div", { className: "row" }, results.state, button("Back to the tree", () => this.end(), { className: "small" })), results.list, readNow(() => this.begin(text)));
     results.resume();
   },
 
-  end() { this.show(); },
+  end() {
+    this.text = "";
+    this.show();
+  },
 
   show(...parts) {
     this.place.replaceChildren(...parts);
@@ -85,6 +89,7 @@ function excerptOf(kv, text) {
   return (at > EXCERPT ? "…" : "") + snippet;
 }
 
+onRevisionGone(() => search.text && search.begin(search.text));
 onForget(() => {
   search.end();
   search.within("");
