@@ -29,6 +29,8 @@ class Host:
     peer_port: int = field(default_factory=free_port)
     #: The options that name the cluster.
     cluster_flags: tuple[str, ...] = ()
+    #: Options that override the usual ones.
+    other_flags: tuple[str, ...] = ()
     has_force_flag: bool = False
     process: ForkedProcess | None = None
 
@@ -71,6 +73,7 @@ class Host:
             *("member", f"--name={self.name}", f"--data-dir={self.data_dir}", *_FLAGS, *self.cluster_flags),
             *(f"--listen-client-urls=http://{self.target}", f"--advertise-client-urls=http://{self.target}"),
             *(f"--listen-peer-urls={self.peer_url}", f"--initial-advertise-peer-urls={self.peer_url}"),
+            *self.other_flags,
             *([FORCE] if self.has_force_flag else []),
         ]
         self.process = ForkedProcess(arguments, self._log_path)

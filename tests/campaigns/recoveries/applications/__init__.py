@@ -1,0 +1,1 @@
+"""Sequences of recoveries through which applications keep running."""
