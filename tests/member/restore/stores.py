@@ -24,11 +24,12 @@ async def begin(member, data):
     return {"id": begun.id, "sha256": begun.sha256}
 
 
-async def stage(member):
-    """Stage a store with the key `a`, and return the entry that switches to it."""
-    restore = await begin(member, data := database_with_a())
+async def stage(*members, keeps_leases=False):
+    """Stage a store with the key `a` at these members, and return the entry that switches to it."""
+    restore = await begin(members[0], data := database_with_a()) | {"keeps_leases": keeps_leases}
     upload = Request(action=Request.UPLOAD, data=data, **restore)
-    while not (progress := await member.restoring.staging.step(upload)).is_staged:
-        assert not progress.error
-    assert progress.received_bytes == len(data)
-    return Request(action=Request.SWITCH, staged_members=[member.opened.member_id], **restore)
+    for member in members:
+        while not (progress := await member.restoring.staging.step(upload)).is_staged:
+            assert not progress.error, progress.error
+        assert progress.received_bytes == len(data)
+    return Request(action=Request.SWITCH, staged_members=[one.opened.member_id for one in members], **restore)

@@ -14,16 +14,20 @@ from dualmode.api import dualmodepb, etcdserverpb
 from dualmode.backups.format.folded_snapshots import row_name
 from dualmode.errors import StorageError
 from dualmode.member.directory import store_directories
+from dualmode.member.directory.log_snapshot import LogSnapshot
 from dualmode.member.directory.store_switch import StoreSwitch
 from dualmode.member.restore import staging
 from dualmode.member.restore.upload import Upload
 from dualmode.member.state import restores
+from dualmode.member.state.cluster.membership import Membership
 from dualmode.member.state.doubts import Doubts
+from dualmode.peer.member import Member
 from dualmode.storage.backend import Backend
 from dualmode.storage.bbolt.writer import Writer
 from dualmode.storage.mvcc import keyvalue
 from dualmode.storage.mvcc.store import Store
 from tests.harness.waiting import until
+from tests.member.cluster.group import running_group
 from tests.member.harness import running_member, submit
 from tests.member.restore.commands import compressed_unchanged
 from tests.member.restore.stores import Request, stage
@@ -191,3 +195,37 @@ async def test_a_store_that_is_discarded_during_a_download_stays_readable_but_no
             assert (tmp_path / "member" / "store").exists()
             assert Store(backend).get(b"last")
             assert not store_directories.replaced(tmp_path / "member")
+
+
+async def test_a_switch_keeps_learners_removed_members_and_the_cluster_version(tmp_path):
+    learner = Member(5, ("http://learner:2380",), "learner", ("http://learner:2379",), is_learner=True)
+
+    def change(store):
+        membership.put(learner)
+        membership.note_removed(6)
+        membership.set_cluster_version("3.5.0")
+
+    async with staged_member(tmp_path) as (member, switch):
+        membership = member.state.membership
+        member.replica.applying.in_batch(change)
+        before = membership.members(), LogSnapshot.read(member.store)
+        switch.staged_members.append(5)
+        await submit(member, switch)
+        stored = Membership(member.store)
+        assert (stored.members(), LogSnapshot.read(member.store)) == before
+        assert (stored.get(5), stored.is_removed(6), stored.cluster_version) == (learner, True, "3.5.0")
+
+
+@pytest.mark.slow
+async def test_a_leader_that_cannot_switch_hands_over_and_leases_are_renewed(tmp_path):
+    async with running_group(tmp_path) as group:
+        leader = await group.leader()
+        await submit(leader, etcdserverpb.LeaseGrantRequest(ID=7, TTL=600))
+        others = [one for one in group.members.values() if one is not leader]
+        switch = await stage(leader, *others, keeps_leases=True)
+        async with leader.resources.store_guard:
+            await submit(others[0], switch)
+            await until(lambda: any(one.lessor.is_primary for one in others), timeout_seconds=30)
+            successor = next(one for one in others if one.lessor.is_primary)
+            assert await successor.services.lease.renew_as_leader([7]) == [600]
+        await group.assert_converged()
