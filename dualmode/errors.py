@@ -302,6 +302,9 @@ NO_PASSWORD_USER = fixed_error(Code.UNKNOWN, "auth: authentication failed, passw
 TOKENS_NOT_SIGNED_HERE = fixed_error(Code.UNKNOWN, "auth: token signing attempted with verify-only key")
 PASSWORD_TOO_LONG = fixed_error(Code.UNKNOWN, "bcrypt: password length exceeds 72 bytes")
 NO_LEADER = _etcd(Code.UNAVAILABLE, "no leader")
+AWAITS_RESTORE = fixed_error(
+    Code.UNAVAILABLE, "dualmode: the cluster is empty, and waits for `dualmode restore LOCATION --apply`"
+)
 NOT_LEADER = _etcd(Code.FAILED_PRECONDITION, "not leader")
 LEADER_CHANGED = _etcd(Code.UNAVAILABLE, "leader changed")
 STOPPED = _etcd(Code.UNAVAILABLE, "server stopped")

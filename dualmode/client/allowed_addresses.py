@@ -7,7 +7,8 @@ widens access:
   proxy, a load balancer or a forwarded port, the listed addresses would bypass the configured path.
 - If any endpoint is configured with https, no discovered endpoint is used over http.
 - Every endpoint must belong to the same cluster, and must not lead back to the proxy that uses it.
-- Another cluster replaces that one only if its revision is not lower, as after a restore.
+- Another cluster replaces that one only if its revision is not lower, as after a restore. A cluster that waits for
+  a restore serves no keys, so it may be used too, until it serves them at a lower revision.
 
 An endpoint that is merely unhealthy (a learner, leaderless or unresponsive) is used only if there is no healthy one.
 """
@@ -32,6 +33,9 @@ OTHER_CLUSTER_DIALS: Final = 12
 #: How many dials in a row must fail for that count to start again. Some backends of a balancer may be down.
 FAILED_DIALS: Final = 4
 
+#: The revision of a cluster in which no key was ever written.
+_FIRST_REVISION: Final = 1
+
 NO_LEADER: Final = "it has no leader"
 A_LEARNER: Final = "it is a learner"
 DRAINING: Final = "it reports that it is not serving"
@@ -53,6 +57,8 @@ class EndpointInfo(NamedTuple):
     member_id: int = 0
     #: The member's revision; 0 if the endpoint did not report it.
     revision: int = 0
+    #: Whether the member refuses all calls that concern keys until it has been restored.
+    awaits_restore: bool = False
 
 
 class EndpointRule:
@@ -67,6 +73,8 @@ class EndpointRule:
         #: Whether a new cluster may have a lower revision than `revision`, the highest seen of the present one.
         self.follows_any_cluster = False
         self.revision = 0
+        #: The last revision of the previous cluster, until the present one has been seen to reach it.
+        self._owed_revision = 0
         #: Whether this process has reached the cluster, rather than only read its ID from the cluster file.
         self._is_confirmed = False
         #: The other clusters that configured endpoints have reported since the last `adopt_new_cluster`.
@@ -120,15 +128,29 @@ class EndpointRule:
                 remedy = "the proxy follows once the old one is unreachable and most configured endpoints agree"
             remedy = f"if the cluster was restored or replaced, {remedy}"
             if self._follows_new_cluster and not self._may_follow(info):
-                switch = "set --follow-any-cluster" if self._owner == "proxy" else "pass follow_any_cluster=True"
-                remedy = f"its revision is lower, so it lacks earlier writes; to follow it anyway, {switch}"
+                remedy = self._describe_lower_revision()
             cause = f"it belongs to cluster {info.cluster_id:x}, and this {self._owner} {verb} {self.cluster_id:x}"
             return Reason(f"{cause}; {remedy}", Cause.OTHER_CLUSTER)
         self._other_dials.pop(target, None)
+        if 0 < info.revision < self._owed_revision and not (info.awaits_restore or self.follows_any_cluster):
+            return f"cluster {info.cluster_id:x} has replaced another, but {self._describe_lower_revision()}"
         return ""
 
+    def _describe_lower_revision(self) -> str:
+        switch = "set --follow-any-cluster" if self._owner == "proxy" else "pass follow_any_cluster=True"
+        return f"its revision is lower, so it lacks earlier writes; to follow it anyway, {switch}"
+
+    def depends_on_restore(self, info: EndpointInfo) -> bool:
+        """Return whether the decision about an endpoint depends on its `awaits_restore`."""
+        is_other = self.cluster_id not in (0, info.cluster_id)
+        return info.revision == _FIRST_REVISION and (is_other or self._owed_revision > _FIRST_REVISION)
+
     def _may_follow(self, other: EndpointInfo) -> bool:
-        return self.follows_any_cluster or other.revision >= self.revision
+        is_ahead = other.revision >= max(self.revision, self._owed_revision)
+        return self.follows_any_cluster or other.awaits_restore or is_ahead
+
+    def _leave_cluster(self) -> None:
+        self.learned, self.revision, self._owed_revision = (), 0, max(self.revision, self._owed_revision)
 
     def is_undecided(self, target: Url) -> bool:
         """Return whether `target` has led to another cluster, but too few times to rule out a stray backend."""
@@ -139,6 +161,8 @@ class EndpointRule:
         if not info.cluster_id:
             return False
         self._is_confirmed, self.revision = True, max(self.revision, info.revision)
+        if info.revision >= self._owed_revision:
+            self._owed_revision = 0
         self._other_clusters.clear()
         self._other_dials.clear()
         if self.cluster_id:
@@ -150,7 +174,7 @@ class EndpointRule:
         """Use a cluster that another process of this proxy has reached, and return whether it replaces another."""
         is_switch = self.cluster_id not in (0, cluster_id)
         if is_switch:
-            self.learned, self.revision = (), 0
+            self._leave_cluster()
         self.cluster_id = cluster_id
         self.accept(EndpointInfo(cluster_id))
         return is_switch
@@ -168,10 +192,13 @@ class EndpointRule:
             return False
         ((cluster_id, count),) = reported.most_common(1)
         # One member is evidence enough, because others may lag. An unrelated cluster can have a higher revision too.
-        is_ahead = any(info.cluster_id == cluster_id and self._may_follow(info) for info in reports.values())
-        if 2 * count <= len(self.named) or not is_ahead:
+        evidence = [info for info in reports.values() if info.cluster_id == cluster_id and self._may_follow(info)]
+        if 2 * count <= len(self.named) or not evidence:
             return False
-        self.cluster_id, self.learned, self.revision = cluster_id, (), 0
+        self._leave_cluster()
+        if not all(info.awaits_restore for info in evidence):
+            self._owed_revision = 0
+        self.cluster_id = cluster_id
         return True
 
 

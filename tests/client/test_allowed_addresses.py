@@ -109,3 +109,19 @@ def test_a_new_cluster_is_followed_only_if_a_member_has_reached_the_revision(rev
         reason = rule.refuses(url, EndpointInfo(2, revision=revision))
     assert ("set --follow-any-cluster" in reason) != is_followed
     assert (rule.adopt_new_cluster(), rule.revision) == (is_followed, 0 if is_followed else 10)
+
+
+@pytest.mark.parametrize("is_other_process", [False, True])
+def test_a_cluster_that_awaits_a_restore_is_followed_but_never_serves_keys_at_a_lower_revision(is_other_process):
+    rule, empty = EndpointRule([PLAIN], follows_new_cluster=True), EndpointInfo(2, revision=1)
+    waiting = empty._replace(awaits_restore=True)
+    rule.accept(EndpointInfo(1, revision=10))
+    assert [rule.depends_on_restore(info) for info in (empty, EndpointInfo(1, revision=1))] == [True, False]
+    assert all(rule.refuses(PLAIN, waiting) for _ in range(OTHER_CLUSTER_DIALS))
+    assert rule.follow(2) if is_other_process else rule.adopt_new_cluster()
+    assert (rule.refuses(PLAIN, waiting), rule.accept(waiting), rule.depends_on_restore(empty)) == ("", False, True)
+    for revision in (1, 9):  # --await-restore was removed instead.
+        assert "its revision is lower" in rule.refuses(PLAIN, EndpointInfo(2, revision=revision))
+    assert rule.refuses(PLAIN, EndpointInfo(2, revision=10)) == ""
+    rule.accept(EndpointInfo(2, revision=10))
+    assert rule.refuses(PLAIN, empty) == "", "a member may lag"
