@@ -40,7 +40,8 @@ def test_an_incomplete_newest_state(site, member, capsys, problem):
     else:
         file.rename(f"{file}.gz" if "compressed" in problem else file.with_name("gone"))
     words = shlex.split(re.search("`dualmode (restore [^`]*)`", site.run("check", "--read-all", status=1))[1])
-    assert main([*(word.replace("POINT", "2") for word in words), f"--endpoints={member.url}"], {}) == 0
+    words += f"--endpoints={member.url}", "--accept-other-cluster"  # The backups are of a scripted cluster.
+    assert main([word.replace("POINT", "2") for word in words], {}) == 0
     assert "That state has 1 key." in capsys.readouterr().out
 
 

@@ -17,6 +17,7 @@ from dualmode.backups.errors import (
     MissingSourceError,
     WrongKeyError,
 )
+from dualmode.backups.format.archives import unpacked
 from dualmode.backups.format.encryption import decrypt, is_age_file
 from dualmode.backups.format.folded_snapshots import compacted_revision, is_folded
 from dualmode.backups.format.listing import Backup, Listing, read_listing
@@ -77,7 +78,9 @@ class Reader:
             self.close()
             source = plaintext(self._location, name, is_encrypted, self._identity, self.scratch(), self._progress)
             path = self._files.enter_context(source)
-            with reported_as_damage(self._location.address_of(name), path):
+            address = self._location.address_of(name)
+            path = self._files.enter_context(unpacked(path, address, self.scratch(), self._progress))
+            with reported_as_damage(address, path):
                 self._opened = name, self._files.enter_context(open_mapped(path))
         return self._opened[1]
 

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 from dualmode.backups.errors import LocationError
 from dualmode.backups.format.encryption import encrypt
-from dualmode.backups.format.folded_snapshots import KeyCounts, write_database, write_folded
+from dualmode.backups.format.folded_snapshots import Folded, KeyCounts, write_database, write_folded
 from dualmode.backups.format.verification import verify_snapshot
 from dualmode.backups.locations.directory import Directory
 from dualmode.backups.locations.scratch import private_file, scratch_in
@@ -34,17 +34,16 @@ class CompressedState(NamedTuple):
 
 @contextmanager
 def compressed_state(
-    past: Past, state: PastState, reserve_bytes: int | None, survey: StateSurvey, *, renames_leases: bool
+    past: Past, folded: Folded, reserve_bytes: int | None, survey: StateSurvey
 ) -> Iterator[CompressedState]:
-    """Provide `state` in an open file, and leave the reserve of `require_space` free. Raises StorageError.
+    """Provide a state of `past` in an open file, and leave the reserve of `require_space` free. Raises StorageError.
 
     The file has no name, so even a kill leaves no plain text behind. `survey` counts the state's rows.
     """
     with ExitStack() as stack:
         with private_file() as path, _writing_to(path.parent):
             with open(os.open(path, os.O_WRONLY | os.O_CREAT, 0o600), "wb") as written:
-                folded = past.folded(state, state.revision)
-                folded = folded._replace(rows=survey.watch(folded.rows), renames_leases=renames_leases)
+                folded = folded._replace(rows=survey.watch(folded.rows))
                 check_space = partial(require_space, path.parent, reserve_bytes=reserve_bytes)
                 keys = write_database(folded, CompressingFile(written), past.progress, check_space)
             file = stack.enter_context(path.open("rb"))

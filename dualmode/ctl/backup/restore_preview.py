@@ -17,7 +17,9 @@ from dualmode.ctl.backup.restore_steps import FIRST_REVISION, Response
 from dualmode.ctl.errors import CommandError
 from dualmode.ctl.output.report import counted
 from dualmode.peer.identity_headers import release_of
+from dualmode.storage import authors
 from dualmode.storage.bbolt.dump import KEPT_VERSION
+from dualmode.storage.bbolt.load import EtcdMeta
 
 #: bcrypt ignores the rest of a password.
 _BCRYPT_BYTES: Final = 72
@@ -46,11 +48,27 @@ def decide_kept(found: Response, restore_users: bool, restore_leases: bool) -> K
     return kept
 
 
+def is_from_other_cluster(choice: Choice, found: Response) -> bool:
+    """Return whether there is evidence that the cluster's data does not descend from the backup's.
+
+    A common author proves descent, also across a restore into a cluster with a new ID. A snapshot file has no cluster
+    ID, and one of etcd or of 0.13.0 has no authors either.
+    """
+    backup, record = choice.state.entry
+    in_backup, in_cluster = (
+        {author.id for author in authors.decode(encoded) if author.id > authors.UNATTENDED}
+        for encoded in (EtcdMeta.read(choice.past.snapshot(backup)).authors, found.authors)
+    )
+    if in_backup & in_cluster:
+        return False
+    return record.cluster_id != found.header.cluster_id if record.cluster_id else bool(in_backup and in_cluster)
+
+
 def check_cluster(choice: Choice, found: Response, accept_other_cluster: bool) -> None:
     """Print how the backup's cluster differs. Raises CommandError if the state would replace another cluster's data."""
     backup, record = choice.state.entry
-    if record.cluster_id not in (0, found.header.cluster_id) and found.header.revision > FIRST_REVISION:
-        difference = f"that backup is from another cluster, {record.cluster_id:x}"
+    if found.header.revision > FIRST_REVISION and is_from_other_cluster(choice, found):
+        difference = "that backup is from another cluster" + f", {record.cluster_id:x}" * bool(record.cluster_id)
         if not accept_other_cluster:
             raise CommandError(
                 f"{difference}, and would replace the data of cluster {found.header.cluster_id:x} "

@@ -127,7 +127,8 @@ def test_an_encrypted_bucket_is_restored_or_written_to_an_encrypted_file(member,
     with dualmode.Member() as target, target.client() as etcd:
         for source in (s3.url, file):
             etcd.put("a", "a mistake")
-            assert main(["restore", str(source), f"--identity={key}", f"--endpoints={target.url}", "--apply"], {}) == 0
+            flags = "--apply", "--accept-other-cluster", "--discard-replaced"
+            assert main(["restore", str(source), f"--identity={key}", f"--endpoints={target.url}", *flags], {}) == 0
             assert etcd.get("a").text == "1"
 
 

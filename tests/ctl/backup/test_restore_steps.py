@@ -1,5 +1,6 @@
 """What `dualmode restore` sends to a scripted cluster, and what it reports when a step fails."""
 
+import contextlib
 import io
 import threading
 from types import SimpleNamespace
@@ -155,3 +156,50 @@ def test_a_chunk_is_not_sent_again_while_a_member_is_absent(monkeypatch):
     cluster, chunk = Scripted(monkeypatch), Request(action=Request.UPLOAD, id=ID, sha256=SHA256, data=b"data")
     cluster.failures = {Request.UPLOAD: [ABSENT]}
     assert finish(step_patiently(cluster, chunk, WAIT_SECONDS)).members[0].received_bytes == 0
+
+
+def test_a_member_that_restarts_during_the_upload_gets_the_file_again(monkeypatch):
+    """The other member keeps what it has received."""
+    cluster, act, complete = Scripted(monkeypatch, 200), Scripted._act, []
+
+    def act_and_restart(cluster, request):
+        if len(cluster.received) >= 100 and not complete:
+            complete.append({"received_bytes": 200, "is_staged": True})
+            cluster.received = b""
+        response = act(cluster, request)
+        return Response(members=[*complete, *response.members]) if response.members else response
+
+    monkeypatch.setattr(Scripted, "_act", act_and_restart)
+    cluster.restore()
+    assert (cluster.has_switched, bool(complete)) == (True, True)
+
+
+@pytest.mark.parametrize(("chunk_seconds", "most_in_flight"), [(0.0, 6), (5.0, 1)], ids=["quick", "slow"])
+def test_chunks_share_only_a_quick_link_and_are_sent_once(monkeypatch, chunk_seconds, most_in_flight):
+    cluster, offsets, in_flight = Scripted(monkeypatch, 200), [], []
+
+    class Pool(contextlib.nullcontext):
+        def __init__(self, *arguments):
+            super().__init__(self)
+            self.waiting = 0
+
+        def submit(self, send, chunk):
+            self.waiting += 1
+            in_flight.append(self.waiting)
+
+            def result():
+                self.waiting -= 1
+                return send(chunk)
+
+            return SimpleNamespace(result=result)
+
+    def act_slowly(cluster, request, act=Scripted._act):
+        if request.data:
+            cluster.now += chunk_seconds
+            offsets.append(request.offset)
+        return act(cluster, request)
+
+    monkeypatch.setattr(restore_steps, "ThreadPoolExecutor", Pool)
+    monkeypatch.setattr(Scripted, "_act", act_slowly)
+    cluster.restore()
+    assert (max(in_flight), offsets) == (most_in_flight, list(range(0, 200, 4)))

@@ -40,11 +40,11 @@ def restore_files(data_dir):
     return sorted(path.name.partition("-")[0] for path in (data_dir / "member").glob("store.*"))
 
 
-def compressed(snapshot):
+def compressed(snapshot, renames_leases=False):
     """Return the form in which the newest state in the contents of a snapshot file is uploaded."""
     base = BboltFile(snapshot[:-HASH_BYTES])
     revision = max([1, *(revision_in(name) for name, _ in base.items(b"key"))])
-    folded = Folded(base, live_rows(base, revision, no_progress), {}, True, revision, False)
+    folded = Folded(base, live_rows(base, revision, no_progress), {}, True, revision, False, renames_leases)
     write_database(folded, CompressingFile(file := io.BytesIO()), no_progress)
     return file.getvalue()
 

@@ -103,10 +103,11 @@ def test_an_empty_cluster_that_gets_keys_meanwhile_is_not_replaced(site, monkeyp
         assert etcd.get("order")
 
 
-def test_another_clusters_backup_replaces_data_only_on_request(site, tmp_path):
-    site.run("backup", "take", backups := tmp_path / "backups")
+@pytest.mark.parametrize("source", ["backups", "good.db"])
+def test_another_clusters_backup_replaces_data_only_on_request(site, tmp_path, source):
+    site.run("backup", "take", tmp_path / "backups")
     with dualmode.Member(name="production") as other, other.client() as etcd:
-        command = "restore", backups, "--endpoints", other.url
+        command = "restore", tmp_path / source, "--endpoints", other.url
         assert "fills the empty cluster" in run(*command)
         etcd.put("order", "paid")
         for flags in ((), ("--apply",)):
@@ -114,6 +115,7 @@ def test_another_clusters_backup_replaces_data_only_on_request(site, tmp_path):
         assert etcd.get("order")
         run(*command, "--apply", "--accept-other-cluster")
         assert etcd.get("order") is None
+        assert "another cluster" not in run(*command), "the cluster's data now descends from that backup"
 
 
 def test_a_second_rewind_keeps_the_original_state_and_the_printed_command_saves_it(site, tmp_path):

@@ -18,6 +18,7 @@ from tests.harness.servers import make_certificates
 from tests.harness.waiting import eventually
 from tests.member.restore.commands import (
     STEP,
+    Request,
     failing_switch,
     keys_of,
     replaced_revision,
@@ -26,11 +27,11 @@ from tests.member.restore.commands import (
     stage,
     switch,
 )
-from tests.releases import V0_12_0, missing_commits
+from tests.releases import LAST_RELEASE, missing_commits
 
 pytestmark = [pytest.mark.slow, pytest.mark.full]
 THREE = dict.fromkeys(("m1", "m2", "m3"), "dualmode")
-needs_history = pytest.mark.skipif(bool(missing_commits([V0_12_0])), reason="needs the git history")
+needs_history = pytest.mark.skipif(bool(missing_commits([LAST_RELEASE])), reason="needs the git history")
 
 
 def at(cluster, name="m1"):
@@ -138,17 +139,15 @@ def test_a_forced_member_still_awaits_its_restore(tmp_path):
     [
         ("stopped", "start it, or remove it with `dualmode ctl member remove"),
         pytest.param("etcd", "it runs etcd 3.5", marks=pytest.mark.interop),
-        pytest.param(V0_12_0, "it runs dualmode 0.12.0; upgrade it", marks=needs_history),
         ("small quota", "raise --quota-backend-bytes"),
     ],
 )
 def test_a_member_that_cannot_take_part_is_named_before_the_upload(tmp_path, third, reason):
-    program = (*oracle(third, tmp_path).command, "member") if third == V0_12_0 else third
     with Cluster(tmp_path) as cluster:
-        cluster.start_new(THREE | ({"m3": program} if third in ("etcd", V0_12_0) else {}))
+        cluster.start_new(THREE | ({"m3": third} if third == "etcd" else {}))
         cluster.move_leader("m1")
         file = make_a_mistake(cluster, b"v" * 100_000)
-        if third in ("etcd", V0_12_0):
+        if third == "etcd":
             assert "the endpoint cannot restore" in run("restore", file, *at(cluster, "m3"), status=1)
             assert "keeps no replaced" in run("snapshot", "save", "--replaced=2", file, *at(cluster, "m3"), status=5)
         else:
@@ -166,13 +165,47 @@ def test_a_member_that_cannot_take_part_is_named_before_the_upload(tmp_path, thi
 
 
 @needs_history
+def test_a_member_of_the_last_release_takes_part_only_in_a_restore_that_keeps_nothing(tmp_path):
+    with Cluster(tmp_path) as cluster:
+        cluster.start_new(THREE | {"m3": (*oracle(LAST_RELEASE, tmp_path).command, "member")})
+        cluster.root.Put(key=b"leased", lease=cluster.root.LeaseGrant(TTL=600).ID)
+        file = make_a_mistake(cluster)
+        for name, flags in (("m1", ()), ("m3", ()), ("m1", ("--restore-users",)), ("m1", ("--restore-leases",))):
+            assert "Upgrade m3" in run("restore", file, "--apply", *flags, *at(cluster, name), status=1)
+        response = cluster.connect(cluster.members["m1"])(
+            STEP, action=Request.SWITCH, keeps_accounts=True, **stage(cluster.root, file)
+        )
+        assert (response.completed.id, [one.name for one in response.members if "0.13.0" in one.error]) == (0, ["m3"])
+        run("restore", file, "--apply", "--restore-users", "--restore-leases", *at(cluster))
+        assert_all_have(cluster, "good", "leased")
+
+
+def test_a_running_proxy_passes_on_the_restore_of_a_cluster_that_was_founded_again(tmp_path):
+    with Cluster(tmp_path) as cluster:
+        cluster.start_new({"m1": "dualmode"})
+        file, member = make_a_mistake(cluster), cluster.members["m1"]
+        proxy = cluster.launch_proxy("proxy")
+        eventually(lambda: "connected to an endpoint" in proxy.process.log_since_launch(), "the proxy starts")
+        lost_id = cluster.connect(proxy).Range(key=b"bad").header.cluster_id
+        cluster.kill("m1")
+        shutil.rmtree(member.directory)
+        member.flags = ("--await-restore", "--initial-cluster-token=another")
+        cluster.launch(member, cluster.initial_cluster(), "new")
+        run("restore", file, "--apply", "--wait=1m", *at(cluster, "proxy"))
+        found = cluster.connect(proxy).Range(key=b"good")
+        assert (found.count, found.header.cluster_id == lost_id) == (1, False)
+
+
+@needs_history
 @pytest.mark.interop
 def test_a_restored_cluster_returns_to_the_last_release_and_to_etcd(tmp_path):
-    previous = (*oracle(V0_12_0, tmp_path).command, "member")
+    previous = (*oracle(LAST_RELEASE, tmp_path).command, "member")
     with Cluster(tmp_path) as cluster:
         cluster.start_new(THREE, ["--highest-cluster-version=3.5"])
         cluster.move_leader("m1")
-        restore, lagging = stage(cluster.root, make_a_mistake(cluster)), cluster.members["m3"]
+        file, lagging = make_a_mistake(cluster), cluster.members["m3"]
+        cluster.root.Put(key=b"lock", lease=cluster.root.LeaseGrant(TTL=3600).ID)
+        restore = stage(cluster.root, file) | {"keeps_leases": True}
         with failing_switch(lagging.directory):
             switch(cluster.root, restore)
             lagging.running.wait_for_exit()
@@ -181,7 +214,7 @@ def test_a_restored_cluster_returns_to_the_last_release_and_to_etcd(tmp_path):
         def change(name, program):
             member = cluster.members[name]
             if program == previous:
-                eventually(lambda: '"format": 5' not in (member.directory / "member/dualmode.json").read_text(), "it")
+                eventually(lambda: '"format": 6' not in (member.directory / "member/dualmode.json").read_text(), "it")
             cluster.stop(name)
             if program == "etcd":
                 run("back-to-etcd", f"--data-dir={member.directory}")
@@ -192,7 +225,7 @@ def test_a_restored_cluster_returns_to_the_last_release_and_to_etcd(tmp_path):
 
         for name in ("m1", "m2"):
             change(name, previous)
-        lagging.program = previous  # It would skip the entry, and keep the old keys.
+        lagging.program = previous  # It would drop the leased key.
         cluster.launch(lagging)
         assert lagging.running.wait_for_exit() != 0
         assert "newer dualmode" in lagging.running.log_since_launch()
@@ -200,12 +233,12 @@ def test_a_restored_cluster_returns_to_the_last_release_and_to_etcd(tmp_path):
         cluster.restart("m3")
         change("m3", previous)
         cluster.add("m4", previous, flags=("--highest-cluster-version=3.5",))
-        assert_all_have(cluster, "good", "later")
+        assert_all_have(cluster, "good", "later", "lock")
         cluster.remove("m4")
         for program in ("dualmode", "etcd"):
             for name in THREE:
                 change(name, program)
-            assert_all_have(cluster, "good", "later")
+            assert_all_have(cluster, "good", "later", "lock")
 
 
 def test_a_full_disk_prevents_a_restore_and_the_replaced_state_can_be_discarded_from_it(tmp_path):

@@ -1,8 +1,10 @@
 """`dualmode restore` and its steps, against a single member."""
 
+import gzip
 import shutil
 import threading
 import time
+import zipfile
 from itertools import count
 
 import grpc
@@ -391,3 +393,36 @@ def test_the_replaced_state_of_a_stopped_member_is_exported(site, tmp_path):
     assert keys_of(site.client) == BAD
     site.member.stop()
     assert "has none" in run(*export, status=1)
+
+
+@pytest.mark.parametrize(("writes", "is_successor"), [(1, True), (3, False)])
+def test_the_term_rises_in_a_cluster_that_has_not_reached_the_backups_revision(site, writes, is_successor):
+    """Clients may write to a cluster that was founded again before the operator restores it."""
+    site.run("snapshot", "save", site.file)
+    with dualmode.Member() as founded, Client(f"{founded.host}:{founded.port}") as client:
+        for _ in range(writes):
+            client.Put(key=b"early")
+        run("restore", site.file, "--apply", "--accept-other-cluster", "--endpoints", founded.url)
+        assert (client(STEP).completed.least_term > 10**12) == is_successor
+        eventually(lambda: (client.Range(key=b"a").header.raft_term > 10**12) == is_successor, "the term")
+
+
+def test_a_packed_snapshot_is_restored_and_a_broken_archive_is_explained(site, tmp_path):
+    (packed := tmp_path / "good.db.gz").write_bytes(gzip.compress(site.file.read_bytes()))
+    with zipfile.ZipFile(archive := tmp_path / "good.zip", "w", zipfile.ZIP_DEFLATED) as files:
+        files.mkdir("snapshots")
+        files.write(site.file, "snapshots/good.db")
+    assert "That state has 1 key" in site.run("restore", archive)
+    site.run("restore", packed, "--apply")
+    assert keys_of(site.client) == GOOD
+    with zipfile.ZipFile(archive, "a") as files:
+        files.writestr("README", "")
+    assert "an archive of 2 files; unpack it" in site.run("restore", archive, status=1)
+    packed.write_bytes(packed.read_bytes()[:-20])
+    assert "cannot be unpacked" in site.run("restore", packed, status=1)
+
+
+def test_the_remedy_for_a_file_without_a_hash_is_this_commands_flag(site):
+    site.file.write_bytes(site.file.read_bytes()[:-32])
+    assert "etcd data directory, add --skip-hash-check" in site.restore(status=1)
+    site.restore("--skip-hash-check")

@@ -19,8 +19,10 @@ def manual(page):
 
 def restore(terminal, preview, choice=""):
     """Paste a block that ends with a preview, and then again with --apply, as the manual says."""
-    assert "Nothing was changed" in terminal.paste(f"{preview.strip()} {choice}")
-    assert RESTORED in terminal.paste(f"{preview.strip()} {choice} --apply")
+    printed = terminal.paste(f"{preview.strip()} {choice}")
+    assert "Nothing was changed" in printed
+    advised = " --discard-replaced" * ("--apply --discard-replaced" in printed)  # This follows an earlier rewind.
+    assert RESTORED in terminal.paste(f"{preview.strip()} {choice} --apply{advised}")
 
 
 class Terminal:
