@@ -214,6 +214,21 @@ BUGS: Final = (
         "if not request.id:",
         (0, _RESTORING),
     ),
+    # All members keep the running cluster's users and leases.
+    Bug(
+        "restore-revives-users",
+        "member/directory/store_switch.py",
+        "self._keep_accounts(store)",
+        "pass",
+        (0, _RESTORING),
+    ),
+    Bug(
+        "switch-ignores-late-leased-writes",
+        "member/restore/carrier.py",
+        "elif self.changed is not None:",
+        "elif False:",
+        (0, _RESTORING),
+    ),
     # A watch that has seen the replaced state fails.
     Bug(
         "restore-does-not-compact",

@@ -8,6 +8,7 @@
     procedures.py    what an operator does: replace, resize, force, restore, and copy or damage volumes
     incidents.py     outages and mistakes, such as forcing the wrong member or listing a wrong host
     restores.py      `dualmode restore` under faults, after which all members have switched or none has
+    restore_authority.py  the users and leases that a restore keeps
     history.py       the record against which responses are checked
     applications/    the programs that use the cluster
     whole_api.py     clients of the whole API, checked against the reference model

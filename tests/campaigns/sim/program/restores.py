@@ -2,14 +2,14 @@
 
 Each round saves a snapshot, writes further keys, and restores the snapshot while a client writes and one mishap
 strikes. The cluster must then have either every acknowledged write, or exactly the snapshot and the writes after the
-switch. A command that has exited must have said which.
+switch. A command that has exited must have said which. `restore_authority.py` does the same for users and leases.
 """
 
 from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from itertools import count
 from pathlib import Path
@@ -28,6 +28,7 @@ from dualmode.storage.mvcc.keyvalue import key_of
 from tests.campaigns.sim.program.faults import Faults
 from tests.campaigns.sim.program.liveness import QUORUM_SECONDS, NotYetError, keep_trying
 from tests.campaigns.sim.program.procedures import Operator
+from tests.campaigns.sim.program.restore_authority import Authority
 from tests.campaigns.sim.program.revisions import check_is_compacted
 from tests.campaigns.sim.program.system.kernel import KERNEL, Process
 from tests.campaigns.sim.program.world import Machine, World, until
@@ -42,8 +43,8 @@ _MISHAPS: Final = (
     *("kill_command", "switch_early", "cancel_while_switching", "random_faults"),
 )
 #: About the number of a member's file operations before its switch, and during it.
-_STAGING_STEPS: Final = 25
-_SWITCH_STEPS: Final = 14
+_STAGING_STEPS: Final = 35
+_SWITCH_STEPS: Final = 16
 #: The revisions of a restored cluster come from the clock, and so are far apart.
 _JUMP: Final = 1000
 _FAULT_SECONDS: Final = 8.0
@@ -64,6 +65,8 @@ class Restores:
         #: The revision of each write of this round that was acknowledged after the snapshot, and all that were sent.
         self._acknowledged: dict[bytes, int] = {}
         self._sent: set[bytes] = set()
+        #: Whether this round's restore keeps the cluster's users and leases.
+        self._keeps = True
         #: Called in a member's thread when it begins to switch.
         self._on_switch: Callable[[Machine], None] = lambda _: None
 
@@ -85,6 +88,9 @@ class Restores:
         with (
             patch.object(StoreSwitch, "run", observe),
             patch("dualmode.member.restore.staging.ABANDONED_SECONDS", _ABANDONED_SECONDS),
+            patch("dualmode.member.restore.carrier.FEW_KEYS", self._rng.choice((0, 2, 1000))),
+            patch("dualmode.member.restore.leased_keys.PAGE_KEYS", 2),
+            patch("dualmode.storage.mvcc.carrying._BATCH_KEYS", 2),
             patch("dualmode.ctl.backup.restore_steps._CHUNK_BYTES", 400),
             patch("dualmode.ctl.backup.restore_steps._WINDOW_CHUNKS", 1000),  # Thread pools are not simulated.
         ):
@@ -92,22 +98,26 @@ class Restores:
 
     async def _round(self, mishap: str) -> None:
         world = self._world
+        authority, self._keeps = Authority(world, self._rng, next(self._numbers)), self._rng.random() < 0.8
+        await authority.before_snapshot()
         await self._put()
         saved = (await self._agreed_state())[1]
         if await world.run_command("snapshot", "save", str(self._file), f"--endpoints={world.members[0].url}"):
             raise Violation(f"no snapshot can be saved: {world.standard_error.getvalue()}")
         self._acknowledged, self._sent = {}, set()
+        await authority.after_snapshot()
         await self._put()
         before, printed_from = max(self._acknowledged.values()), world.standard_error.tell()
         async with trio.open_nursery() as writers:
-            writers.start_soon(self._keep_writing)
+            writers.start_soon(self._keep_writing, self._try_put)
+            writers.start_soon(self._keep_writing, authority.write)
             has_switched = await getattr(self, f"_{mishap}")()
             self._repair()
             writers.cancel_scope.cancel()
         if has_switched is False and "may still complete" in world.standard_error.getvalue()[printed_from:]:
             has_switched = None
         await keep_trying("a restore's files stay", 3 * _ABANDONED_SECONDS, self._check_is_cleaned_up)
-        revision, keys = await self._agreed_state()
+        revision, keys, kvs = await self._agreed_state()
         is_restored = revision > before + _JUMP
         world.trace.note("restored" if is_restored else "not restored")
         if has_switched not in (None, is_restored):
@@ -118,14 +128,16 @@ class Restores:
             raise Violation(f"after the restore, {sorted(kept - keys)} are missing and {sorted(keys - kept)} exist")
         if is_restored:
             await self._check_replaced(saved | lost, max(self._acknowledged[key] for key in lost))
+        await authority.check(kvs, is_restored=is_restored, keeps=self._keeps)
 
-    async def _agreed_state(self) -> tuple[int, set[bytes]]:
-        """Return the revision and the keys, which must be the same on all members."""
+    async def _agreed_state(self) -> tuple[int, set[bytes], list[Any]]:
+        """Return the revision, the writer's keys and all KeyValues, which must be the same on all members."""
         lists: list[Any] = []
         for _ in range(5):  # A write that was given up, or the expiry of a lease, may come in between.
             lists = await self._operator.wait_until_whole()
             if all((one.header.revision, one.kvs) == (lists[0].header.revision, lists[0].kvs) for one in lists):
-                return lists[0].header.revision, {kv.key for kv in lists[0].kvs if kv.key.startswith(b"restore/")}
+                kvs = list(lists[0].kvs)
+                return lists[0].header.revision, {kv.key for kv in kvs if kv.key.startswith(b"restore/")}, kvs
         raise Violation(f"only some members have switched: {[(one.header.revision, one.count) for one in lists]}")
 
     async def _check_is_cleaned_up(self) -> None:
@@ -164,15 +176,24 @@ class Restores:
         async with self._world.client(self._rng.choice(self._world.members).url, timeout=1) as client:
             self._acknowledged[key] = (await client.put(key, "")).revision
 
-    async def _keep_writing(self) -> None:
+    async def _keep_writing(self, write: Callable[[], Awaitable[None]]) -> None:
         while True:
             with suppress(CallError, TimeoutError):
-                await self._try_put()
+                await write()
             await trio.sleep(self._rng.expovariate(5))
 
     def _start_command(self) -> Process:
         endpoints = ",".join(one.url for one in self._rng.sample(self._world.members, self._world.size))
-        arguments = ["restore", str(self._file), "--apply", "--again", "--discard-replaced", "--wait=30s", f"--endpoints={endpoints}"]
+        arguments = [
+            "restore",
+            str(self._file),
+            "--apply",
+            "--again",
+            "--discard-replaced",
+            "--wait=30s",
+            f"--endpoints={endpoints}",
+        ]
+        arguments += [] if self._keeps else ["--restore-users", "--restore-leases"]
         return Process("command", self._world.operator_host, lambda: dualmode_main(arguments, {}))
 
     async def _restore(self, *, must_succeed: bool = False) -> bool:
@@ -199,11 +220,11 @@ class Restores:
 
     async def _upload(self, share: float = 1.0) -> dict[str, Any]:
         """Begin a restore, upload that share of the file, and return the fields that name the restore."""
-        data = compressed(self._file.read_bytes())
+        data = compressed(self._file.read_bytes(), renames_leases=True)
         sha256 = hashlib.sha256(data).digest()
         known_id = (await self._step(action=Request.CHECK)).completed.id
         begun = await self._step(action=Request.BEGIN, size=len(data), sha256=sha256, known_id=known_id)
-        restore = {"id": begun.id, "sha256": sha256}
+        restore = {"id": begun.id, "sha256": sha256, "keeps_accounts": self._keeps, "keeps_leases": self._keeps}
         await self._step(action=Request.UPLOAD, data=data[: int(share * len(data))], **restore)
         return restore
 
@@ -288,7 +309,10 @@ class Restores:
 
     async def _cancel_while_switching(self) -> bool:
         restore = await self._upload()
-        await trio.sleep(2)
+        for _ in range(2):  # A member begins to copy the leased keys when it is asked about its staged store.
+            await trio.sleep(1)
+            await self._step(action=Request.UPLOAD, **restore)
+        await trio.sleep(1)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(lambda: self._step(action=Request.SWITCH, **restore))
             await trio.sleep(self._rng.uniform(0, 4 * self._world.plan.sync_seconds))
