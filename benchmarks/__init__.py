@@ -12,6 +12,7 @@ BENCHMARKS: Final = {
     "steady-load": ("steady_load", "CPU and disk writes of three members under watched updates of large pods"),
     "capacity": ("capacity", "Whether a store of a given size is served, copied to a new member and restored"),
     "restore": ("restore", "Duration, outage and memory of restoring a large snapshot into three members"),
+    "restore-leases": ("restore_leases", "The longest wait of a write while a cluster with leased keys is rewound"),
     "cold-updates": ("cold_updates", "The update rate of a store that is far larger than its member's memory"),
     "sustained-writes": ("sustained_writes", "Whether compaction keeps up with writes at full speed"),
     "failover": ("reference.failover", "Time until writes resume after the leader is killed or frozen"),

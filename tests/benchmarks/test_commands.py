@@ -150,6 +150,7 @@ def test_the_kubernetes_benchmark_measures_a_control_plane() -> None:
 @pytest.mark.full
 def test_a_restore_is_measured() -> None:
     assert "longest write" in run("restore", "--program=plain", "--megabytes=2")
+    assert "Longest write" in run("restore-leases", "--keys=300")
 
 
 @pytest.mark.full
