@@ -40,8 +40,8 @@ class Layout:
     member: Callable[[int, str], Sequence[Request]]
     application: Request
     has_names: bool = True
-    #: Whether a member that must be admitted is refused by 0.12.0.
-    fails_before: bool = False
+    #: Whether the client port asks for certificates. If not, the CA's only part there is to sign `--cert-file`.
+    has_client_certificates: bool = True
 
 
 _SHOP = Request("shop", ["shop.apps.test"])
@@ -69,10 +69,22 @@ LAYOUTS = {
         lambda number, host: [Request(host, [host], SERVER_AUTH), Request("etcd-peer", (), CLIENT_AUTH)], _SHOP
     ),
     "half-split": Layout(
-        lambda number, host: _split(number, host) if number in (1, 4) else [Request(host, [host])],
-        _SHOP,
-        fails_before=True,
+        lambda number, host: _split(number, host) if number in (1, 4) else [Request(host, [host])], _SHOP
     ),
+    "passwords": Layout(lambda number, host: [Request(host, [host])], _SHOP, has_client_certificates=False),
+    "user-named-like-another-host": Layout(
+        lambda number, host: [Request("peer", [host])], Request("m2.etcd.test", (), CLIENT_AUTH)
+    ),
+    "user-named-like-the-own-host": Layout(
+        lambda number, host: [Request(host, [host])], Request("m1.etcd.test", (), CLIENT_AUTH)
+    ),
+    "hosts-in-common-names": Layout(
+        lambda number, host: [Request(f"node{number}", [host], SERVER_AUTH), Request(host, (), CLIENT_AUTH)], _SHOP
+    ),
+    "application-with-a-wildcard": Layout(
+        lambda number, host: [Request(f"node{number}", [host])], Request("ingress", ["*.etcd.test"])
+    ),
+    "members-with-wildcards": Layout(lambda number, host: [Request(f"node{number}", ["*.etcd.test"])], _SHOP),
     # The newcomer's certificate is a later one, which also has its host.
     "certs-create": Layout(
         lambda number, host: [Request("peer", _NAMES[: max(3, number)])], Request("root", (), CLIENT_AUTH)
@@ -81,7 +93,7 @@ LAYOUTS = {
 
 
 class LayoutCluster(Cluster):
-    """A cluster with mutual TLS on both ports, one CA and no listed names. Its members are called m1, m2 and so on."""
+    """A cluster with TLS on both ports, one CA and no listed names. Its members are called m1, m2 and so on."""
 
     def __init__(self, directory: Path, layout: Layout) -> None:
         super().__init__(directory, tls=make_certificates(directory / "certs"), has_relays=False)
@@ -112,6 +124,8 @@ class LayoutCluster(Cluster):
         host = f"{name}.etcd.test" if self._layout.has_names else self._address(name)
         member.peer_url = f"https://{host}:{member.listen_port}"
         member.flags += (f"--listen-peer-urls=https://{self._address(name)}:{member.listen_port}",)
+        if not self._layout.has_client_certificates:
+            member.flags += ("--client-cert-auth=false", "--trusted-ca-file=")
         for prefix, request in zip(("peer", "peer-client"), self._layout.member(int(name[1:]), host), strict=False):
             file = self.calling[name] = self._issue(f"{name}-{prefix}", request)
             member.flags += (f"--{prefix}-cert-file={file}", f"--{prefix}-key-file={file}")

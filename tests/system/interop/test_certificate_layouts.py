@@ -36,7 +36,7 @@ def log_of(cluster, name):
 @pytest.mark.skipif(bool(missing_commits([LAST_RELEASE])), reason="needs the git history")
 @pytest.mark.parametrize("layout", LAYOUTS)
 def test_a_layout_works_beside_etcd_and_the_last_release_and_grows_by_one_host(tmp_path, layout):
-    last = "dualmode" if LAYOUTS[layout].fails_before else (*oracle(LAST_RELEASE, tmp_path).command, "member")
+    last = (*oracle(LAST_RELEASE, tmp_path).command, "member")
     with LayoutCluster(tmp_path, LAYOUTS[layout]) as cluster:
         cluster.start_new({"m1": "dualmode", "m2": last, "m3": "etcd"})
         cluster.move_leader("m1")
