@@ -21,7 +21,7 @@ from dualmode.member.state.auth.caller import ANONYMOUS, Caller
 from dualmode.member.state.auth.permissions import Permissions
 from dualmode.member.state.kv import nested_ranges
 from dualmode.member.state.kv.transaction import Transaction, parse_transaction
-from dualmode.member.state.missing_checks import PERMISSIONS_UNDER_ALARM, RANGES
+from dualmode.member.state.missing_checks import ALARM_TYPES, RANGES
 from dualmode.member.state.quota import cost_bytes
 from dualmode.member.state.replicated import ReplicatedState
 from dualmode.member.state.requests import Request
@@ -75,7 +75,7 @@ class PrecheckingProposer:
         """Run all permission and alarm checks on the current state, including those that are skipped at apply time."""
         state = self._state
         is_known = not isinstance(request, etcdserverpb.AlarmRequest) or 0 <= request.alarm <= CORRUPT
-        if not is_known and state.missing_checks.for_proposals & PERMISSIONS_UNDER_ALARM:
+        if not is_known and state.missing_checks.for_proposals & ALARM_TYPES:
             raise _UNKNOWN_ALARM
         if not state.alarms.is_quiet:
             refusal = state.alarms.refusal(requests.kind_of(request), grows=cost_bytes(request) > 0)

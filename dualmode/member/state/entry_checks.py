@@ -13,7 +13,13 @@ from dualmode.member.state.auth.caller import Caller
 from dualmode.member.state.auth.user_permissions import is_permission_range
 from dualmode.member.state.kv import nested_ranges
 from dualmode.member.state.kv.transaction import Transaction
-from dualmode.member.state.missing_checks import ALL_CHECKS, NESTED_SPACE, PERMISSIONS_UNDER_ALARM, ROOT_REVOCATIONS
+from dualmode.member.state.missing_checks import (
+    ALARM_TYPES,
+    ALL_CHECKS,
+    NESTED_SPACE,
+    PERMISSIONS_UNDER_ALARM,
+    ROOT_REVOCATIONS,
+)
 from dualmode.member.state.quota import cost_bytes
 from dualmode.member.state.requests import Request
 
@@ -28,14 +34,14 @@ class EntryChecks:
 
     def refusal(self, request: Request, caller: Caller, omitted: int) -> RpcError | None:
         """Return the error of a release that lacks the `omitted` checks (`missing_checks`), or None if it has none."""
-        alarms, is_before_3_6 = self._alarms, omitted & PERMISSIONS_UNDER_ALARM
-        types = alarms.in_force if is_before_3_6 else alarms.types
+        alarms = self._alarms
+        types = alarms.in_force if omitted & ALARM_TYPES else alarms.types
         if types:
             grows = cost_bytes(request, not omitted & NESTED_SPACE) > 0
             refusal = alarms.refusal(requests.kind_of(request), grows, types)
             if refusal is not None:
                 return refusal
-        if self._accounts.is_enabled and not (types and is_before_3_6):
+        if self._accounts.is_enabled and not (types and omitted & PERMISSIONS_UNDER_ALARM):
             try:
                 self._authorizer.check(request, caller, omitted)
             except RpcError as error:

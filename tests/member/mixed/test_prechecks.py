@@ -30,6 +30,7 @@ MISSING_CHECKS = (
     missing_checks.NESTED_PERMISSIONS
     | missing_checks.PUT_PERMISSIONS
     | missing_checks.NESTED_SPACE
+    | missing_checks.ALARM_TYPES
     | missing_checks.PERMISSIONS_UNDER_ALARM
     | missing_checks.RANGES
 )

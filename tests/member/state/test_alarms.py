@@ -9,7 +9,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
 from dualmode.member.state import requests
 from dualmode.member.state.alarms import CORRUPT, NOSPACE, Alarms
-from dualmode.member.state.missing_checks import PERMISSIONS_UNDER_ALARM
+from dualmode.member.state.missing_checks import ALARM_TYPES
 from dualmode.member.state.quota import Quota
 from tests.member.state.harness import ApplierHarness
 
@@ -100,9 +100,7 @@ def test_two_alarm_types_follow_old_semantics_with_a_pre_3_6_member(
     dualmode must then do the same, also after a restart.
     """
     # This entry records whether the cluster has a member with the old behaviour.
-    harness.apply(
-        requests.MISSING_CHECKS_SET, PERMISSIONS_UNDER_ALARM if is_before_3_6 else 0, pb.LeaseCheckpointResponse
-    )
+    harness.apply(requests.MISSING_CHECKS_SET, ALARM_TYPES if is_before_3_6 else 0, pb.LeaseCheckpointResponse)
 
     def refusals() -> list[RpcError | None]:  # the errors of a put and a deletion, the same before and after a reload
         found = []

@@ -11,10 +11,12 @@ from hypothesis import strategies as st
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
+from dualmode.member.mixed.etcd_members import missing_in
 from dualmode.member.state import requests
 from dualmode.member.state.alarms import NOSPACE
 from dualmode.member.state.auth.caller import Caller
 from dualmode.member.state.missing_checks import (
+    ALARM_TYPES,
     NESTED_PERMISSIONS,
     NESTED_SPACE,
     PERMISSIONS_UNDER_ALARM,
@@ -27,6 +29,7 @@ from dualmode.member.state.missing_checks import (
     encode,
     read,
 )
+from dualmode.runtime.varints import varint
 from tests.member.auth.harness import READ, WRITE, AuthHarness, permission
 from tests.member.state.harness import ApplierHarness
 
@@ -34,6 +37,7 @@ ALL_CHECKS = (
     NESTED_PERMISSIONS,
     PUT_PERMISSIONS,
     NESTED_SPACE,
+    ALARM_TYPES,
     PERMISSIONS_UNDER_ALARM,
     RANGES,
     PERMITTED_KEYS,
@@ -150,13 +154,35 @@ def test_permission_checks_under_an_alarm_can_be_disabled(auth: AuthHarness) -> 
     alice has no permission on "s".
     """
     delete = pb.DeleteRangeRequest(key=b"s")
-    set_missing_checks(auth.harness, PERMISSIONS_UNDER_ALARM)
+    set_missing_checks(auth.harness, missing_in("3.5.35"))
     assert auth.apply(requests.DELETE_RANGE, delete, "alice") == errors.PERMISSION_DENIED
     alarm = pb.AlarmRequest(action=1, memberID=1, alarm=NOSPACE)
     auth.harness.apply(requests.ALARM, alarm, pb.AlarmResponse)
     assert auth.apply(requests.DELETE_RANGE, delete, "alice").deleted == 1
     set_missing_checks(auth.harness, 0)
     assert auth.apply(requests.DELETE_RANGE, delete, "alice") == errors.PERMISSION_DENIED
+
+
+@pytest.mark.parametrize("release", ["3.5.36", "3.4.46"])
+def test_permissions_hold_under_an_alarm_beside_a_release_that_checks_them(auth: AuthHarness, release: str) -> None:
+    set_missing_checks(auth.harness, missing_in(release))
+    auth.harness.state.missing_checks.load()
+    auth.harness.apply(requests.ALARM, pb.AlarmRequest(action=1, memberID=1, alarm=NOSPACE), pb.AlarmResponse)
+    assert auth.apply(requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"s"), "alice") == errors.PERMISSION_DENIED
+    disable = requests.AUTH_DISABLE, pb.AuthDisableRequest(), pb.AuthDisableResponse
+    assert auth.harness.apply(*disable, auth.as_user("alice")) == errors.PERMISSION_DENIED
+    assert auth.accounts.is_enabled
+
+
+@pytest.mark.parametrize(("release", "stored"), [("3.5.35", 8 + 16), ("3.5.36", 8 + 16 + 256), ("3.6.14", 16)])
+def test_the_stored_flags_keep_their_meaning(harness: ApplierHarness, release: str, stored: int) -> None:
+    """0.13.0 stores 24 for both releases of 3.5, ignores 256, and proposes an entry whenever it finds another value."""
+    entry = encode(missing_in(release), 1)
+    assert entry.endswith(varint(stored))
+    assert read(entry) == (missing_in(release), 1)
+    set_missing_checks(harness, missing_in(release))
+    assert harness.store.bucket_get(b"cluster", b"uncheckedByMembers") == b"%d" % stored
+    assert MissingChecks(harness.store).checks == missing_in(release)
 
 
 def test_a_permission_for_an_empty_range_is_stored_only_if_its_check_is_disabled(auth: AuthHarness) -> None:
