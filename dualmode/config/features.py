@@ -19,11 +19,14 @@ GATES: Final = {
     "PriorityRequest": "AllAlpha",
     "TxnModeWriteWithSharedBuffer": "AllBeta",
     "FastLeaseKeepAlive": "AllBeta",
+    "NonBlockingDefrag": "AllBeta",
 }
 
 
 #: Gates that have no effect here. They are accepted so that etcd command lines keep working.
-IGNORED_GATES: Final = frozenset({"PriorityRequest", "TxnModeWriteWithSharedBuffer", "FastLeaseKeepAlive"})
+IGNORED_GATES: Final = frozenset(
+    {"PriorityRequest", "TxnModeWriteWithSharedBuffer", "FastLeaseKeepAlive", "NonBlockingDefrag"}
+)
 
 
 def parse_gates(parts: Iterable[str]) -> dict[str, bool]:

@@ -103,7 +103,8 @@ _CLIENT = "--advertise-client-urls=http://127.0.0.1:1 --listen-client-urls="
         ("--listen-metrics-urls=unix:///a --listen-peer-urls=unix:///a", "use the same port"),
         ("--client-cert-allowed-cn=a", "set --trusted-ca-file to the CA"),
         ("--peer-cert-allowed-hostname=a", "set --peer-trusted-ca-file to the CA"),
-        ("--peer-client-cert-auth", "set --peer-trusted-ca-file to the CA"),
+        ("--peer-client-cert-auth --peer-auto-tls --listen-peer-urls=https://[::1]:1", "set --peer-trusted-ca-file to"),
+        (f"{_UNATTENDED} --peer-client-cert-auth --listen-peer-urls=http://0.0.0.0:2", "set --peer-trusted-ca-file to"),
         (
             "--peer-client-cert-auth --peer-trusted-ca-file=a --listen-peer-urls=http://0.0.0.0:2380",
             "any caller of http://0.0.0.0:2380 has full access",
@@ -119,7 +120,8 @@ _CLIENT = "--advertise-client-urls=http://127.0.0.1:1 --listen-client-urls="
             "advertise that scheme, or remove --client-cert-auth",
         ),
         ("--client-cert-auth --trusted-ca-file=a", "use --listen-client-urls https://localhost:2379 and"),
-        ("--trusted-ca-file=a", "and advertise that scheme, or remove --trusted-ca-file"),
+        (f"--trusted-ca-file=a {_CLIENT}http://0.0.0.0:1", "and advertise that scheme, or remove --trusted-ca-file"),
+        ("--trusted-ca-file=a --listen-client-http-urls=http://10.0.0.1:1", "or remove --trusted-ca-file"),
         ("--auto-tls --self-signed-cert-validity=0", "--self-signed-cert-validity must be at least 1 (year)"),
         ("--max-txn-ops=0", "--max-txn-ops must be at least 1"),
         ("--max-learners=0 --replace-lost-member", "--max-learners must be at least 1"),
@@ -230,3 +232,17 @@ def test_every_duration_that_has_an_effect_must_not_be_negative(option) -> None:
     for mode in option.modes:
         errors = check(_values(f"--{option.name}=-1s"), mode)
         assert f"--{option.name}: --{option.name} must not be negative" in errors
+
+
+@pytest.mark.parametrize(
+    ("command", "line"),
+    [
+        ("member", "--trusted-ca-file=a"),
+        ("member", f"--trusted-ca-file=a {_CLIENT}http://[::1]:1,unix:///a"),
+        ("proxy", "--trusted-ca-file=a"),
+        ("member", "--peer-client-cert-auth"),
+        ("member", "--peer-client-cert-auth --listen-peer-urls=unix:///a"),
+    ],
+)
+def test_a_check_of_certificates_may_lack_its_effect_on_a_local_port(command: str, line: str) -> None:
+    assert check(_values(line, command), Mode(command)) == []
