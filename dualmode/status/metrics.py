@@ -62,15 +62,16 @@ class MetricsPage:
         """Register a short asynchronous step to run before each scrape, for values that cannot be read immediately."""
         self._refreshers.append(refresh)
 
-    async def scrape(self, query: Query) -> HttpResponse:
+    async def scrape(self, query: Query, names_prefixes: bool = True) -> HttpResponse:
         """Run the steps registered with `before_scrape`, then render the metrics."""
         for refresh in self._refreshers:
             await refresh()
-        return self.response()
+        return self.response(names_prefixes)
 
-    def response(self) -> HttpResponse:
-        """Render all bound metrics, in the catalogue's order."""
-        parts = [render(family, self._bindings[name]()) for name, family in FAMILIES.items() if name in self._bindings]
+    def response(self, names_prefixes: bool = True) -> HttpResponse:
+        """Render the bound metrics, in the catalogue's order. Those that name key prefixes can be left out."""
+        shown = [name for name, family in FAMILIES.items() if names_prefixes or "prefix" not in family.labels]
+        parts = [render(FAMILIES[name], self._bindings[name]()) for name in shown if name in self._bindings]
         parts += [text() for text in self._extra_sources]
         return HttpResponse(200, "".join(parts).encode(), CONTENT_TYPE)
 
