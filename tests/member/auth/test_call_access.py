@@ -15,6 +15,7 @@ from dualmode.member.auth.call_access import Access
 from dualmode.member.state import requests
 from dualmode.member.state.auth.caller import ANONYMOUS, Caller
 from dualmode.member.state.kv.transaction import parse_transaction
+from dualmode.peer.data_dir_identity import DataDir, KnownDataDirs
 from dualmode.runtime.conditions import Conditions, Problem
 from tests.member.auth.calls import make_access, make_call
 from tests.member.auth.harness import READ, WRITE, AuthHarness, permission
@@ -152,16 +153,15 @@ def test_a_token_from_another_auth_revision_is_rejected(auth: AuthHarness, token
     assert error_of(access.check_gets, make_call(token=token), [b"r"]) == expected
 
 
-@pytest.mark.parametrize(
-    ("offset", "expected"), [(-1, errors.AUTH_OLD_REVISION), (0, None), (1, errors.AUTH_OLD_REVISION)]
-)
-def test_only_a_token_of_another_revision_must_name_this_members_password(
-    auth: AuthHarness, offset: int, expected: Any
-) -> None:
-    """Each member has its own hash of a password from etcd 3.4. A later revision may be that of a lost cluster."""
-    claims: Any = SimpleNamespace(caller_of=lambda _, revision: Caller("root", revision + offset, "another digest"))
-    access = Access(auth.accounts, claims, auth.harness.store.leases, trusts_certificates=False)
-    assert error_of(access.check_root, make_call(token="token")) == expected
+@pytest.mark.parametrize("offset", [-1, 0, 1])
+@pytest.mark.parametrize("signer", ["own", "peer", "lost", ""])
+def test_only_a_peers_current_token_may_name_another_password(auth: AuthHarness, offset: int, signer: str) -> None:
+    """Each member has its own hash of a password from etcd 3.4. A peer of 0.13.0 does not name itself."""
+    claims: Any = SimpleNamespace(caller_of=lambda _, revision: Caller("root", revision + offset, "another", signer))
+    data_dirs = KnownDataDirs(DataDir("own"), known={2: "peer"})
+    access = Access(auth.accounts, claims, auth.harness.store.leases, trusts_certificates=False, data_dirs=data_dirs)
+    is_valid = offset == 0 and signer in ("peer", "")
+    assert error_of(access.check_root, make_call(token="token")) == (None if is_valid else errors.AUTH_OLD_REVISION)
 
 
 @pytest.mark.parametrize("name", ["alice", "root", "unknown", None])

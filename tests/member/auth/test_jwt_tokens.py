@@ -82,7 +82,7 @@ def test_a_signed_token_is_accepted(key_dir: Path, method: str) -> None:
     token = tokens.sign(Caller("alice", 7))
     claims = jwt.decode(token, options={"verify_signature": False})
     assert jwt.get_unverified_header(token)["alg"] == method
-    assert set(claims) == {"username", "revision", "exp", "login"}
+    assert set(claims) == {"username", "revision", "exp", "login", "signer"}
     assert (claims["username"], claims["revision"]) == ("alice", 7)
     assert claims["exp"] == pytest.approx(time.time() + 300, abs=5)
     # The token carries its own auth revision, regardless of the current one.

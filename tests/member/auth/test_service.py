@@ -207,12 +207,15 @@ async def test_an_overlong_password_is_rejected(root: Client) -> None:
         assert await root.error(name, name="alice", password="x" * 73) == errors.PASSWORD_TOO_LONG
 
 
-async def test_an_empty_password_works_at_creation_but_not_after_a_change(root: Client) -> None:
-    """As in etcd, a user created with an empty password can log in, but not one whose password was emptied."""
+@pytest.mark.parametrize("password", ["", "\0", "\0" * 72 + "x"])
+async def test_no_login_has_an_empty_password(root: Client, password: str) -> None:
+    """To bcrypt, zero bytes are the same as no password. A user that has an empty one can be given a real one."""
     await root("Auth.UserAdd", name="bob", password="")
-    assert (await root.log_in("bob", "")).token
     await root("Auth.UserChangePassword", name="alice", password="")
-    assert await root.error("Auth.Authenticate", name="alice", password="") == errors.AUTH_FAILED
+    for name in ("bob", "alice"):
+        assert await root.error("Auth.Authenticate", name=name, password=password) == errors.AUTH_FAILED
+    await root("Auth.UserChangePassword", name="bob", password=" ")
+    assert (await root.log_in("bob", " ")).token
 
 
 @pytest.mark.parametrize("fields", [{"password": "new"}, {"hashedPassword": password_hash("new")}])

@@ -180,7 +180,7 @@ def test_user_and_role_management_matches_etcd(clients: ClientPair) -> None:
     for name, password in (("root", ""), ("root", "R"), ("nobody", "x"), ("cert", "x"), ("empty", "x"), ("", "")):
         clients.compare_call("", "Authenticate", name=name, password=password)
     for client in clients.both():
-        for name, password in (("root", "r"), ("empty", ""), ("\u00e9\u20ac", "\u00e9")):
+        for name, password in (("root", "r"), ("\u00e9\u20ac", "\u00e9")):
             client.log_in(name, password)
             assert len(client.tokens[name].partition(".")[0]) == 16
     for method, fields in (

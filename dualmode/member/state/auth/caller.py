@@ -17,13 +17,15 @@ class Caller:
     This is not a frozen dataclass, whose constructor would be a significant part of the cost of a small request.
     """
 
-    __slots__ = ("auth_revision", "password_digest", "username")
+    __slots__ = ("auth_revision", "password_digest", "signer", "username")
 
-    def __init__(self, username: str, auth_revision: int, password_digest: str = "") -> None:
+    def __init__(self, username: str, auth_revision: int, password_digest: str = "", signer: str = "") -> None:
         self.username: Final = username
         self.auth_revision: Final = auth_revision
         #: The `Accounts.password_digest` at the time of the login, if its token names one. No proposal carries it.
         self.password_digest: Final = password_digest
+        #: The ID of the data directory that has this digest, if the token names one.
+        self.signer: Final = signer
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, Caller) and (self.username, self.auth_revision) == (
