@@ -33,7 +33,10 @@ from dualmode.urls import is_loopback
 _COMPARISON_PAUSE_SECONDS: Final = 1.0
 #: How long a sole member with new files listens for members that list it. They call ten times per second.
 _CALLERS_SECONDS: Final = 0.5
-_REJOIN: Final = "move the data directory aside, run `dualmode ctl member add`, and start with the printed options"
+_REJOIN: Final = (
+    "save any writes that the new cluster lacks with `dualmode snapshot export DATA-DIR FILE`, move the data directory "
+    "aside, run `dualmode ctl member add`, and start with the printed options"
+)
 
 _log = log.get("member")
 
@@ -122,8 +125,8 @@ class Unsupervised:
         with trio.move_on_after(FIRST_START_QUERY_SECONDS):  # Lost hosts may drop packets. A later response counts too.
             await self._has_no_rival.wait()
         is_reachable = not all(url.is_unix or is_loopback(url.host) for url in self._settings.cluster.peer_urls)
-        if is_reachable and self._callers.is_alone and not origin_record.is_confirmed(self._member_dir):
+        if is_reachable and self._callers.is_alone and not self._callers.has_served:
             await trio.sleep(_CALLERS_SECONDS)
         async with self._callers.asking:
-            pass
+            self._callers.has_served = True
         await trio.to_thread.run_sync(origin_record.confirm, self._member_dir)

@@ -7,11 +7,14 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from dualmode.api import dualmodepb
 from dualmode.config.load import load
 from dualmode.config.option import Mode
 from dualmode.errors import LostDataError, PeerError
 from dualmode.http.interface import RequestHead
+from dualmode.member.directory import origin_record
 from dualmode.member.manual.lost_data import Callers, refuse_if_lost
+from dualmode.member.state import restores
 from dualmode.member.state.buckets import ScratchRows
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.peer.data_dir_identity import DataDir, KnownDataDirs
@@ -22,6 +25,7 @@ from dualmode.raft.log_end import LogEnd
 from tests.member.startup.reports import members
 
 CLUSTER_ID, URL, TLS_URL = 9, "http://m1:2380", "https://m1:2380"
+THIRD_URL = members(3)[2].peer_urls[0]
 EPOCH = Epoch("forced", LogEnd(2, 40))
 
 #: The data directory of m0, which is the sole member.
@@ -45,26 +49,50 @@ class MemberLists:
     def __init__(self, by_url):
         self._by_url = by_url
 
-    async def members(self, url):
+    async def members(self, url, timeout_seconds):
         if url not in self._by_url:
             raise PeerError(f"{url}: no response")
         return self._by_url[url]
 
 
 async def is_stopped(
-    data_dir, own=EMPTIED, caller=CALLER, to=1, lists=None, size=1, removed=0, unapplied=0, uses_tls=False
+    data_dir,
+    own=EMPTIED,
+    caller=CALLER,
+    to=1,
+    lists=None,
+    size=1,
+    removed=0,
+    unapplied=0,
+    uses_tls=False,
+    is_restored=False,
+    has_auth=False,
+    has_peer_ca=False,
+    has_served=True,
 ):
     """Return whether m0, which lists `size` members, stops within a minute of one call."""
     tls_flags = ["--listen-peer-urls=https://localhost:2380", "--peer-auto-tls"] if uses_tls else []
     settings = load("member", [f"--data-dir={data_dir}", *tls_flags], {}).settings(Mode.MEMBER)
+    if has_peer_ca:
+        settings = replace(
+            settings,
+            cluster=replace(settings.cluster, peer_tls=replace(settings.cluster.peer_tls, trusted_ca_file="ca")),
+        )
+    settings.member_dir.mkdir(parents=True, exist_ok=True)
+    if has_served:
+        origin_record.confirm(settings.member_dir)
+    store = ScratchRows()
+    store.applied_index = 5
+    if is_restored:
+        restores.complete(store, dualmodepb.CompletedRestore(id=4))
     membership = Membership(ScratchRows())
     for one in members(size):
         membership.put(one)
     membership.remove(removed)
     member = SimpleNamespace(
         opened=SimpleNamespace(cluster_id=CLUSTER_ID, member_id=1),
-        state=SimpleNamespace(membership=membership),
-        store=SimpleNamespace(applied_index=5),
+        state=SimpleNamespace(membership=membership, accounts=SimpleNamespace(is_enabled=has_auth)),
+        store=store,
         replica=SimpleNamespace(node=SimpleNamespace(last_index=5 + unapplied)),
     )
     fields = [*request_fields(caller, to), *caller.data_dirs.fields(1).items()]
@@ -117,9 +145,36 @@ async def test_a_caller_stops_a_member_unless_a_recovery_has_replaced_it(
     ],
 )
 async def test_a_member_continues_without_evidence(tmp_path, autojump_clock, case):
-    (tmp_path / "member").mkdir()
     assert not await is_stopped(tmp_path, **case)
-    refuse_if_lost(tmp_path / "member")
+    await refuse_if_lost(tmp_path / "member", MemberLists({}))
+
+
+@pytest.mark.parametrize(
+    ("own", "caller", "expected"),
+    [(EMPTIED, CALLER, False), (EMPTIED, ETCD, False), (EMPTIED, CALLER_IN_EPOCH, False), (ORIGINAL, CALLER, True)],
+)
+async def test_a_member_of_the_lost_cluster_does_not_stop_one_that_was_restored_while_it_ran(
+    tmp_path, autojump_clock, own, caller, expected
+):
+    """In the last row the caller knows this very directory, which is therefore a copy from before the cluster grew."""
+    assert await is_stopped(tmp_path, own, caller, is_restored=True) is expected
+
+
+@pytest.mark.parametrize(
+    ("case", "expected"),
+    [
+        pytest.param({}, False, id="plain"),
+        pytest.param({"uses_tls": True}, False, id="self-signed"),
+        pytest.param({"has_peer_ca": True}, False, id="a CA that a plain port does not use"),
+        pytest.param({"uses_tls": True, "has_peer_ca": True}, True, id="a certificate"),
+        pytest.param({"has_served": False}, True, id="files that have yet to serve"),
+    ],
+)
+async def test_with_authentication_only_a_caller_with_a_certificate_stops_a_serving_member(
+    tmp_path, autojump_clock, case, expected
+):
+    caller = replace(CALLER, peer_urls=(TLS_URL,))
+    assert await is_stopped(tmp_path, ORIGINAL, caller, has_auth=True, **case) is expected
 
 
 @pytest.mark.parametrize(
@@ -130,12 +185,35 @@ async def test_one_url_that_confirms_the_call_is_enough(tmp_path, autojump_clock
     assert await is_stopped(tmp_path, caller=replace(CALLER, peer_urls=urls), uses_tls=uses_tls)
 
 
-async def test_later_starts_fail_until_the_printed_file_is_deleted(tmp_path, autojump_clock):
-    (member_dir := tmp_path / "with space" / "member").mkdir(parents=True)
+@pytest.mark.parametrize(
+    ("lists", "text"),
+    [
+        ({URL: (CLUSTER_ID, members(3))}, "other members count it"),
+        ({}, f"{URL} does not respond"),
+        ({URL: (8, members(3))}, f"{THIRD_URL} does not respond"),
+        ({THIRD_URL: (CLUSTER_ID, members(3))}, "other members count it"),
+    ],
+)
+async def test_later_starts_fail_until_the_printed_file_is_deleted(tmp_path, autojump_clock, lists, text):
+    member_dir = tmp_path / "with space" / "member"
     assert await is_stopped(member_dir.parent)
-    with pytest.raises(LostDataError) as raised:
-        refuse_if_lost(member_dir)
+    with pytest.raises(LostDataError, match=text) as raised:
+        await refuse_if_lost(member_dir, MemberLists(lists))
+    assert str(raised.value).index("snapshot export") < str(raised.value).index("aside")
     command, path = shlex.split(str(raised.value).split("`")[-2])
     assert command == "rm"
     await trio.Path(path).unlink()
-    refuse_if_lost(member_dir)
+    await refuse_if_lost(member_dir, MemberLists(lists))
+
+
+@pytest.mark.parametrize("found", [(8, members(3)), (CLUSTER_ID, members(1))])
+async def test_a_later_start_succeeds_once_its_members_have_left_that_cluster(tmp_path, autojump_clock, found):
+    assert await is_stopped(tmp_path)
+    await refuse_if_lost(tmp_path / "member", MemberLists({URL: found, THIRD_URL: found}))
+    await refuse_if_lost(tmp_path / "member", MemberLists({}))
+
+
+async def test_a_finding_that_names_no_caller_stands(tmp_path):
+    (tmp_path / "lost-data").touch()
+    with pytest.raises(LostDataError):
+        await refuse_if_lost(tmp_path, MemberLists({}))
