@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import secrets
 import time
 from collections.abc import Callable, Collection
 from contextlib import suppress
@@ -13,7 +14,7 @@ from typing import Final
 
 from dualmode.backups.errors import LocationError
 from dualmode.backups.format.listing import Listing, read_listing
-from dualmode.backups.format.names import Marker, Record, Upload, first_stem_in
+from dualmode.backups.format.names import Marker, Record, Tag, Upload, backup_name, first_stem_in, stem_of
 from dualmode.backups.locations.interface import CHANGES_FOLDER, Location, Progress
 from dualmode.backups.planning.deletions import late_confirmations, leftover_files
 from dualmode.backups.planning.histories import Histories
@@ -69,6 +70,23 @@ def write_marker(location: Location, marker: Marker) -> None:
         # The last write is the best evidence, and the oldest one is the likeliest to outlast a compaction.
         *earlier, last = marker.samples
         write_marker(location, marker._replace(samples=(*earlier[:-1], last) if earlier else ()))
+
+
+def claim_time(location: Location, taken_at: float, revision: int) -> tuple[float, Histories]:
+    """Return a time, from `taken_at` on, for which no other job stores a backup of `revision`, and the last listing.
+
+    Each job lists the location after storing its claim, so of two with the same stem, at least one sees the other and
+    yields. If both do, the order of their IDs separates them.
+    """
+    claim_id = secrets.token_hex(4)
+    while True:
+        claim = Tag("claim", stem_of(backup_name(taken_at, revision, False)), claim_id)
+        write_marker(location, claim)
+        histories = read_histories(location)
+        rivals = [tag.id for tag in histories.listing.tags if tag.stem == claim.stem and tag != claim]
+        if not rivals and all(record.stem != claim.stem for record in histories.listing.records):
+            return taken_at, histories
+        taken_at += 1 + sum(rival < claim_id for rival in rivals)
 
 
 def publish(location: Location, source: Path, name: str, progress: Progress) -> None:

@@ -7,11 +7,13 @@ from dataclasses import replace
 import pytest
 
 from dualmode.api import etcdserverpb as pb
+from dualmode.api.maintenance_fields import AUTHOR, encode_field, field_in
 from dualmode.member.directory import store_directories
 from dualmode.member.directory.open_member import open_member
 from dualmode.member.offline.exporting import export_member, write_database
 from dualmode.member.offline.restoring import RestorePlan, restore_snapshot
 from dualmode.peer.codec import decode_message, encode_message
+from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.storage import authors
 from dualmode.storage.backend import Backend
 from dualmode.storage.bbolt.files import open_mapped
@@ -78,6 +80,15 @@ async def test_a_restored_member_passes_on_the_item_of_its_snapshot_as_etcd_does
         assert authors.author_of(authors.read(opened.store), 2) == author
         write_database(opened, tmp_path / "for etcd", lambda *_: None, is_snapshot=False)
     assert item_of(tmp_path / "for etcd") == item_of(tmp_path / "db") != b""
+
+
+async def test_status_names_the_author_of_a_revision_that_the_member_has(tmp_path):
+    async with running_member(tmp_path) as member:
+        author, found = await put(member), []
+        for request in (b"", *(encode_field(AUTHOR, revision) for revision in (2, 3))):
+            member.services.maintenance.status(reply := AwaitableReply(), request)
+            found.append(field_in(pb.StatusResponse.FromString(await reply.result()), AUTHOR))
+    assert found == [0, author, 0]
 
 
 async def test_a_switch_keeps_the_replaced_authors_without_their_revisions(tmp_path):

@@ -4,7 +4,9 @@ The name has every fact that listing and pruning need, because a job may lack th
 
     STEM_CHAIN_NUMBER_AFTER-LAST_UNTIL_[SAMPLE_]DIGEST.changes[.age]
 
-SAMPLE describes the last write, if there is one: its place within revision LAST, and its digest.
+SAMPLE describes the last write, if there is one: its place within revision LAST, and its digest. Once a chain knows
+an author (`storage/authors.py`), NUMBER has 16 digits: 1, six for the position in the chain, and the nine last ones of
+the author of revision LAST. Earlier releases sort such names correctly, and would not accept another field.
 
 The contents are one line of JSON with the marks and the TTLs, and then the rows, each preceded by its two lengths.
 """
@@ -34,6 +36,9 @@ _NAME: Final = re.compile(
     r"\.changes(\.age)?"
 )
 _LENGTHS: Final = struct.Struct(">BI")
+#: A segment names the remainder of its author's ID by this number.
+AUTHOR_MODULUS: Final = 10**9
+_WITH_AUTHOR: Final = 10**15
 
 
 class Mark(NamedTuple):
@@ -98,6 +103,8 @@ class Segment(NamedTuple):
     is_encrypted: bool = False
     #: Its last write, by which a later snapshot shows that it has the same past.
     sample: Sample | None = None
+    #: The author of `last`, modulo `AUTHOR_MODULUS`. It is 0 if that is unknown, and None if the chain has known none.
+    author: int | None = None
 
     @property
     def until(self) -> float:
@@ -106,7 +113,8 @@ class Segment(NamedTuple):
     @property
     def path(self) -> str:
         """The file's name within the location."""
-        facts = f"{self.stem}_{self.chain_id}_{self.number:06}_{self.after}-{self.last}_{self.until_milliseconds}"
+        number = self.number if self.author is None else _WITH_AUTHOR + self.number * AUTHOR_MODULUS + self.author
+        facts = f"{self.stem}_{self.chain_id}_{number:06}_{self.after}-{self.last}_{self.until_milliseconds}"
         sample = f"{self.sample.sub_revision:x}.{self.sample.digest:x}_" if self.sample else ""
         return f"{CHANGES_FOLDER}/{facts}_{sample}{self.digest}.changes{ENCRYPTED_SUFFIX * self.is_encrypted}"
 
@@ -118,7 +126,9 @@ def parse_segment(name: str) -> Segment | None:
         return None
     number, after, last, until = map(int, match.group(3, 4, 5, 6))
     sample = Sample(last, int(match[7], 16), int(match[8], 16)) if match[7] else None
-    return Segment(intern(match[1]), intern(match[2]), number, after, last, until, match[9], bool(match[10]), sample)
+    number, author = divmod(number - _WITH_AUTHOR, AUTHOR_MODULUS) if number >= _WITH_AUTHOR else (number, None)
+    stem, chain_id = intern(match[1]), intern(match[2])
+    return Segment(stem, chain_id, number, after, last, until, match[9], bool(match[10]), sample, author)
 
 
 def parse_renamed(name: str) -> Segment | None:

@@ -8,10 +8,11 @@ recorded after it. A *history* is a series of backups that continue each other, 
 from __future__ import annotations
 
 from dualmode.backups.locations.interface import shell_word
-from dualmode.backups.planning.histories import DOUBTS, History
+from dualmode.backups.planning.histories import DOUBTS, Histories, History
 from dualmode.backups.planning.history_reports import stranded_warnings
-from dualmode.backups.planning.plan import Plan
+from dualmode.backups.planning.plan import MAX_DATE_SHIFT_SECONDS, Plan
 from dualmode.backups.planning.points import format_time
+from dualmode.backups.planning.revisions import time_of
 from dualmode.backups.planning.routes import PastState
 
 
@@ -55,6 +56,30 @@ def warnings_for(plan: Plan, state: PastState, is_newest: bool) -> list[str]:
         warnings += [
             f"a recovery left behind the changes up to {_describe_end(one)}" for one in plan.left_behind(state)
         ]
+        warnings += late_write_warnings(plan.histories)
+    return warnings
+
+
+def late_write_warnings(histories: Histories) -> list[str]:
+    """Return a warning for each cluster whose writes were still backed up after the last recovery had replaced it.
+
+    Only the clocks of two machines show that, so it stops no restore. A later choice or recovery ends the warning.
+    """
+    listing, warnings = histories.listing, []
+    number = max(map(histories.precedence, histories.current), default=0)
+    replaced = {marker.stem for marker in listing.supersessions if marker.number == number}
+    if all(marker.restored_at != number for marker in listing.ancestries):
+        return []
+    for history in (one for one in histories.by_name.values() if one.tip.record.stem in replaced):
+        dated = [(backup.taken_at, record.revision) for backup, record in history.usable_entries]
+        dated += [(segment.until, segment.last) for segment in history.later_segments]
+        known = max((last for time, last in dated if time <= time_of(number) + MAX_DATE_SHIFT_SECONDS), default=1)
+        if any(last > known for _, last in dated):
+            warnings.append(
+                f"a cluster was still backed up after its recovery at {format_time(time_of(number))}, and the newest "
+                f"state lacks its writes up to {_describe_end(history)}. To give them up, run `dualmode backup accept "
+                f"{shell_word(listing.location)} NAME` with the newest backup"
+            )
     return warnings
 
 

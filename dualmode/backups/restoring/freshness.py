@@ -8,7 +8,7 @@ from dualmode.backups.errors import CheckFailedError, DamagedBackupError
 from dualmode.backups.planning.histories import MAX_CLOCK_SKEW_SECONDS, History
 from dualmode.backups.planning.history_reports import problems_of, stranded_notes
 from dualmode.backups.planning.plan import Plan
-from dualmode.backups.planning.plan_reports import warnings_for
+from dualmode.backups.planning.plan_reports import late_write_warnings, warnings_for
 from dualmode.backups.planning.points import format_age, format_time
 from dualmode.backups.planning.routes import PastState
 from dualmode.backups.restoring.past import Past
@@ -31,8 +31,8 @@ def check(past: Past, now: float, max_age_seconds: float, max_lag_seconds: float
     if read_all:
         past.check_authentication(state)
     lines = _describe_age(past.plan, state, now, max_age_seconds, max_lag_seconds)
-    warnings = [f"Warning: {warning}" for warning in warnings_for(past.plan, state, is_newest=False)]
-    return [*lines, *warnings, *stranded_notes(histories)]
+    warnings = [*warnings_for(past.plan, state, is_newest=False), *late_write_warnings(histories)]
+    return [*lines, *(f"Warning: {warning}" for warning in warnings), *stranded_notes(histories)]
 
 
 def _describe_age(

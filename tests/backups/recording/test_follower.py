@@ -10,7 +10,7 @@ import pytest
 from dualmode.api import mvccpb
 from dualmode.backups.errors import BrokenChainError
 from dualmode.backups.format.names import stem_of
-from dualmode.backups.format.segments import Segment, encode
+from dualmode.backups.format.segments import AUTHOR_MODULUS, Segment, encode, parse_segment
 from dualmode.backups.locations.directory import Directory
 from dualmode.backups.planning.points import AtRevision
 from dualmode.backups.planning.retention import KeepRule
@@ -111,6 +111,48 @@ def test_a_chain_continues_another_only_if_it_has_passed_the_same_writes(case):
     if case == "compacted":
         cluster.compact()
     assert successor.continues(ended) == (case == "same past")
+
+
+def sealed_author(follower):
+    follower.receive(0)
+    follower.confirm()
+    segment, _ = encode(*follower.seal(), ())
+    return segment.author
+
+
+def test_a_segment_names_the_author_of_its_last_revision_if_the_member_does():
+    cluster, named = cluster_with(), []
+    follower = following([cluster])
+    for step in ("", "elect", "idle", "elect", "forget"):
+        if step == "elect":
+            cluster.elect()
+        if step == "forget":
+            (first, second), cluster.authors = cluster.authors, ()
+        if step != "idle":
+            cluster.write(b"a", 1)
+        named.append(sealed_author(follower))
+    assert named == [None, *(one.id % AUTHOR_MODULUS for one in (first, first, second)), 0]
+
+
+def test_a_cluster_that_was_set_back_during_the_call_is_not_named_as_the_author():
+    clusters = [cluster_with((b"a", 1))]
+    follower = following(clusters)
+    follower.receive(0)
+    clusters[0] = cluster_with()
+    clusters[0].elect()
+    clusters[0].write(b"a", 2)
+    follower.confirm()
+    assert follower.seal()[0].author is None
+
+
+def test_segments_with_and_without_authors_sort_by_their_numbers_for_earlier_releases():
+    authors = None, None, 999_999_999, 0, 5
+    segments = [
+        Segment("20270105T093000Z-r1", "1", number, 1, 1, 0, "0" * 16, author=one) for number, one in enumerate(authors)
+    ]
+    assert [parse_segment(one.path.rpartition("/")[2]) for one in segments] == segments
+    numbers = [int(one.path.split("_")[2]) for one in segments]
+    assert numbers == sorted(numbers)
 
 
 class Job:

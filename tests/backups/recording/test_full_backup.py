@@ -1,8 +1,11 @@
 """Two jobs that start in the same second, and whose members have different data at the same revision."""
 
+import secrets
+
 import pytest
 
-from dualmode.backups.format.names import SourceHealth
+from dualmode.backups.catalogue import read_histories
+from dualmode.backups.format.names import SourceHealth, Tag, backup_name, stem_of
 from dualmode.backups.locations.directory import Directory
 from dualmode.backups.planning.retention import KeepRule
 from dualmode.backups.recording.full_backup import BackupPlan, take
@@ -31,12 +34,27 @@ def test_a_sound_backup_that_is_stored_during_a_corrupt_download_is_not_overwrit
     assert (site.directory / sound[0].name).read_bytes() == site.cluster.snapshot()
 
 
-@pytest.mark.parametrize("health", [SourceHealth.CORRUPT, SourceHealth.SOUND])
-def test_a_file_that_both_have_written_does_not_count_as_sound(site, plan, other, tmp_path, health):
-    take(plan, saving(other, health), announce=lambda *_: take(plan, saving(site.cluster)))
+def test_a_job_that_has_only_claimed_its_name_keeps_it(site, plan, other):
+    second = []
+    first = take(plan, saving(other), announce=lambda *_: second.append(take(plan, saving(site.cluster))))
+    stored = [(site.directory / one.name).read_bytes() for one in (first, *second)]
+    assert stored == [other.snapshot(), site.cluster.snapshot()]
+
+
+@pytest.mark.parametrize(("own_id", "shift_seconds"), [("1", 1), ("3", 2)])
+def test_jobs_that_see_each_others_claims_move_to_different_seconds(site, plan, monkeypatch, own_id, shift_seconds):
+    plan.location.mark(Tag("claim", stem_of(backup_name(site.now, 2, False)), "2").file_name)
+    monkeypatch.setattr(secrets, "token_hex", lambda _: own_id)
+    assert take(plan, saving(site.cluster)).name == backup_name(site.now + shift_seconds, 2, False)
+
+
+def test_a_file_that_two_jobs_of_an_earlier_release_have_written_does_not_count_as_sound(site, plan, tmp_path):
+    take(plan, saving(site.cluster))
+    [record] = read_histories(plan.location).listing.records
+    plan.location.mark(record._replace(samples=(record.samples[0]._replace(digest=1),)).file_name)
     assert "CORRUPT" in site.run("restore", "--data-dir", tmp_path / "data", status=1)
 
 
-def test_two_jobs_may_store_the_same_data_under_one_name(site, plan):
+def test_two_jobs_that_store_the_same_data_begin_one_history(site, plan):
     take(plan, saving(site.cluster), announce=lambda *_: take(plan, saving(site.cluster)))
     assert site.restored() == "a"

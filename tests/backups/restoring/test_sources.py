@@ -127,6 +127,7 @@ def test_a_search_downloads_concurrently_and_skips_segments_without_writes(site)
 
 @pytest.mark.slow
 def test_a_cluster_restored_from_an_empty_backup_and_its_changes_continues_the_location(site):
+    site.cluster.elect()
     chain = site.begin_chain()
     site.write("ab")
     chain.upload()

@@ -12,6 +12,7 @@ from dualmode.backups.catalogue import read_histories
 from dualmode.backups.errors import NoBackupsError
 from dualmode.backups.format.names import SourceHealth
 from dualmode.backups.locations.addresses import open_location
+from dualmode.backups.planning.plan import MAX_DATE_SHIFT_SECONDS
 from dualmode.backups.planning.points import AtRevision, AtTime, parse_point
 from dualmode.backups.restoring.freshness import check
 from dualmode.backups.restoring.past import Past
@@ -52,7 +53,10 @@ class Checks:
         self.has_damage = self.has_recent_damage = False
         #: The last write of each life that the location has ever held, and the last that an operator has given up.
         self._promised, self.dismissed = Counter(), Counter()
-        world.on_overwritten = self.note_damage
+        #: The last write of each life as of the recovery that gave it up, and the time of the last such recovery.
+        self._given_up, self._recovered_at = Counter(), 0.0
+        #: Since the last choice, the last write that a restore may have of each life whose later ones were rejected.
+        self._chosen = {}
 
     def note_damage(self):
         self.has_damage = self.has_recent_damage = True
@@ -142,6 +146,21 @@ class Checks:
         self.check_survival()
         self.dismissed |= self._promised
 
+    def note_choice(self, name):
+        """Note that an operator has accepted the backup `name`."""
+        self.dismiss_stored_writes()
+        history, writes = read_histories(self._world.location).history_of(name), Counter()
+        for file in (*(backup.name for backup, _ in history.entries), *(one.path for one in history.later_segments)):
+            writes |= self._world.contents[file]
+        self._chosen = {life: writes[life] for life in self._promised - writes}
+
+    def note_recovery(self, life):
+        """Return `life`. If an operator has begun it, note that the writes so far to the same data are given up."""
+        if not life.is_unattended:
+            self._given_up |= Counter({one: one.revision for one in self._world.lives if one.roots & life.roots})
+        self._chosen, self._recovered_at = {}, self._world.now
+        return life
+
     def _check_replica(self):
         """A copy of the bucket that has received no deletions restores the newest state too, or refuses."""
         if self._world.location.path:
@@ -159,20 +178,39 @@ class Checks:
     def _check_is_newest(self, state, restored):
         """Only a recovery or an operator can leave stored writes behind. A wipe cannot."""
         world, life = self._world, self._world.server.life
-        roots = {one.root for one in restored.lives}
+        roots = set().union(*(one.roots for one in restored.lives))
         assert all(one.root in roots for one in self._promised - self.dismissed), f"{state} hides a wiped cluster"
         if world.has_impostor and life not in self._promised:
             return  # Its only backup is from a member without a quorum, which resembles one that lags.
-        if (stored := world.stored_revisions[life]) > life.first_revision:
+        rejected = self.dismissed[life] if life in self._chosen else 0
+        if (stored := world.stored_revisions[life]) > max(life.first_revision, rejected):
             assert life in restored.lives, f"{state} is from before the recovery"
             assert state.revision >= stored, f"{state} omits the stored writes up to revision {stored}"
+
+    def _check_omissions(self, state, restored, warnings):
+        """A state lacks no write that a later backup was compared with, and has none that a choice has rejected."""
+        world = self._world
+        if self.has_damage or (world.has_impostor and not world.server.names_authors):
+            return
+        has = [Counter(life.writes(state.revision)) for life in restored.lives]
+        is_chosen = any(all(writes[life] <= last for life, last in self._chosen.items()) for writes in has)
+        assert is_chosen, f"{state} reverses a choice"
+        excused = self.dismissed | self._given_up
+        compared = world.compared_writes & self._promised
+        for life in min((compared - (excused | writes) for writes in has), key=len):
+            revision = compared[life]
+            assert life in self._given_up, f"{state} lacks the stored writes up to revision {revision}"
+            is_late = life.written_at[revision] > self._recovered_at + MAX_DATE_SHIFT_SECONDS + 1
+            if is_late and not world.has_wrong_dates:
+                assert "still backed up" in "".join(warnings), f"{state} omits the late revision {revision} silently"
+                world.counts["late writes reported"] += 1
 
     def _check_newest(self, listed_revision):
         world = self._world
         try:
             with self.open() as past:
                 state = past.find(None)
-                restored = self.restore(past, state)
+                restored, warnings = self.restore(past, state), past.warnings(state, None)
         except DualmodeError as error:
             self._check_refusal(error, listed_revision)
             return None
@@ -181,6 +219,7 @@ class Checks:
         assert not failure or is_excused, f"{state} is restored, but the check fails: {failure}"
         assert state.revision >= listed_revision, f"{state} is older than the listed revision {listed_revision}"
         self._check_is_newest(state, restored)
+        self._check_omissions(state, restored, warnings)
         with self.open() as past:
             again = past.find(parse_point(state.exact_point, time.time()))
             assert (again.entry, self.restore(past, again)) == (state.entry, restored), f"{again} is not {state}"
