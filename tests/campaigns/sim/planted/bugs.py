@@ -244,6 +244,14 @@ BUGS: Final = (
         "pass",
         (0, _RESTORING),
     ),
+    # Two stores that name one author for a revision agree up to there.
+    Bug(
+        "author-is-named-by-its-term",
+        "storage/authors.py",
+        'b"%d %d %b" % (term, index, request)',
+        'b"%d" % term',
+        (8, _RESTORING | {"incident": "fork_log", "is_unattended": True, "faults": ()}),
+    ),
     # In a healthy cluster, a call that the proxy filters must succeed like any other.
     Bug(
         "namespace-refuses-lease-queries",

@@ -10,6 +10,7 @@ from typing import Any, Final
 import trio
 
 from tests.campaigns.sim.program.applications import Applications, prepare
+from tests.campaigns.sim.program.authorship import Authorship
 from tests.campaigns.sim.program.budgets import Budgets
 from tests.campaigns.sim.program.certificates import with_certificates
 from tests.campaigns.sim.program.connections import ProxyConnections
@@ -50,6 +51,7 @@ def simulate(seed: int, changes: dict[str, Any], echo: Callable[[str], None] | N
             memory_limits(plan),
             world.pausing_entries(),
             Witnesses(world).observed(),
+            Authorship().observed(),
             checking_synced_writes(),
             redirect_stderr(world.standard_error),
         ):
