@@ -22,26 +22,39 @@ def is_auth_enabled(call: Call) -> bool:
 def user_steps(call: Call, name: str, prefixes: Mapping[str, str]) -> list[Step]:
     """Return what is missing for a user without a password, whose role of the same name has access to `prefixes`.
 
-    The values of `prefixes` are READ or READWRITE. An existing user keeps its roles and permissions.
+    The values of `prefixes` are READ or READWRITE. An existing user keeps its roles and permissions. Raises ValueError
+    if a role of that name would give this user or another more than `prefixes`.
     """
     steps: list[Step] = []
-    has_user = name in call("auth/user/list").get("users", ())
-    if not has_user:
+    users = call("auth/user/list").get("users", ())
+    if name not in users:
         steps.append((f"user {name}", "auth/user/add", {"name": name, "options": {"no_password": True}}))
     if not prefixes and name != "root":
         return steps
-    granted = []
+    granted, holders = [], []
     if name in call("auth/role/list").get("roles", ()):
         granted = [{"permType": "READ"} | one for one in call("auth/role/get", role=name).get("perm", ())]
+        holders = [user for user in users if name in call("auth/user/get", name=user).get("roles", ())]
     else:
         steps.append((f"role {name}", "auth/role/add", {"name": name}))
-    if not has_user or name not in call("auth/user/get", name=name).get("roles", ()):
+    if name not in holders:
+        wanted = [_permission(prefix, one) for prefix, access in prefixes.items() for one in ("READ", access)]
+        if name != "root" and any(one not in wanted for one in granted):
+            raise ValueError(
+                f"the role {name} exists and has other permissions, which the user would get too; choose another "
+                f"name or, if no user needs that role, run `dualmode ctl role delete {name}`"
+            )
         steps.append((f"roles of {name}", "auth/user/grant", {"user": name, "role": name}))
     for prefix, access in prefixes.items():
         permission = _permission(prefix, access)
         if any(one == permission | {"permType": "WRITE"} for one in granted):  # A grant replaces the one for its range.
             permission["permType"] = "READWRITE"
         if permission not in granted and permission | {"permType": "READWRITE"} not in granted:
+            if others := [user for user in holders if user != name]:
+                raise ValueError(
+                    f"{others[0]} has the role {name} too, and would get access to {prefix}; choose another name or, "
+                    "if that is intended, use `dualmode ctl role grant-permission`"
+                )
             steps.append((f"{access.lower()} on {prefix}", "auth/role/grant", {"name": name, "perm": permission}))
     return steps
 

@@ -1,0 +1,47 @@
+"""A user of `setup` gets no access through a role that already has its name, and gives none to others."""
+
+import httpx
+import pytest
+
+import dualmode
+from dualmode.commands.setup.host import accounts
+
+
+@pytest.fixture
+def member():
+    with dualmode.Member(bcrypt_cost=4) as member:
+        yield member
+
+
+@pytest.mark.parametrize(
+    ("permission", "holders", "error"),
+    [
+        pytest.param(("", "read"), [], "has other permissions", id="all keys"),
+        pytest.param(("reports/", "readwrite"), [], "has other permissions", id="more access to the prefix"),
+        pytest.param(None, ["anna"], "anna has", id="another holder"),
+        pytest.param(("old/", "read"), ["anna", "reports"], "anna has", id="a holder besides the user"),
+        pytest.param(None, [], "", id="left by an interrupted command"),
+        pytest.param(("reports/", "read"), [], "", id="left by a deleted user"),
+        pytest.param(("old/", "read"), ["reports"], "", id="the user's own"),
+        pytest.param(("reports/", "read"), ["anna", "reports"], "", id="shared, and unchanged"),
+    ],
+)
+def test_an_existing_role_is_used_only_if_no_user_gains_more_than_was_asked(member, permission, holders, error):
+    with member.client() as client:
+        client.users.add_role("reports")
+        if permission:
+            client.users.grant_permission("reports", permission[0], access=permission[1], prefix=True)
+        for name in holders:
+            client.users.add(name, None)
+            client.users.grant_role(name, "reports")
+
+    def call(method, **fields):
+        return httpx.post(f"{member.url}/v3/{method}", json=fields).raise_for_status().json()
+
+    if error:
+        with pytest.raises(ValueError, match=error):
+            accounts.user_steps(call, "reports", {"reports/": "READ"})
+    else:
+        accounts.run_steps(call, accounts.user_steps(call, "reports", {"reports/": "READ"}))
+        assert call("auth/user/get", name="reports")["roles"] == ["reports"]
+        assert accounts.user_steps(call, "reports", {"reports/": "READ"}) == []
