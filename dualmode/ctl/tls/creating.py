@@ -139,8 +139,8 @@ class _Files:
         except ValueError as error:
             raise ValueError(f"{file}: not a certificate revocation list, or a damaged one; restore it") from error
 
-    def write(self, name: str, pair: Pair, reason: str) -> None:
-        """Store a pair, and keep a copy of the files that it replaces."""
+    def write(self, name: str, pair: Pair, reason: str, intermediate: bytes = b"") -> None:
+        """Store a pair with any `intermediate` CA, and keep a copy of the files that it replaces."""
         certificate, key = self.paths(name)
         note = ""
         if earlier := {file.name: file.read_bytes() for file in (certificate, key) if file.exists()}:
@@ -150,7 +150,7 @@ class _Files:
                 write_durably(copies / file, content, 0o600)
             note = f"; the previous one {reason}, and is in {copies}"
         write_durably(key, pair.key_pem, 0o600)
-        write_durably(certificate, pair.certificate_pem, 0o644)
+        write_durably(certificate, pair.certificate_pem + intermediate, 0o644)
         print(f"made {certificate} and {key}{note}")
 
 
@@ -227,6 +227,7 @@ class _Issuer:
             ]
             days = self._days or min(MAX_DAYS, max([DEFAULT_DAYS, *earlier]))
             pair = issue(self._authority, subject, hosts, SERVER if hosts else CLIENT, self._now, days)
-            self._files.write(name, pair, reason)
+            ca = self._authority.certificate
+            self._files.write(name, pair, reason, self._authority.certificate_pem if ca.subject != ca.issuer else b"")
         else:
             print(f"kept {self._files.paths(name)[0]}")

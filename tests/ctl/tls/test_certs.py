@@ -399,3 +399,15 @@ def test_show_names_a_block_that_openssl_skips_and_refuses_a_damaged_file(tmp_pa
     file.write_bytes(first + second.rstrip() + first)
     assert main(["show", str(file)]) == 1
     assert "refuses the whole file" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("is_intermediate", [True, False])
+def test_a_certificate_is_followed_by_its_ca_unless_that_is_a_root(tmp_path: Path, is_intermediate: bool) -> None:
+    ca = issue("ca", issue("root", None, IS_CA) if is_intermediate else None, IS_CA)
+    (tmp_path / "ca.pem").write_bytes(ca.pem)
+    (tmp_path / "ca-key.pem").write_bytes(ca.key_pem)
+    for _ in range(2):
+        assert _create(tmp_path, "--client-cn", "anna") == 0
+    for name in ("server", "peer", "client-anna"):
+        chain = x509.load_pem_x509_certificates((tmp_path / f"{name}.pem").read_bytes())
+        assert chain[1:] == [ca.certificate] * is_intermediate
