@@ -73,6 +73,7 @@ class Application:
             return
         build = self._build
         if not machine.is_built(build):
+            machine.check_python()
             self._report(f"installing dualmode {self.file.release}")
             build = trial_build or build
             wheels = {Path(name).name: one for name, one in self._contents.items() if name.startswith("wheels/")}

@@ -41,7 +41,8 @@ def connect(file: Manifest, directory: Path, ca: Path | None = None) -> Cluster:
     """Return the cluster as seen with the TLS files in `directory`. `ca` replaces its CA file."""
 
     def port(number: int, name: str) -> Port:
-        return Port(number, ca or directory / "ca.pem", directory / f"{name}.pem", directory / f"{name}-key.pem")
+        pair = directory / f"{name}.pem", directory / f"{name}-key.pem"
+        return Port(number, ca or directory / "ca.pem", *pair, file.host)
 
     return Cluster(file, port(file.client_port, "client-root"), port(file.peer_port, "peer"))
 
@@ -118,9 +119,9 @@ class Checks:
         rules.check_release(self._file, releases)
 
     def _check_connections(self, cluster: Cluster) -> list[str]:
-        file = self._file
+        file, in_use = self._file, self._in_use
         try:
-            before = Port(file.peer_port, *(self._in_use[name] for name in ("ca.pem", "peer.pem", "peer-key.pem")))
+            before = Port(file.peer_port, in_use["ca.pem"], in_use["peer.pem"], in_use["peer-key.pem"], file.host)
         except OSError:  # The installed files are damaged, so new ones can only help.
             return []
         voters = cluster.survey().voters or file.hosts

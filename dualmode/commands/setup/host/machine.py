@@ -24,6 +24,8 @@ PROGRAM: Final = Path("/usr/local/bin/dualmode")
 BUILDS: Final = Path("/opt/dualmode/builds")
 _COMMAND_SECONDS: Final = 900.0
 _PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+#: The ID of an unprivileged user and group, since the member's user may not exist yet.
+_NOBODY: Final = 65534
 #: The mode of a file that the member's group may read.
 GROUP_READS: Final = 0o640
 
@@ -144,6 +146,25 @@ def build_name(program: str) -> str:
 def is_built(directory: Path) -> bool:
     """Return whether `build` has finished there."""
     return (directory / "complete").exists()
+
+
+def check_python() -> None:
+    """Raise ValueError unless the member's unit can run this Python, to which a build links."""
+    python = Path(sys.executable).resolve()
+    failure = f"the user {USER} cannot run {python}; use a Python that all users can run, outside /home and /root"
+    if any(map(python.is_relative_to, ("/home", "/root", "/run/user"))):  # The unit hides these.
+        raise ValueError(failure)
+    run(
+        "setpriv",
+        f"--reuid={_NOBODY}",
+        f"--regid={_NOBODY}",
+        "--clear-groups",
+        "env",
+        python,
+        "-Ic",
+        "",
+        failure=failure,
+    )
 
 
 def build(directory: Path, wheels: Mapping[str, bytes]) -> None:

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from dataclasses import dataclass
+from ipaddress import ip_address
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
@@ -60,9 +61,15 @@ class Response:
 class Port:
     """One port of all members, as seen with one certificate."""
 
-    def __init__(self, number: int, ca: str | Path, certificate: str | Path, key: str | Path) -> None:
-        """Load the files. Raises OSError."""
-        self._number = number
+    def __init__(
+        self, number: int, ca: str | Path, certificate: str | Path, key: str | Path, own_host: str = ""
+    ) -> None:
+        """Load the files. Raises OSError.
+
+        If `own_host` is an address, it is the source of each connection. A peer port admits a certificate only from
+        its own address, and a machine with a floating address may prefer that one.
+        """
+        self._number, self._own_host = number, own_host
         self._context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         self._context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
         self._context.load_verify_locations(ca)
@@ -70,8 +77,12 @@ class Port:
 
     def request(self, host: str, path: str, body: dict[str, Any] | None = None) -> Response:
         """Send a GET request, or a POST request if there is a `body`."""
+        source = None
+        with suppress(ValueError):  # Either may be a name.
+            if ip_address(host).version == ip_address(self._own_host).version:
+                source = self._own_host, 0
         try:
-            transport = socket.create_connection((host, self._number), TIMEOUT_SECONDS)
+            transport = socket.create_connection((host, self._number), TIMEOUT_SECONDS, source)
         except OSError as error:
             return Response(0, f"port {self._number}: {error.strerror or error}")
         with transport, closing(http.client.HTTPConnection(host, self._number)) as connection:

@@ -91,7 +91,9 @@ def _run(application: Application, contents: Mapping[str, bytes], flags: argpars
         except BlockingIOError:
             raise ValueError("another host file is being applied on this machine; repeat this afterwards") from None
     check_identity(application.file, flags.from_older_copy)
-    with tempfile.TemporaryDirectory(dir=_RUNTIME) as scratch, tempfile.TemporaryDirectory(dir="/var/tmp") as large:
+    # A dry run builds on the file system of the real builds, because hardened hosts execute nothing in /var/tmp.
+    beside_builds = next(one for one in machine.BUILDS.parents if one.is_dir())
+    with tempfile.TemporaryDirectory(dir=_RUNTIME) as scratch, tempfile.TemporaryDirectory(dir=beside_builds) as large:
         application.check(Path(scratch), Path(large, "build") if is_dry_run else None)
     if is_dry_run:
         application.preview()
