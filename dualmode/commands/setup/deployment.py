@@ -137,6 +137,11 @@ class Deployment:
     def trusted(self) -> list[x509.Certificate]:
         return self.bundle(range(self.state.first_trusted, self.newest + 1))
 
+    def presented(self, stored: Stored) -> list[x509.Certificate]:
+        """Return the chain that a certificate's owner sends. Some clients follow a cross-signed CA to a dropped one."""
+        dropped = [one for number in range(self.state.first_trusted + 1) for one in self._cross_signed(number)]
+        return [one for one in stored.chain if one not in dropped]
+
     def is_revoked(self, certificate: x509.Certificate) -> bool:
         """Return whether the revocation list has a certificate."""
         return identity(certificate) in self.revoked
@@ -170,6 +175,11 @@ class Deployment:
         ca = authority.certificate
         if ca.not_valid_after_utc < self.now:
             raise ValueError(f"the CA expired on {ca.not_valid_after_utc:%F}; run `dualmode setup new-ca`")
+        if ca.not_valid_before_utc > self.now:
+            raise ValueError(
+                f"the CA is not valid before {ca.not_valid_before_utc:%F %R} UTC. If this machine's clock is right, "
+                "wait until then or, if no host has been set up yet, run `dualmode setup init` with another --dir"
+            )
         days = self.settings.certificate_days
         pair = certificates.issue(authority, name, hosts, SERVER if hosts else CLIENT, self.now, days)
         intermediates = [ca] if ca.subject != ca.issuer else self._cross_signed(issuer) * self.is_replacing_ca

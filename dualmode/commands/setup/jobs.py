@@ -100,8 +100,14 @@ def _check_backup(variables: Mapping[str, str]) -> None:
     """Raise ValueError if the backup job would refuse its flags."""
     line = [f"--{flag}={variables[name]}" for name, flag in _BACKUP_FLAGS.items() if name in variables]
     known = {*_BACKUP_FLAGS, "BACKUP_LOCATION", "BACKUP_FLAGS"}
-    if unknown := [name for name in variables if name.upper().startswith("BACKUP_") and name not in known]:
-        raise ValueError(f"cluster.yml: the backup job reads no {unknown[0]}, only {', '.join(sorted(known))}")
+    for name in variables.keys() - known:
+        # Other variables are for the bucket's library, and only those for an HTTP proxy may be in lower case.
+        is_lower = name != name.upper() and not name.endswith("_proxy")
+        if is_lower or name.startswith("BACKUP_") or f"BACKUP_{name}" in known:
+            raise ValueError(
+                f"cluster.yml: the backup job reads no {name}, only {', '.join(sorted(known))} and a bucket's "
+                "variables, in capitals"
+            )
     try:
         invocation = Invocation("", CTL, ["backup", "take", *line, *shlex.split(variables.get("BACKUP_FLAGS", ""))])
         invocation.find()

@@ -16,7 +16,16 @@ from dualmode.commands.setup.host.manifest import INTERIM_CAS, TLS, Manifest
 from dualmode.commands.setup.host.program import archive
 from dualmode.commands.setup.wheels import Wheels
 
-_MAIN: Final = b"from dualmode.commands.setup.host.program import main\n\nraise SystemExit(main())\n"
+_MAIN: Final = b"""\
+import sys
+
+if sys.version_info < (3, 11):
+    sys.exit("Error: run this file with the Python that its wheels were built for, which is Python 3.11 or later")
+
+from dualmode.commands.setup.host.program import main
+
+raise SystemExit(main())
+"""
 _PACKAGES: Final = ("dualmode", "dualmode/commands", "dualmode/commands/setup")
 
 
@@ -35,7 +44,7 @@ def host_contents(deployment: Deployment, host: str) -> dict[str, bytes]:
     if deployment.is_dropping_ca:
         contents |= {INTERIM_CAS: contents["tls/ca.pem"], "tls/ca.pem": pem(deployment.bundle([deployment.newest]))}
     for name, stored in deployment.host_certificates(host).items():
-        contents |= _pair_files(f"tls/{name}", stored)
+        contents |= _pair_files(deployment, f"tls/{name}", stored)
     return contents
 
 
@@ -51,7 +60,7 @@ def derive(deployment: Deployment, wheels: Wheels, sources: Mapping[str, bytes],
         # Only the administrator's own files stay where they are written.
         variables = deployment.settings.client_variables(f"{place}/users/root/" if user == "root" else "", "client")
         files[f"users/{user}/ca.pem"] = files["ca.pem"]
-        files |= _pair_files(f"users/{user}/client", deployment.user_certificate(user))
+        files |= _pair_files(deployment, f"users/{user}/client", deployment.user_certificate(user))
         files[f"users/{user}/client.env"] = cluster_file.variables_text(variables)
     deployment.administrator()
     return files | _host_files(deployment, wheels, sources)
@@ -105,6 +114,6 @@ def _awaited_key_id(deployment: Deployment) -> str:
     return extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value.digest.hex()
 
 
-def _pair_files(name: str, stored: Stored) -> dict[str, bytes]:
+def _pair_files(deployment: Deployment, name: str, stored: Stored) -> dict[str, bytes]:
     assert stored.pair is not None
-    return {f"{name}.pem": pem(stored.chain), f"{name}-key.pem": stored.pair.key_pem}
+    return {f"{name}.pem": pem(deployment.presented(stored)), f"{name}-key.pem": stored.pair.key_pem}

@@ -131,6 +131,9 @@ def test_init_can_be_repeated_but_replaces_no_directory(members, capsys):
         ("build", ("backup:", "backup: {BACKUP_FLAGS: --continous}"), "unknown flag"),
         ("build", ("backup:", "backup: {BACKUP_FLAGS: continuous}"), "is no flag"),
         ("build", ("backup:", "backup: {BACKUP_DIR: /srv}"), "reads no BACKUP_DIR"),
+        ("build", ("backup:", "backup: {location: /srv}"), "reads no location"),
+        ("build", ("backup:", "backup: {EVERY: 15m}"), "reads no EVERY"),
+        ("build", ("backup:", "backup: {aws_region: here}"), "reads no aws_region"),
         ("build --wheels deployment", None, "one wheel each"),
         ("user peer --read a", None, "members' own"),
         ("user .. --read a", None, "letters, digits"),
@@ -455,3 +458,49 @@ def test_a_member_starts_only_once_the_disks_of_its_directories_are_mounted(clus
     edit("options:", "options:\n  data-dir: /srv/our data\n  wal-dir: /mnt/100%")
     assert setup("build") == 0
     assert '[Unit]\nRequiresMountsFor="/srv/our data" "/mnt/100%%"\n' in file_texts.drop_in(manifest("m1").directories)
+
+
+def test_the_backup_job_gets_the_variables_of_a_bucket_and_of_an_http_proxy(cluster):
+    edit("backup:", "backup: {AWS_REGION: here, https_proxy: http://127.0.0.1:3128}")
+    assert setup("build") == 0
+    assert b"AWS_REGION=here\nhttps_proxy=http://127.0.0.1:3128\n" in host_file("m1")["client.env"]
+
+
+@pytest.mark.skipif(not shutil.which("git"), reason="needs git")
+def test_git_ignores_a_new_directory_until_its_owner_decides_otherwise(cluster):
+    def untracked():
+        return subprocess.check_output(["git", "status", "--porcelain", "-uall", "deployment"], text=True)
+
+    subprocess.run(["git", "init", "-q"], check=True)
+    assert not untracked()
+    Path("deployment/.gitignore").unlink()
+    assert setup("build --renew") == 0
+    assert "ca-key.pem" in untracked()
+
+
+def test_no_chain_leads_to_the_old_ca_once_that_is_dropped(cluster):
+    def lengths():
+        files = [*map(host_file("m1").get, ("tls/server.pem", "tls/peer.pem"))]
+        files.append(Path("deployment/users/anna/client.pem").read_bytes())
+        return {one.count(b"BEGIN CERTIFICATE") for one in files}
+
+    assert (setup("new-ca"), lengths()) == (0, {2})
+    before = serial("m1")
+    assert (setup("new-ca --finish --force"), lengths(), serial("m1")) == (0, {1}, before)
+
+
+def test_a_ca_that_is_not_valid_yet_issues_nothing(members, capsys, monkeypatch):
+    with monkeypatch.context() as patch:
+        travel(patch, 1)
+        assert setup("init --hosts m1,m2,m3 --wheels wheels") == 0
+    before = contents()
+    assert (setup("build"), contents()) == (1, before)
+    assert "the CA is not valid before" in capsys.readouterr().err
+    assert setup("init --hosts m1,m2,m3 --wheels wheels --dir again") == 0
+
+
+def test_a_host_file_names_the_python_that_it_needs(cluster):
+    older = "import runpy, sys; sys.version_info = (3, 9, 25); runpy.run_path(sys.argv[1], run_name='__main__')"
+    command = [sys.executable, "-I", "-S", "-c", older, "deployment/hosts/m1.pyz", "--help"]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    assert (done.returncode, done.stderr.count("\n"), "Python 3.11 or later" in done.stderr) == (1, 1, True)
