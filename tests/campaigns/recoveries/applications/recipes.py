@@ -16,28 +16,41 @@ _DATA = "app/data/"
 _NUMBERS = count()
 
 
-def start_recipes(applications, route, client):
-    """Start the programs of one client. Those of the other route contend with them."""
-    start = applications.start
-    start("lock", route, _hold, applications, client, lambda key: client.lock(key, ttl=TTL_SECONDS))
-    start("election", route, _hold, applications, client, lambda key: client.campaign(key, route, ttl=TTL_SECONDS))
-    for number in (1, 2):
-        claim = client.semaphore("app/semaphore", 2, ttl=TTL_SECONDS)
-        start("semaphore", f"{route} {number}", _hold, applications, client, lambda _, claim=claim: claim, 2)
-    both = client.read_write_lock("app/shared", ttl=TTL_SECONDS)
-    start("shared", f"{route} reader", _hold, applications, client, lambda _: both.read(), 1, True)
-    start("shared", f"{route} writer", _hold, applications, client, lambda _: both.write())
-    start("lead", route, _lead, applications, client)
-    start("observer", route, _observe, client)
-    start("barrier", route, _meet, client)
-    start(f"registration/{route}", route, _register, client)
-    start(f"queue/{route}", route, _produce, client)
-    for _ in range(_WORKERS):
-        start(f"queue/{route}", route, _work, applications, client, is_awaited=False)
-    start("writer", route, _write, client)
-    start("mirror", route, _mirror, client)
-    start("watch", route, _watch, client)
-    start("serializable read", route, _read_serializably, client)
+#: The applications of which a sequence runs some. `keys` are writers, mirrors, watches and serializable reads.
+RECIPES = ("lock", "election", "semaphore", "shared", "lead", "barrier", "registration", "queue", "keys")
+
+
+def start_recipe(applications, name, route, client):
+    """Start one client's programs of an application. Those of the other route contend with them."""
+    start, key, options = applications.start, f"app/{name}", {"ttl": TTL_SECONDS}
+    match name:
+        case "lock":
+            start(name, route, _hold, applications, client, client.lock(key, **options))
+        case "election":
+            start(name, route, _hold, applications, client, client.campaign(key, route, **options))
+            start("observer", route, _observe, client)
+        case "semaphore":
+            for number in (1, 2):
+                start(name, f"{route} {number}", _hold, applications, client, client.semaphore(key, 2, **options), 2)
+        case "shared":
+            both = client.read_write_lock(key, **options)
+            start(name, f"{route} reader", _hold, applications, client, both.read(), 1, True)
+            start(name, f"{route} writer", _hold, applications, client, both.write())
+        case "lead":
+            start(name, route, _lead, applications, client)
+        case "barrier":
+            start(name, route, _meet, client)
+        case "registration":
+            start(f"{name}/{route}", route, _register, client)
+        case "queue":
+            start(f"{name}/{route}", route, _produce, client)
+            for _ in range(_WORKERS):
+                start(f"{name}/{route}", route, _work, applications, client, is_awaited=False)
+        case "keys":
+            start("writer", route, _write, client)
+            start("mirror", route, _mirror, client)
+            start("watch", route, _watch, client)
+            start("serializable read", route, _read_serializably, client)
 
 
 async def _agree(application, progress, seen, actual):
@@ -49,17 +62,17 @@ async def _agree(application, progress, seen, actual):
         await application.dwell()
 
 
-async def _hold(application, progress, applications, client, claim_of, limit=1, is_reader=False):
-    async with await claim_of(application.key).hold() as held:
+async def _hold(application, progress, applications, client, claim, limit=1, is_reader=False):
+    async with await claim.hold() as held:
         condition = held.condition
         with applications.holders.holding(
             application.name, Holder(held.revision, lambda: held.is_held, is_reader), limit
         ):
             progress()
             await application.dwell()
-    revision = await client.transact(condition)
-    if not revision.succeeded:  # In an outage, the key outlasts the block.
-        applications.former_conditions.append((application.name, revision.revision, condition))
+    result = await client.transact(condition)
+    if not result.succeeded:  # In an outage, the key outlasts the block.
+        applications.former_conditions.append((application.name, result.revision, condition))
 
 
 async def _lead(application, progress, applications, client):

@@ -10,8 +10,9 @@ from threading import BrokenBarrierError
 import dualmode
 from tests.campaigns.recoveries.applications.holders import Holders
 
-TTL_SECONDS = 3
-POLL_SECONDS = 0.2
+TTL_SECONDS = 4
+POLL_SECONDS = 0.3
+_RETRY_SECONDS = 0.5
 #: The errors that the manual tells a program to expect in a recovery.
 EXPECTED = (dualmode.EtcdError, TimeoutError, BrokenBarrierError)
 
@@ -66,7 +67,7 @@ class Applications:
                 except EXPECTED as error:
                     if is_awaited:
                         application.errors[label] = error
-                    await asyncio.sleep(POLL_SECONDS)
+                    await asyncio.sleep(_RETRY_SECONDS)
                 except Exception:
                     self.violations.append(f"a program has crashed: {name}, {label}, {traceback.format_exc()!r}")
                     return

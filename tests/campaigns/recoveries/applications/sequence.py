@@ -6,14 +6,14 @@ import asyncio
 import logging
 import time
 from contextlib import AsyncExitStack, suppress
-from itertools import count
+from itertools import count, product
 from random import Random
 
 import dualmode
 from dualmode.api import etcdserverpb as pb
 from tests.campaigns.recoveries.applications import access, commands
 from tests.campaigns.recoveries.applications.deployment import Deployment
-from tests.campaigns.recoveries.applications.recipes import start_recipes
+from tests.campaigns.recoveries.applications.recipes import RECIPES, start_recipe
 from tests.campaigns.recoveries.applications.running import POLL_SECONDS, TTL_SECONDS, Applications
 from tests.campaigns.recoveries.backups import keys_in
 from tests.campaigns.recoveries.clients import Violation
@@ -22,6 +22,8 @@ from tests.campaigns.recoveries.sequence import Result
 from tests.harness.waiting import NotInTimeError
 
 STEPS = 6
+#: How many applications a sequence runs. All together would starve each other's leases on a busy machine.
+_APPLICATIONS = 4
 ROUTES = ("direct", "proxy")
 #: What a program may take beyond the TTL of a dead key ahead of it: reconnecting, and the turns of its rivals.
 _ALLOWANCE_SECONDS = 7
@@ -148,14 +150,19 @@ class Operator:
         deployment.start_proxy()
         await self._header(await self._client("root", "proxy"))
         deployment.start_backup(backup_route := self._rng.choice(ROUTES))
-        for route in ROUTES:
-            start_recipes(self.applications, route, await self._client("app", route))
-            self.applications.start("etcdctl-lock", route, commands.lock, self.applications, self._flags(route))
+        names = self._rng.sample([*RECIPES, "etcdctl-lock"], _APPLICATIONS)
+        for name, route in product(names, ROUTES):
+            if name in RECIPES:
+                start_recipe(self.applications, name, route, await self._client("app", route))
+            else:
+                self.applications.start(name, route, commands.lock, self.applications, self._flags(route))
         await self.add_lasting_holders()
-        return f"found the cluster: {deployment.layout}, with a {backup_route} backup"
+        return f"found the cluster: {deployment.layout}, with a {backup_route} backup, and {', '.join(names)}"
 
     def _flags(self, route):
-        return self.deployment.endpoints_flag(route), f"--user=app:{access.PASSWORD}"
+        # etcdctl gives up its lease unless the first keep-alive succeeds within the dial timeout.
+        timeout = f"--dial-timeout={_OUTAGE_SECONDS}s"
+        return self.deployment.endpoints_flag(route), f"--user=app:{access.PASSWORD}", timeout
 
     async def add_lasting_holders(self):
         """Start a Python lock and an election of etcdctl that nothing may disturb."""
