@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import re
 from functools import cache
+from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from tests.campaigns.recoveries.applications.access import PASSWORD
 from tests.campaigns.recoveries.hosts import make_hosts, run_command
@@ -17,7 +19,17 @@ _MEMBER_FLAGS = ("--heartbeat-interval=100", "--election-timeout=1000", "--bcryp
 _START_SECONDS = 60
 
 
+@cache
+def _consent():
+    """Return the flags that allow any rewind, if the release under test needs them."""
+    flags = ("--accept-other-cluster", "--discard-replaced")
+    with TemporaryDirectory() as directory:
+        return flags if flags[0] in run_command(Path(directory), "restore", "--help")[1] else ()
+
+
 class Deployment:
+    """One cluster with its proxy and its backup job, whose files are in `directory`."""
+
     def __init__(self, layout, directory):
         self.layout, self.directory = layout, directory
         self.hosts = make_hosts(layout, directory)
@@ -68,13 +80,7 @@ class Deployment:
     def restore(self, route, *arguments):
         """Run `dualmode restore`, and return its exit status and its output."""
         flags = (self.endpoints_flag(route), _ROOT, "--reserve-bytes=0", "--wait=60s", "--apply", "--again")
-        return run_command(self.directory, "restore", *arguments, *flags, *self._consent())
-
-    @cache  # noqa: B019 - a sequence is short-lived
-    def _consent(self):
-        """Return the flags that allow any rewind, in the release under test."""
-        flags = ("--accept-other-cluster", "--discard-replaced")
-        return flags if flags[0] in run_command(self.directory, "restore", "--help")[1] else ()
+        return run_command(self.directory, "restore", *arguments, *flags, *_consent())
 
     def stop(self):
         for process in self._others:
