@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import shutil
 from dataclasses import dataclass, field
+from functools import cache
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from tests.harness.forked import ForkedProcess
 from tests.harness.processes import free_port
@@ -123,3 +125,11 @@ def run_command(directory, *arguments):
     path.unlink(missing_ok=True)
     status = ForkedProcess([*map(str, arguments)], path).wait(COMMAND_SECONDS)
     return status, path.read_text()
+
+
+@cache
+def consent_flags():
+    """Return the flags that allow any rewind, if the release under test needs them."""
+    flags = ("--accept-other-cluster", "--discard-replaced")
+    with TemporaryDirectory() as directory:
+        return flags if flags[0] in run_command(Path(directory), "restore", "--help")[1] else ()

@@ -13,7 +13,7 @@ import grpc
 
 from tests.campaigns.recoveries.backups import CHOSEN, Backups
 from tests.campaigns.recoveries.clients import Clients, Violation
-from tests.campaigns.recoveries.hosts import FORCE, LAYOUTS, make_hosts, manual_flags, run_command
+from tests.campaigns.recoveries.hosts import FORCE, LAYOUTS, consent_flags, make_hosts, manual_flags, run_command
 from tests.harness.grpc_client import Client
 from tests.harness.waiting import NotInTimeError, eventually
 
@@ -257,7 +257,9 @@ class Operator:
         point = self._rng.choice([None, *sorted(self.backups.keys_by_name)[:2]])
         flags = (f"--endpoints={serving[0].target}", "--reserve-bytes=0", "--wait=5s", "--apply", "--again")
         self._has_chosen = point is not None
-        status, _ = run_command(self._directory, "restore", self.backups.location / (point or ""), *flags)
+        status, _ = run_command(
+            self._directory, "restore", self.backups.location / (point or ""), *flags, *consent_flags()
+        )
         return f"restore {point or 'the newest backup'} through {serving[0].name}: status {status}"
 
     def restore_offline(self):

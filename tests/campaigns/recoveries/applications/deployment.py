@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 import re
-from functools import cache
-from pathlib import Path
-from tempfile import TemporaryDirectory
 
 from tests.campaigns.recoveries.applications.access import PASSWORD
-from tests.campaigns.recoveries.hosts import make_hosts, run_command
+from tests.campaigns.recoveries.hosts import consent_flags, make_hosts, run_command
 from tests.harness.forked import ForkedProcess
 from tests.harness.processes import free_port
 from tests.harness.waiting import eventually
@@ -17,14 +14,6 @@ _ROOT = f"--user=root:{PASSWORD}"
 #: The default timing, because a needless election on a busy machine would restart every lease.
 _MEMBER_FLAGS = ("--heartbeat-interval=100", "--election-timeout=1000", "--bcrypt-cost=4")
 _START_SECONDS = 60
-
-
-@cache
-def _consent():
-    """Return the flags that allow any rewind, if the release under test needs them."""
-    flags = ("--accept-other-cluster", "--discard-replaced")
-    with TemporaryDirectory() as directory:
-        return flags if flags[0] in run_command(Path(directory), "restore", "--help")[1] else ()
 
 
 class Deployment:
@@ -80,7 +69,7 @@ class Deployment:
     def restore(self, route, *arguments):
         """Run `dualmode restore`, and return its exit status and its output."""
         flags = (self.endpoints_flag(route), _ROOT, "--reserve-bytes=0", "--wait=60s", "--apply", "--again")
-        return run_command(self.directory, "restore", *arguments, *flags, *_consent())
+        return run_command(self.directory, "restore", *arguments, *flags, *consent_flags())
 
     def stop(self):
         for process in self._others:
