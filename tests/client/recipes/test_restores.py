@@ -57,7 +57,7 @@ def test_a_service_returns_after_a_restore(tmp_path, backup):
 
 
 def test_the_recipes_carry_on_through_a_restore_into_the_running_cluster(tmp_path):
-    """The snapshot has an item and a worker's place under a lease that the client still renews afterwards."""
+    """The snapshot has an item under a lease that the client still renews afterwards."""
     with (
         dualmode.Member() as member,
         ThreadPoolExecutor(8) as pool,
@@ -68,7 +68,7 @@ def test_the_recipes_carry_on_through_a_restore_into_the_running_cluster(tmp_pat
         queue, idle = etcd.queue("jobs", ttl=600), etcd.queue("idle", ttl=300)
         queue.put("repeated")
         item, kept = queue.take(), etcd.lock("kept", ttl=600).hold()
-        etcd.put("jobs/queue/line/idle/f", "", lease=etcd.get_prefix("jobs/queue/line/held/")[0].lease)
+        reused_lease = etcd.get_prefix("jobs/queue/line/held/")[0].lease
         etcd.counter("config/n").add()
         etcd.snapshot(tmp_path / "snapshot.db")
         assert item.finish()
@@ -79,6 +79,9 @@ def test_the_recipes_carry_on_through_a_restore_into_the_running_cluster(tmp_pat
 
         run("restore", tmp_path / "snapshot.db", "--apply", "--endpoints", member.url)
 
+        [revived] = etcd.get_prefix("jobs/queue/line/held/")
+        assert revived.lease != reused_lease
+        etcd.revoke_lease(revived.lease)  # instead of waiting for its TTL
         assert queue.take(0).text == "repeated"
         for number in range(8):
             idle.put(str(number))

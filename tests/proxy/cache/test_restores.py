@@ -15,7 +15,7 @@ def test_a_restore_empties_the_cache_and_fails_every_client_of_a_quiet_shared_wa
     """An entry expires only when it is read, so the gauge falls only if the proxy has noticed the restore."""
 
     def has_entries(count):
-        return f"\netcd_grpc_proxy_cache_keys_total {count}\n" in httpx.get(f"{proxy.url}/metrics").text
+        return f"\netcd_grpc_proxy_cache_keys_total {count}\n" in httpx.get(f"{proxy.url}/proxy/metrics").text
 
     with (
         dualmode.Member() as member,
