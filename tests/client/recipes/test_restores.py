@@ -7,6 +7,7 @@ from contextlib import suppress
 import pytest
 
 import dualmode
+from dualmode import Put
 from dualmode.embed.member import wait_until
 from tests.client.recipes.lasting import unique
 from tests.member.restore.commands import run
@@ -143,23 +144,23 @@ def test_a_holder_reads_its_key_as_soon_as_its_watch_reports_a_restore(tmp_path)
         assert kept.is_held
 
 
-@pytest.mark.parametrize("workers", [8, pytest.param(20, marks=pytest.mark.full)])
-def test_a_sleeping_worker_notices_a_restore_that_revives_a_key_under_its_lease(tmp_path, workers):
-    """The first worker has since finished an item, and sleeps at the end of the line under the same lease."""
-    data, waiting = tmp_path / "data", []
-    with dualmode.Member(data_dir=data) as member, ThreadPoolExecutor(workers) as pool, member.client() as etcd:
-        queue = etcd.queue("jobs", ttl=15)
-
-        def add_worker(count):
-            waiting.append(pool.submit(queue.take, 120))
-            wait_until(lambda: etcd.count("jobs/queue/line/idle/") == count, 60, "the worker waits")
-
-        for count in range(1, workers + 1):
-            add_worker(count)
+@pytest.mark.parametrize("change", ["a held item returns under its lease", "its place is gone"])
+def test_a_worker_that_sleeps_behind_its_own_client_notices_a_restore(tmp_path, change):
+    """A total loss makes these changes, because leases keep their IDs. Here the snapshot has them already."""
+    line, waiting = "jobs/queue/line/", []
+    with dualmode.Member() as member, ThreadPoolExecutor(8) as pool, member.client(timeout=60) as etcd:
+        for count in range(1, 9):
+            waiting.append(pool.submit(etcd.queue("jobs", ttl=15).take, 120))
+            wait_until(lambda count=count: etcd.count(f"{line}idle/") == count, 60, "the worker waits")
+        last = etcd.get_prefix(f"{line}idle/")[0]
+        if change == "its place is gone":
+            etcd.delete(last.key)
+        else:
+            item = [Put(f"{line}items/1", ""), Put("jobs/queue/values/1", "stranded")]
+            etcd.transact(then=[*item, Put(f"{line}held/1", "", lease=last.lease)])
         etcd.snapshot(tmp_path / "snapshot.db")
-        queue.put("first")
-        assert waiting.pop(0).result().finish()
-        add_worker(workers)
-        lose_all_but(tmp_path / "snapshot.db", member, data)
-        queue.put("second", timeout=60)
-        assert next(as_completed(waiting, 60)).result().text == "second"
+        run("restore", tmp_path / "snapshot.db", "--apply", "--endpoints", member.url)
+        if change == "its place is gone":
+            wait_until(lambda: etcd.count(f"{line}idle/") == 8, 30, "the worker has joined again")
+        else:
+            assert next(as_completed(waiting, 30)).result().text == "stranded"
