@@ -246,11 +246,18 @@ BUGS: Final = (
     ),
     # Two stores that name one author for a revision agree up to there.
     Bug(
-        "author-is-named-by-its-term",
+        "every-leader-is-the-same-author",
         "storage/authors.py",
         'b"%d %d %b" % (term, index, request)',
-        'b"%d" % term',
+        'b""',
         (8, _RESTORING | {"incident": "fork_log", "is_unattended": True, "faults": ()}),
+    ),
+    Bug(
+        "forcing-extends-the-last-author",
+        "member/startup/revision_raising.py",
+        ", authors.Author(last_revision)]",
+        "]",
+        (8, _RESTORING | {"incident": "force_wrong_member", "is_unattended": True, "faults": ()}),
     ),
     # In a healthy cluster, a call that the proxy filters must succeed like any other.
     Bug(
