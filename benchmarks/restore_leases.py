@@ -1,4 +1,4 @@
-"""How long writes wait while `dualmode restore` rewinds three members that have many leased keys.
+"""How long writes wait while `dualmode restore` rewinds a cluster that has many leased keys.
 
 The cluster is filled from a snapshot, and then rewound to that snapshot. Meanwhile a client of each member overwrites,
 creates and deletes leased keys, one at a time. The members must end up with the same hash, and with those writes.
@@ -6,6 +6,7 @@ creates and deletes leased keys, one at a time. The members must end up with the
 
 from __future__ import annotations
 
+import re
 import subprocess
 import tempfile
 import time
@@ -31,7 +32,7 @@ from tests.harness.servers import make_certificates
 #: About the size of a Kubernetes Event.
 _VALUE_BYTES: Final = 500
 _TTL_SECONDS: Final = 3600
-_WRITE_INTERVAL_SECONDS: Final = 0.01
+_WRITE_INTERVAL_SECONDS: Final = 0.05
 
 
 def _key(number: int) -> bytes:
@@ -76,13 +77,14 @@ def _write(member: ClusterMember, numbers: range, restore: subprocess.Popen[byte
 @click.option("--program", type=click.Choice(BUILDS), default="plain", help="The build to measure.")
 @click.option("--keys", type=click.IntRange(3), default=200_000, help="Number of leased keys.")
 @click.option("--leases", type=click.IntRange(1), default=200, help="Number of leases that they share.")
-def main(program: str, keys: int, leases: int) -> None:
+@click.option("--members", "size", type=click.IntRange(1), default=3, help="Number of members.")
+def main(program: str, keys: int, leases: int, size: int) -> None:
     """Measure the longest wait of a write during a rewind."""
     with tempfile.TemporaryDirectory(prefix="bench-") as root:
         _write_snapshot(file := Path(root, "snapshot.db"), keys, leases)
         tls = make_certificates(Path(root, "tls"))
         with Cluster(Path(root), tls=tls, has_relays=False) as cluster:
-            cluster.start_new(dict.fromkeys(("m1", "m2", "m3"), member_command(program)))
+            cluster.start_new({f"m{number}": member_command(program) for number in range(1, size + 1)})
             members = list(cluster.members.values())
             restore = [*command(program), "restore", str(file), "--apply", f"--endpoints={members[0].url}"]
             subprocess.run([*restore, *tls.client_flags()], stdout=2, check=True)
@@ -96,9 +98,12 @@ def main(program: str, keys: int, leases: int) -> None:
             seconds = time.monotonic() - began
             if rewind.returncode:
                 raise click.ClickException("the rewind has failed")
+            logs = "".join(member.running.log_since_launch() for member in members)
+            switches = re.findall(r'"replaced_revision":\d{3,},"took":"([\d.]+)s"', logs)
             cluster.wait_until_equal()
     rows = [
         ("Duration of the command, s", seconds),
+        ("Longest switch of a member, s", max(map(float, switches))),
         ("Writes", sum(map(len, writes))),
         ("Longest write, s", max(map(max, writes))),
     ]

@@ -26,8 +26,8 @@ _CHUNK_BYTES: Final = 500 * 1024
 #: The most chunks that are in flight at once, so that the command and all members work at the same time.
 _WINDOW_CHUNKS: Final = 6
 _POLL_SECONDS: Final = 0.1
-#: A store of this size takes at least several seconds to load.
-_LARGE_BYTES: Final = 500_000_000
+#: Each question takes some milliseconds from the loading, so the pauses between them grow by this factor, up to 1 s.
+_POLL_GROWTH: Final = 1.2
 _CALL_SECONDS: Final = 20.0
 #: A chunk arrives in this time over a link of 40 kbit/s.
 _CHUNK_SECONDS: Final = 120.0
@@ -159,7 +159,7 @@ class Transfer:
         return (session.cluster(BLOCKING_LINK, endpoint) for endpoint in session.endpoints)
 
     async def _until_switched(self) -> Completed:
-        switch, request = self._switch, self._chunk_at(self._switch.size)
+        switch, request, pause_seconds = self._switch, self._chunk_at(self._switch.size), _POLL_SECONDS
         while not (response := await self._patiently(request)).completed.id:
             if self._expects_no_keys and response.header.revision > FIRST_REVISION:
                 raise CommandError("the cluster was empty, but its clients have begun to write keys")
@@ -170,8 +170,8 @@ class Transfer:
                 offset = self._stream_from(offset)
             elif offset == switch.size and loaded_bytes:
                 self._progress("bytes loaded by the slowest member", min(loaded_bytes))
-                # Each question takes some milliseconds from the loading.
-                await BLOCKING_LINK.pause(_POLL_SECONDS if switch.store_bytes < _LARGE_BYTES else 1.0)
+                await BLOCKING_LINK.pause(pause_seconds)
+                pause_seconds = min(pause_seconds * _POLL_GROWTH, 1.0)
             request = self._chunk_at(offset) if loaded_bytes else switch
             self._may_have_switched |= request is switch
         return response.completed

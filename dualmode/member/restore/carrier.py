@@ -21,8 +21,8 @@ from dualmode.storage.mvcc.changes import Change, Commit
 from dualmode.storage.mvcc.store import Store
 from dualmode.storage.view import View
 
-#: The switch copies this many keys in about 50 ms.
-FEW_KEYS: Final = 1000
+#: The switch copies this many keys in about 40 ms.
+FEW_KEYS: Final = 200
 #: Rows take their space on the disk only when they are flushed.
 _FLUSHED_BYTES: Final = 16 << 20
 

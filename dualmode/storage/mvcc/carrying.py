@@ -31,8 +31,10 @@ _SUB_BYTES: Final = 8
 _ATTACHMENT_PREFIX_BYTES: Final = len(rows.attachment_prefix(0))
 _RECORD_KEY_BYTES: Final = rows.PUT_REVISION_ROW_BYTES - 1 + rows.RECORD_OVERHEAD_BYTES
 #: A batch ends after this many keys or bytes.
-_BATCH_KEYS: Final = 128
+_BATCH_KEYS: Final = 512
 _BATCH_BYTES: Final = 1 << 20
+#: The attached keys that are sorted at a time. In the order of their leases, each would read blocks of its own.
+_SORTED_KEYS: Final = 65_536
 
 
 def carry_keys(
@@ -92,8 +94,9 @@ class _LiveKeys:
     def leased_keys(self) -> Iterator[bytes]:
         """Yield the keys that are attached to any lease."""
         if self._view is not None:
-            for row, _ in self._view.scan(rows.ATTACHMENT, rows.BUCKET):
-                yield row[_ATTACHMENT_PREFIX_BYTES:]
+            attached = self._view.scan(rows.ATTACHMENT, rows.BUCKET)
+            while keys := [row[_ATTACHMENT_PREFIX_BYTES:] for row, _ in islice(attached, _SORTED_KEYS)]:
+                yield from sorted(keys)
 
     def leased_record(self, key: bytes) -> bytes | None:
         """Return the KeyValue of `key` if it has a lease."""
