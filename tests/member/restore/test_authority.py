@@ -76,6 +76,17 @@ def test_running_leases_keep_their_keys_and_a_released_one_returns_for_one_ttl(s
     assert keys_of(site.client).keys() == {*BAD, "gone", "permanent"}
 
 
+def test_a_backup_whose_last_write_is_a_kept_key_continues_the_location_and_is_restored(site, tmp_path):
+    site.run("backup", "take", backups := tmp_path / "backups")
+    site.client.Put(key=b"lock", lease=site.client.LeaseGrant(TTL=600).ID)
+    before = kv(site, b"lock")
+    site.run("restore", backups, "--to", 2, "--apply")
+    site.run("backup", "take", backups)
+    run("backup", "check", backups, "--read-all")
+    site.run("restore", backups, "--apply", "--discard-replaced")
+    assert (kv(site, b"lock"), keys_of(site.client)) == (before, GOOD | {"lock": ""})
+
+
 @pytest.mark.parametrize("site", [{"await_restore": True}], indirect=True)
 def test_a_cluster_that_never_had_a_key_gets_the_users_and_lease_ids_of_the_backup(site):
     with dualmode.Member(bcrypt_cost=4) as lost, lost.client() as etcd:
