@@ -45,6 +45,8 @@ class Carrier:
         self.restore = restore
         #: Whether a further round would hardly shorten the switch.
         self.is_ready = False
+        #: Whether `copy` should be called, or is running.
+        self.is_due = False
         self.copied_bytes = 0
         #: Why the last round has failed. The staged store is still usable.
         self.error = ""
@@ -75,10 +77,12 @@ class Carrier:
             self.changed |= self._unpublished
         self._unpublished = set()
 
-    @property
-    def is_due(self) -> bool:
-        """Whether `copy` should be called."""
-        return not self.error and (not self.is_ready or self._backlog_keys > FEW_KEYS)
+    def request_round(self) -> None:
+        """Make a round due, unless only a few keys are left.
+
+        No round begins without a request, because the switch would have to wait for its end.
+        """
+        self.is_due |= not self.error and (not self.is_ready or self._backlog_keys > FEW_KEYS)
 
     @property
     def _backlog_keys(self) -> float:
@@ -98,6 +102,8 @@ class Carrier:
                 raise
             self.error = f"cannot copy the keys of the running leases: {error}"
             return
+        finally:
+            self.is_due = False
         if record_bytes >= self._quota_bytes:
             self.error = f"with the keys of the running leases, {over_quota(record_bytes)}"
         # If clients write faster than a round copies, only the switch can catch up, because it holds up their writes.

@@ -44,7 +44,7 @@ def resolve(wanted: str) -> str:
     return SQLITE if find_spec("rocksdict") is None else ROCKSDB
 
 
-def engine_class(name: str) -> Callable[[Path, bool, FailureLatch], Engine]:
+def engine_class(name: str) -> Callable[[Path, bool, FailureLatch, bool], Engine]:
     """Import the engine `name`. Raises `StorageError`, with the remedy, if this installation cannot run it."""
     if name == SQLITE:
         _check_sqlite()
@@ -57,12 +57,12 @@ def engine_class(name: str) -> Callable[[Path, bool, FailureLatch], Engine]:
     return RocksDbEngine
 
 
-def open_engine(name: str, directory: Path, read_only: bool, failures: FailureLatch) -> Engine:
+def open_engine(name: str, directory: Path, read_only: bool, failures: FailureLatch, is_brief: bool) -> Engine:
     """Open or create the store of the engine `name` in `directory`. The caller classifies any exception."""
     opener, main_file = engine_class(name), directory / MAIN_FILES[name]
     if engine_of(directory) and not main_file.exists():  # The engine would create an empty store over the other files.
         raise corruption(main_file, "the file is missing")
-    return opener(directory, read_only, failures)
+    return opener(directory, read_only, failures, is_brief)
 
 
 def _check_rocksdict() -> None:

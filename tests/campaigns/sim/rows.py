@@ -215,7 +215,7 @@ class Engine:
 
     is_flush_behind = False
 
-    def __init__(self, directory: Path, read_only: bool, failures: FailureLatch) -> None:
+    def __init__(self, directory: Path, read_only: bool, failures: FailureLatch, is_brief: bool = False) -> None:
         self._database = Database(directory)
         self._failures = failures
         self._flushing = FlushControl(self._database, directory, failures)

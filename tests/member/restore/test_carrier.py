@@ -4,11 +4,10 @@ import pytest
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.member.directory import store_switch
-from dualmode.member.restore import carrier, leased_keys
+from dualmode.member.restore import carrier, leased_keys, staging
 from dualmode.member.state import restores
 from dualmode.storage.mvcc import keyvalue
 from dualmode.storage.mvcc.budget import DEFAULT_BUDGET
-from tests.harness.waiting import until
 from tests.member.harness import running_member, submit
 from tests.member.restore.stores import Request, stage
 
@@ -62,12 +61,13 @@ async def test_a_deletion_that_is_applied_in_steps_is_noticed(tmp_path):
         assert not leased(member)
 
 
-async def test_further_rounds_follow_while_the_switch_waits_for_other_members(tmp_path, monkeypatch, examined):
+async def test_a_member_catches_up_before_it_agrees_to_the_switch(tmp_path, monkeypatch, examined):
     monkeypatch.setattr(carrier, "FEW_KEYS", 0)
+    monkeypatch.setattr(staging, "_CATCH_UP_SECONDS", 60)
     async with running_member(tmp_path) as member:
         switch = await stage(member, keeps_leases=True)
         await put_leased(member, b"later")
-        await until(lambda: not member.restoring.staging._carrier.changed)
+        assert (await member.restoring.staging.step(switch)).is_staged
         await submit(member, switch)
         assert (len(leased(member)), examined) == (1, [set()])
 

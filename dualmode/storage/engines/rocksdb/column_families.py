@@ -83,9 +83,9 @@ class Database:
         self._record_family = RecordFamily(None if marks is None else main.get_column_family_handle(RECORDS))
 
     @classmethod
-    def open(cls, directory: Path, read_only: bool) -> Database:
+    def open(cls, directory: Path, read_only: bool, is_brief: bool = False) -> Database:
         """Open the database. Unless `read_only`, create it if it is missing and migrate it if its layout is older."""
-        families = open_families(directory, read_only)
+        families = open_families(directory, read_only, is_brief)
         try:
             _check_blob_files(directory, families)
             check_has_records(directory, families)

@@ -64,11 +64,11 @@ def _for_walk(high: bytes | None = None) -> ReadOptions:
 class RocksDbEngine:
     """An open RocksDB database. `Engine` documents its methods."""
 
-    def __init__(self, directory: Path, read_only: bool, failures: FailureLatch) -> None:
+    def __init__(self, directory: Path, read_only: bool, failures: FailureLatch, is_brief: bool = False) -> None:
         """Open the database. Unless `read_only`, create it if it is missing and migrate it if its layout is older."""
         self._directory = directory
         self._failures = failures
-        self._database = Database.open(directory, read_only)
+        self._database = Database.open(directory, read_only, is_brief)
         #: The value that `flush` last gave RocksDB, or None if a manual compaction has set another since.
         self._blob_cutoff: float | None = automatic_blob_cutoff(directory)
         #: Decides when memtables are flushed and whether a batch may be written.
