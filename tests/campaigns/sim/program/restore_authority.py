@@ -78,14 +78,17 @@ class Authority:
             await self._call("KV/Put", key=key, value=value, lease=self._lease)
         self._acknowledged[key] = self._failed[key].pop()
 
+    async def _users_and_leases(self, url: str) -> tuple[list[str], list[int]]:
+        users, leases = await self._surely("Auth/UserList", url=url), await self._surely("Lease/LeaseLeases", url=url)
+        return sorted(users.users), sorted(one.ID for one in leases.leases)
+
     async def check(self, kvs: list[Any], *, is_restored: bool, keeps: bool) -> None:
         """Check the keys on which the members agree, and each member's users and leases. Raises Violation."""
-        found = []
-        for machine in self._world.members:
-            users = await self._surely("Auth/UserList", url=machine.url)
-            leases = await self._surely("Lease/LeaseLeases", url=machine.url)
-            found.append((sorted(users.users), sorted(one.ID for one in leases.leases)))
-        if any(one != found[0] for one in found):
+        for _ in range(5):  # A short lease of another client may expire in between.
+            found = [await self._users_and_leases(machine.url) for machine in self._world.members]
+            if all(one == found[0] for one in found):
+                break
+        else:
             raise Violation(f"the members have different users or leases: {found}")
         (users, leases), is_replaced = found[0], is_restored and not keeps
         if (self._former in users, self._later in users) != (is_replaced, not is_replaced):
