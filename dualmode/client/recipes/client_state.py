@@ -74,6 +74,8 @@ class ClientState:
         self.lines = Lines()
         #: The key of each worker that is in the line of a queue -> that worker.
         self.workers: dict[bytes, Any] = {}
+        #: The leases of the barriers' parties that have left, but may still have their keys.
+        self.unrevoked_parties: set[int] = set()
         #: These return the same object for the same TTL, and for the same prefix of a queue's line.
         self.spare_leases = lru_cache(64)(SpareLeases)
         self.hints = lru_cache(1024)(lambda prefix: Hints())

@@ -14,6 +14,7 @@ import pytest
 import dualmode
 from dualmode.client.core import watching
 from dualmode.client.recipes import barrier as barriers
+from dualmode.client.recipes import leases
 from tests.client.programs import OpenClient, on_every_driver, run_concurrently
 from tests.client.recipes.lasting import LONG_TTL, unique
 from tests.client.relay import Relay
@@ -296,3 +297,19 @@ def test_a_newcomer_forms_no_group_with_a_party_whose_record_a_restore_has_remov
     client.delete("phases/barrier/formed")
     with pytest.raises(TimeoutError), client.barrier("phases", 2, timeout=0.5):
         pass
+
+
+@pytest.mark.parametrize("is_same_object", [True, False])
+def test_an_attempt_whose_lease_could_not_be_revoked_is_no_party(url: str, monkeypatch, is_same_object: bool) -> None:
+    async def fail(*_: object) -> None:
+        raise dualmode.EtcdError(dualmode.Code.UNAVAILABLE, "an outage")
+
+    with dualmode.Client(url, namespace=unique("barriers")) as client:
+        barrier = client.barrier("phases", 2, ttl=LONG_TTL, timeout=0.2)
+        with monkeypatch.context() as patch:
+            patch.setattr(leases, "revoke_lease", fail)
+            with pytest.raises(TimeoutError):
+                barrier.__enter__()
+        assert client.count(PARTIES) == 1
+        with pytest.raises(TimeoutError):
+            (barrier if is_same_object else client.barrier("phases", 2, ttl=LONG_TTL, timeout=0.2)).__enter__()
