@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+import time
+from contextlib import nullcontext
+
 import pytest
 
 import dualmode
+from dualmode.client.recipes import stm
+from dualmode.client.recipes.turns import Turn
 from tests.client.programs import OpenClient, on_every_driver, run_concurrently
 from tests.client.recipes.lasting import LONG_TTL, unique
 from tests.client.relay import Relay
@@ -67,3 +72,26 @@ def test_a_counter_refuses_what_is_no_integer(shared_member: dualmode.Member) ->
             with pytest.raises(ValueError, match="no decimal integer"):
                 call()
         assert client.get(key).text == "many"
+
+
+@pytest.mark.parametrize(("timeout", "left_seconds", "is_sent"), [(100, 5, False), (100, 30, True), (12, 5, True)])
+def test_an_addition_that_gets_its_turn_too_late_sends_nothing(url, monkeypatch, timeout, left_seconds, is_sent):
+    """A commit takes 2 s. In the last row that is a large part of the timeout, as after one commit in a failover."""
+    key, now = unique("counter"), [time.monotonic()]
+
+    async def wait(turn, deadline):
+        now[0] = deadline - left_seconds
+
+    def join(turn, *keys):
+        real_join(turn, *keys)
+        turn.commit_seconds = 2.0
+        return False
+
+    real_join = Turn.join
+    monkeypatch.setattr(Turn, "join", join)
+    monkeypatch.setattr(Turn, "wait", wait)
+    monkeypatch.setattr(stm, "monotonic", lambda: now[0])
+    with dualmode.Client(url) as client:
+        with nullcontext() if is_sent else pytest.raises(TimeoutError, match="nothing was written"):
+            client.counter(key).add(timeout=timeout)
+        assert client.counter(key).get() == is_sent
