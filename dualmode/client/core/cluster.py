@@ -167,13 +167,20 @@ class Cluster:
         repeatable: bool = False,
         timeout: float | None = None,
     ) -> Any:
-        """Make a unary call with protobuf messages, as `call_raw` does, within the client's namespace."""
+        """Make a unary call with protobuf messages, as `call_raw` does, within the client's namespace.
+
+        The error is UnknownOutcomeError if a repetition could apply the request twice.
+        """
         if self.namespace:
             request = with_prefix(request, self.namespace)
         message, is_local = request.SerializeToString(), len(self.servers) > 1 and is_serializable(path, request)
-        response = response_class.FromString(
-            await self.call_raw(path, message, repeatable=repeatable, timeout=timeout, is_serializable=is_local)
-        )
+        try:
+            raw = await self.call_raw(path, message, repeatable=repeatable, timeout=timeout, is_serializable=is_local)
+        except CallError as error:
+            if repeatable or not status.may_be_applied(error):
+                raise
+            raise status.unknown_outcome(error) from None
+        response = response_class.FromString(raw)
         self.note_revision(getattr(getattr(response, "header", None), "revision", 0))
         if self.namespace:
             strip_prefix(response, self.namespace)
@@ -194,14 +201,9 @@ class Cluster:
         self, request: pb.TxnRequest, timeout: float | None = None, *, repeatable: bool = False
     ) -> pb.TxnResponse:
         """Run a transaction. Raises CallError, which is UnknownOutcomeError if a repetition could apply it twice."""
-        try:
-            response: pb.TxnResponse = await self.call(
-                _TXN, request, api.etcdserverpb.TxnResponse, repeatable=repeatable, timeout=timeout
-            )
-        except CallError as error:
-            if repeatable or not status.may_be_applied(error):
-                raise
-            raise status.unknown_outcome(error) from None
+        response: pb.TxnResponse = await self.call(
+            _TXN, request, api.etcdserverpb.TxnResponse, repeatable=repeatable, timeout=timeout
+        )
         return response
 
     async def call_raw(
@@ -537,7 +539,7 @@ class Retries:
         error.may_have_left |= self._may_have_left
         if error.is_outage:
             LOGGER.info("%s failed at %s: %s", self._path, server.url, error.message)
-        if (remedy := advice(error, server.tls is None)) and not getattr(error, "__notes__", None):
+        if (remedy := advice(error, server)) and not getattr(error, "__notes__", None):
             error.add_note(remedy)
         if self._stray_message and error.code == Code.UNAVAILABLE and not error.is_other_cluster:
             error.add_note(f"An earlier attempt failed with: {self._stray_message}")
@@ -586,20 +588,21 @@ def _traced(path: str, server: ServerEndpoint, metadata: Pairs) -> Any:
 def with_advice(code: Code, message: str, server: ServerEndpoint, *, is_other_cluster: bool = False) -> CallError:
     """Return a new error about `server`, with its remedy as a note."""
     error = CallError(code, message, is_other_cluster=is_other_cluster)
-    if remedy := advice(error, server.tls is None):
+    if remedy := advice(error, server):
         error.add_note(remedy)
     return error
 
 
-def advice(error: CallError, is_plain: bool) -> str:
-    """Return the remedy for an error, or "" if none is known. `is_plain` says that the call did not use TLS."""
+def advice(error: CallError, server: ServerEndpoint) -> str:
+    """Return the remedy for an error at `server`, or "" if none is known."""
     if error.is_other_cluster:
         return "Check that the endpoints, and the URLs that the members advertise, lead to one cluster."
     for text, remedy in _BY_MESSAGE.items():
         if text in error.message:
             return remedy
-    if is_plain and error.code == Code.UNAVAILABLE and not error.message.startswith("etcdserver:"):
+    may_need_tls = server.tls is None and not server.has_responded
+    if may_need_tls and error.code == Code.UNAVAILABLE and not error.message.startswith("etcdserver:"):
         return "If the server uses TLS, use https:// and pass its CA certificate as ca_file=."
     if error.code == Code.DEADLINE_EXCEEDED:
-        return "No member responded in time. A write may still have been applied. Pass timeout= to allow more time."
+        return "No member responded in time. Pass timeout= to allow more time."
     return ""
