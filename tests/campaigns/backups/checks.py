@@ -151,7 +151,7 @@ class Checks:
         self.dismiss_stored_writes()
         history, writes = read_histories(self._world.location).history_of(name), Counter()
         for file in (*(backup.name for backup, _ in history.entries), *(one.path for one in history.later_segments)):
-            writes |= self._world.contents[file]
+            writes |= self._world.contents.get(file, {})  # An idle segment has none.
         self._chosen = {life: writes[life] for life in self._promised - writes}
 
     def note_recovery(self, life):
