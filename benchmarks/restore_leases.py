@@ -54,23 +54,29 @@ def _write_snapshot(file: Path, keys: int, leases: int) -> None:
         write_folded(Folded(base.bbolt, rows(), ttls, False, keys + 2, True), file, no_progress)
 
 
-def _write(member: ClusterMember, numbers: range, restore: subprocess.Popen[bytes]) -> list[float]:
-    """Change leased keys until `restore` has exited. Return each write's duration in seconds."""
+def _write(member: ClusterMember, numbers: range, restore: subprocess.Popen[bytes]) -> list[tuple[float, int]]:
+    """Change leased keys until `restore` has exited. Return each write's duration in seconds, and its revision."""
     rng, writes, values = Random(numbers.start), [], {}
     with connect(member) as client:
         while restore.poll() is None:
             key, began = _key(rng.choice(numbers)), time.monotonic()
             if rng.random() < 0.2:
-                client.delete(key)
+                revision = client.delete(key).revision
                 values.pop(key, None)
             else:
                 values[key] = b"%d" % len(writes)
-                client.put(key, values[key], lease=1)
-            writes.append(time.monotonic() - began)
+                revision = client.put(key, values[key], lease=1).revision
+            writes.append((time.monotonic() - began, revision))
             time.sleep(_WRITE_INTERVAL_SECONDS)
         if lost := [key for key, value in values.items() if not (found := client.get(key)) or found.value != value]:
             raise click.ClickException(f"the restore has lost {len(lost)} writes of leased keys")
     return writes
+
+
+def _seconds_at_switch(writes: list[tuple[float, int]]) -> float:
+    """Return the duration of a client's first write after the revision's jump, or of a longer one next to it."""
+    first = max(range(1, len(writes)), key=lambda number: writes[number][1] - writes[number - 1][1])
+    return max(seconds for seconds, _ in writes[first - 1 : first + 2])
 
 
 @click.command()
@@ -105,6 +111,7 @@ def main(program: str, keys: int, leases: int, size: int) -> None:
         ("Duration of the command, s", seconds),
         ("Longest switch of a member, s", max(map(float, switches))),
         ("Writes", sum(map(len, writes))),
-        ("Longest write, s", max(map(max, writes))),
+        ("Longest write at the switch, s", max(map(_seconds_at_switch, writes))),
+        ("Longest write, s", max(seconds for some in writes for seconds, _ in some)),
     ]
     click.echo(table(["Measurement", "Result"], rows))
