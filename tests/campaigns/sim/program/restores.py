@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from itertools import count
 from pathlib import Path
@@ -24,6 +24,7 @@ from dualmode.client.status import CallError
 from dualmode.main import main as dualmode_main
 from dualmode.member.directory.store_switch import StoreSwitch
 from dualmode.storage.bbolt.files import open_mapped
+from dualmode.storage.mvcc.carrying import carry_keys
 from dualmode.storage.mvcc.keyvalue import key_of
 from tests.campaigns.sim.program.faults import Faults
 from tests.campaigns.sim.program.liveness import QUORUM_SECONDS, NotYetError, keep_trying
@@ -67,6 +68,8 @@ class Restores:
         self._sent: set[bytes] = set()
         #: Whether this round's restore keeps the cluster's users and leases.
         self._keeps = True
+        #: Whether a member has copied leased keys since the last one was written.
+        self._has_copied = False
         #: Called in a member's thread when it begins to switch.
         self._on_switch: Callable[[Machine], None] = lambda _: None
 
@@ -85,10 +88,15 @@ class Restores:
             self._on_switch(self._world.machines[KERNEL.running.process.name])
             return run(switch)
 
+        def copy_keys(*arguments: Any) -> int:
+            self._has_copied = True
+            return carry_keys(*arguments)
+
         with (
+            patch("dualmode.member.restore.carrier.carry_keys", copy_keys),
             patch.object(StoreSwitch, "run", observe),
             patch("dualmode.member.restore.staging.ABANDONED_SECONDS", _ABANDONED_SECONDS),
-            patch("dualmode.member.restore.carrier.FEW_KEYS", self._rng.choice((0, 2, 1000))),
+            patch("dualmode.member.restore.carrier.FEW_KEYS", self._rng.choice((0, 2, 2, 1000))),
             patch("dualmode.member.restore.leased_keys.PAGE_KEYS", 2),
             patch("dualmode.storage.mvcc.carrying._BATCH_KEYS", 2),
             patch("dualmode.ctl.backup.restore_steps._CHUNK_BYTES", 400),
@@ -109,8 +117,8 @@ class Restores:
         await self._put()
         before, printed_from = max(self._acknowledged.values()), world.standard_error.tell()
         async with trio.open_nursery() as writers:
-            writers.start_soon(self._keep_writing, self._try_put)
-            writers.start_soon(self._keep_writing, authority.write)
+            writers.start_soon(self._keep_writing)
+            writers.start_soon(self._keep_changing_leased_keys, authority)
             has_switched = await getattr(self, f"_{mishap}")()
             self._repair()
             writers.cancel_scope.cancel()
@@ -176,11 +184,19 @@ class Restores:
         async with self._world.client(self._rng.choice(self._world.members).url, timeout=1) as client:
             self._acknowledged[key] = (await client.put(key, "")).revision
 
-    async def _keep_writing(self, write: Callable[[], Awaitable[None]]) -> None:
+    async def _keep_writing(self) -> None:
         while True:
             with suppress(CallError, TimeoutError):
-                await write()
+                await self._try_put()
             await trio.sleep(self._rng.expovariate(5))
+
+    async def _keep_changing_leased_keys(self, authority: Authority) -> None:
+        """Write at random times, and right after a member's copy, so that the switch has a change to add."""
+        while True:
+            self._has_copied = False
+            with suppress(CallError, TimeoutError):
+                await authority.write()
+            await until(lambda: self._has_copied, self._rng.expovariate(3))
 
     def _start_command(self) -> Process:
         endpoints = ",".join(one.url for one in self._rng.sample(self._world.members, self._world.size))
