@@ -1,13 +1,18 @@
 """The leased keys that change while a store is staged, on a member without listeners."""
 
+from contextlib import closing
+from unittest.mock import patch
+
 import pytest
 
 from dualmode.api import etcdserverpb as pb
-from dualmode.member.directory import store_switch
+from dualmode.member.directory import store_directories, store_switch
 from dualmode.member.restore import carrier, leased_keys, staging
 from dualmode.member.state import restores
+from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc import keyvalue
 from dualmode.storage.mvcc.budget import DEFAULT_BUDGET
+from dualmode.storage.mvcc.store import Store
 from tests.member.harness import running_member, submit
 from tests.member.restore.stores import Request, stage
 
@@ -39,15 +44,17 @@ def examined(monkeypatch):
 async def test_the_switch_copies_only_the_leased_keys_that_have_changed(tmp_path, examined):
     async with running_member(tmp_path) as member:
         await put_leased(member, b"same", b"changed", b"deleted", b"detached")
+        await submit(member, pb.PutRequest(key=b"attached"))
         switch = await stage(member, keeps_leases=True)
-        await put_leased(member, b"changed", b"created", value=b"later")
+        await put_leased(member, b"attached", b"changed", b"created", value=b"later")
         await submit(member, pb.DeleteRangeRequest(key=b"deleted"))
         for key in (b"detached", b"unleased", b"unleased"):
             await submit(member, pb.PutRequest(key=key))
         before = leased(member)
         await submit(member, switch)
-        assert (leased(member), member.store.keys(b"\0", b"\0")) == (before, [b"a", b"changed", b"created", b"same"])
-        assert examined == [{b"changed", b"created", b"deleted", b"detached"}]
+        assert leased(member) == before
+        assert member.store.keys(b"\0", b"\0") == [b"a", b"attached", b"changed", b"created", b"same"]
+        assert examined == [{b"attached", b"changed", b"created", b"deleted", b"detached"}]
         assert not any(isinstance(one, carrier.Carrier) for one in member.store.listeners)
 
 
@@ -84,6 +91,28 @@ async def test_a_switch_after_a_restart_examines_all_keys(tmp_path, keeps_leases
         await submit(member, switch)
         assert member.store.keys(b"\0", b"\0") == [b"a", *[b"created", b"same"] * keeps_leases]
         assert member.lessor.has(7) == keeps_leases
+
+
+async def test_a_switch_after_a_snapshot_examines_all_keys(tmp_path, examined):
+    async with running_member(tmp_path) as member:
+        switch = await stage(member, keeps_leases=True)
+        member.store.replace_backend(member.store.backend)
+        await submit(member, switch)
+        assert examined == [None]
+
+
+async def test_a_store_whose_switch_a_crash_has_interrupted_is_not_copied_to_again(tmp_path):
+    async with running_member(tmp_path) as member:
+        await put_leased(member, b"lock")
+        switch = await stage(member)
+        switch.keeps_leases = True
+        staged = store_directories.staged(tmp_path / "member", switch.id)
+        with patch.object(store_directories, "take", side_effect=OSError), pytest.raises(OSError, match=r"^$"):
+            store_switch.StoreSwitch(member.store, switch, 99, 2).run()
+        await put_leased(member, b"earlier")  # The old store is back before the entry, and has other keys then.
+        await _poll(member.restoring.staging.step, member)
+        with closing(Backend.open(staged)) as backend:
+            assert Store(backend).keys(b"\0", b"\0") == [b"a", b"lock"]
 
 
 async def test_leased_keys_that_exceed_the_quota_with_the_state_prevent_the_switch(tmp_path):

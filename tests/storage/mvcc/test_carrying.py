@@ -11,7 +11,8 @@ from dualmode.storage.mvcc import carrying, keyvalue, rows
 from dualmode.storage.mvcc.digest import KeysRun
 from dualmode.storage.mvcc.store import Store
 
-KEYS = [b"%d\0key" % number for number in range(12)]
+#: Each is the very next key after the one before it.
+KEYS = [b"key" + bytes(number) for number in range(12)]
 
 
 @pytest.fixture
