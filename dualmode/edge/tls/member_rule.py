@@ -92,7 +92,7 @@ class MemberRule:
             )
 
     def _shared_authorities(self, now: float) -> set[str]:
-        """Return the CAs that the client port trusts, and the peers' CAs that stand above its certificate."""
+        """Return the CAs that the client port trusts, and all of the peers' if one of those has a part there."""
         if self._clients is None:
             return set()
         files, settings, peers = self._clients.loaded_files(now), self._clients.settings, self.own[0]
@@ -101,7 +101,9 @@ class MemberRule:
         for pem in peers.loaded_files(now).values():
             above |= {issuer for subject, issuer in _issuers(pem).items() if subject in above}
         of_peers = _issuers(peers.loaded_files(now)[peers.settings.trusted_ca_file])
-        return {*_issuers(files.get(settings.trusted_ca_file, b"")), *above.intersection(of_peers)}
+        trusted = set(_issuers(files.get(settings.trusted_ca_file, b"")))
+        # While a CA is being replaced, the client port may have only one of the two.
+        return trusted if of_peers.keys().isdisjoint(above | trusted) else trusted.union(of_peers)
 
 
 def _hosts(urls: Iterable[str]) -> Iterator[str]:

@@ -152,6 +152,15 @@ def test_the_rule_covers_the_other_intermediates_of_a_root_that_the_client_port_
     assert "names no member's host" in port.refusal(issue("shop", sibling), sibling)
 
 
+@pytest.mark.parametrize(("clients_ca", "serving_ca"), [(None, ISSUING), (ISSUING, OTHER_CA)])
+def test_while_a_shared_ca_is_replaced_the_rule_covers_its_successor(tmp_path, clients_ca, serving_ca):
+    successor = issue("next ca", None, IS_CA)
+    port, _ = peer_port(tmp_path, clients_ca, serving_ca=serving_ca)
+    port.write("trusted_ca_file", ISSUING.pem + successor.pem)
+    assert "names no member's host" in port.refusal(issue("shop", successor), now=10.0)
+    assert not port.refusal(issue("calling", successor), now=10.0)
+
+
 def test_an_intermediate_for_peers_alone_needs_no_list_although_its_root_is_above_the_client_port(tmp_path):
     for_peers = issue("peers", ROOT, IS_CA)
     port, _ = peer_port(tmp_path, None, serving_ca=ROOT, peers_ca=for_peers)
