@@ -2,8 +2,8 @@
 
 The IDs follow from the options, so the first member of a grown cluster founds it again under the same ID. Its options
 name no other host, so only the calls of the other members show that. The finding is stored in `member/lost-data`,
-because those members may not call at the next start, as they do not once the operator has removed this one. That start
-asks them instead. Their silence changes nothing, since after a power cut this member may simply be the first to boot.
+because those members may not call at the next start, as they do not once the operator has removed this one. Asking
+them again would prove nothing: they may be down or restored by then, and this data would still lack their writes.
 """
 
 from __future__ import annotations
@@ -16,60 +16,34 @@ from typing import Final, NoReturn
 import trio
 
 from dualmode.config.settings import MemberSettings
-from dualmode.errors import LostDataError, PeerError, StorageError
+from dualmode.errors import LostDataError, PeerError
 from dualmode.http.interface import RequestHead
-from dualmode.member.directory import origin_record, record_files
+from dualmode.member.directory import origin_record
 from dualmode.member.server import MemberServer
-from dualmode.member.startup.joining import FIRST_START_QUERY_SECONDS
 from dualmode.member.state import restores
 from dualmode.peer.client import PeerClient
 from dualmode.peer.data_dir_identity import HEADER, Conflict, KnownDataDirs
 from dualmode.peer.identity_headers import CLUSTER, addressee_of, sender_of
-from dualmode.peer.member import Member
 from dualmode.runtime import log
+from dualmode.runtime.directories import write_durably
 from dualmode.runtime.waking import WakeUp
 
 _NAME: Final = "lost-data"
 #: The pause after a call that was not confirmed.
 _PAUSE_SECONDS: Final = 1.0
-#: The members that a later start asks. The caller supplies their list.
-_MAX_URLS: Final = 8
 
 _log = log.get("member")
 
 
-async def refuse_if_lost(member_dir: Path, client: PeerClient) -> None:
-    """Raise `LostDataError` if an earlier run has found this member's cluster elsewhere, unless that is gone."""
-    path = member_dir / _NAME
-    if not path.exists():
-        return
-    try:
-        found = record_files.read(path)
-        cluster_id, member_id, urls = found["clusterId"], found["memberId"], list(found["urls"])
-    except (OSError, *record_files.MALFORMED):  # 0.13.0 leaves the file empty.
-        raise _error(member_dir) from None
-    silent = []
-    for url in urls:
-        try:
-            if await _others_at(client, url, cluster_id, member_id):
-                raise _error(member_dir)
-        except PeerError:
-            silent.append(url)
-    if silent:
-        raise _error(member_dir, f"counted it at its last run ({silent[0]} does not respond)")
-    # Evidence: each of those members now reports another cluster. One that was added since calls, and stops this one.
-    path.unlink()
+def refuse_if_lost(member_dir: Path) -> None:
+    """Raise `LostDataError` if an earlier run has found that this data is not that of its cluster."""
+    if (member_dir / _NAME).exists():
+        raise _error(member_dir)
 
 
-async def _others_at(client: PeerClient, url: str, cluster_id: int, member_id: int) -> list[Member]:
-    """Return the members besides `member_id` that `url` lists, if it is in that cluster. Raises PeerError."""
-    found_id, members = await client.members(url, FIRST_START_QUERY_SECONDS)
-    return [one for one in members if one.id != member_id] if found_id == cluster_id else []
-
-
-def _error(member_dir: Path, counting: str = "count it") -> LostDataError:
+def _error(member_dir: Path) -> LostDataError:
     return LostDataError(
-        f"this member is alone, but other members {counting} in a cluster with the same ID, so its data is lost or an "
+        "this member is alone, but other members count it in a cluster with the same ID, so its data is lost or an "
         "older copy. If its disk is not mounted, mount it. Otherwise save any writes that it has taken with "
         "`dualmode snapshot export DATA-DIR FILE`, move the data directory aside and replace the member, or force a "
         "new cluster on another if they have no quorum; see `dualmode help manual-clusters`. To keep this data as a "
@@ -120,20 +94,18 @@ class Callers:
 
     async def run(self, client: PeerClient) -> NoReturn:
         """Raise `LostDataError` once a caller's own member list confirms its call."""
-        cluster_id, member_id = self._member.opened.cluster_id, self._member.opened.member_id
         while True:
             await self._called.wait()
             sender, urls = self._suspect
             async with self.asking:
                 for url in urls[:4]:
                     with suppress(PeerError):
-                        others = await _others_at(client, url, cluster_id, member_id)
+                        cluster_id, members = await client.members(url)
+                        is_listed = any(one.id == sender != self._member.opened.member_id for one in members)
                         # Evidence: a server that the peer CA vouches for. Without TLS, any process could pose as one.
-                        if any(one.id == sender for one in others):
+                        if cluster_id == self._member.opened.cluster_id and is_listed:
                             _log.error("a member that this one does not know counts it in its cluster", url=url)
-                            listed = [url, *(one.peer_urls[0] for one in others if one.id != sender and one.peer_urls)]
-                            found = {"clusterId": cluster_id, "memberId": member_id, "urls": listed[:_MAX_URLS]}
-                            with suppress(StorageError):
-                                record_files.write(self._member_dir / _NAME, found)
+                            with suppress(OSError):
+                                write_durably(self._member_dir / _NAME, "")
                             raise _error(self._member_dir)
             await trio.sleep(_PAUSE_SECONDS)

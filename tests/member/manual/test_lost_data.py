@@ -25,7 +25,6 @@ from dualmode.raft.log_end import LogEnd
 from tests.member.startup.reports import members
 
 CLUSTER_ID, URL, TLS_URL = 9, "http://m1:2380", "https://m1:2380"
-THIRD_URL = members(3)[2].peer_urls[0]
 EPOCH = Epoch("forced", LogEnd(2, 40))
 
 #: The data directory of m0, which is the sole member.
@@ -49,7 +48,7 @@ class MemberLists:
     def __init__(self, by_url):
         self._by_url = by_url
 
-    async def members(self, url, timeout_seconds):
+    async def members(self, url):
         if url not in self._by_url:
             raise PeerError(f"{url}: no response")
         return self._by_url[url]
@@ -146,7 +145,7 @@ async def test_a_caller_stops_a_member_unless_a_recovery_has_replaced_it(
 )
 async def test_a_member_continues_without_evidence(tmp_path, autojump_clock, case):
     assert not await is_stopped(tmp_path, **case)
-    await refuse_if_lost(tmp_path / "member", MemberLists({}))
+    refuse_if_lost(tmp_path / "member")
 
 
 @pytest.mark.parametrize(
@@ -185,35 +184,13 @@ async def test_one_url_that_confirms_the_call_is_enough(tmp_path, autojump_clock
     assert await is_stopped(tmp_path, caller=replace(CALLER, peer_urls=urls), uses_tls=uses_tls)
 
 
-@pytest.mark.parametrize(
-    ("lists", "text"),
-    [
-        ({URL: (CLUSTER_ID, members(3))}, "other members count it"),
-        ({}, f"{URL} does not respond"),
-        ({URL: (8, members(3))}, f"{THIRD_URL} does not respond"),
-        ({THIRD_URL: (CLUSTER_ID, members(3))}, "other members count it"),
-    ],
-)
-async def test_later_starts_fail_until_the_printed_file_is_deleted(tmp_path, autojump_clock, lists, text):
+async def test_later_starts_fail_until_the_printed_file_is_deleted(tmp_path, autojump_clock):
     member_dir = tmp_path / "with space" / "member"
     assert await is_stopped(member_dir.parent)
-    with pytest.raises(LostDataError, match=text) as raised:
-        await refuse_if_lost(member_dir, MemberLists(lists))
+    with pytest.raises(LostDataError) as raised:
+        refuse_if_lost(member_dir)
     assert str(raised.value).index("snapshot export") < str(raised.value).index("aside")
     command, path = shlex.split(str(raised.value).split("`")[-2])
     assert command == "rm"
     await trio.Path(path).unlink()
-    await refuse_if_lost(member_dir, MemberLists(lists))
-
-
-@pytest.mark.parametrize("found", [(8, members(3)), (CLUSTER_ID, members(1))])
-async def test_a_later_start_succeeds_once_its_members_have_left_that_cluster(tmp_path, autojump_clock, found):
-    assert await is_stopped(tmp_path)
-    await refuse_if_lost(tmp_path / "member", MemberLists({URL: found, THIRD_URL: found}))
-    await refuse_if_lost(tmp_path / "member", MemberLists({}))
-
-
-async def test_a_finding_that_names_no_caller_stands(tmp_path):
-    (tmp_path / "lost-data").touch()
-    with pytest.raises(LostDataError):
-        await refuse_if_lost(tmp_path, MemberLists({}))
+    refuse_if_lost(member_dir)
