@@ -604,5 +604,5 @@ def advice(error: CallError, server: ServerEndpoint) -> str:
     if may_need_tls and error.code == Code.UNAVAILABLE and not error.message.startswith("etcdserver:"):
         return "If the server uses TLS, use https:// and pass its CA certificate as ca_file=."
     if error.code == Code.DEADLINE_EXCEEDED:
-        return "No member responded in time. Pass timeout= to allow more time."
+        return "No member responded in time. A write may still have been applied. Pass timeout= to allow more time."
     return ""
