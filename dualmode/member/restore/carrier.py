@@ -53,6 +53,8 @@ class Carrier:
         #: The keys that the next round or the switch has to examine, or None for all.
         self.changed: set[bytes] | None = None
         self._unpublished: set[bytes] = set()
+        #: Whether a revision is being written in pages, of which this listener has missed the first.
+        self._has_missed_pages = store.has_staged_pages
         self._store = store
         self._run_blocking = run_blocking
         self._quota_bytes = quota_bytes
@@ -66,6 +68,7 @@ class Carrier:
     def on_change(self, commits: list[Commit] | None) -> None:
         if commits is None:
             self.changed, self._unpublished, self.is_ready = None, set(), False
+            self._has_missed_pages = False
         elif self.changed is not None:
             self.changed.update(change.key for commit in commits for change in commit.changes if _has_lease(change))
 
@@ -73,7 +76,9 @@ class Carrier:
         self._unpublished.update(change.key for change in page.changes if _has_lease(change))
 
     def on_published(self) -> None:
-        if self.changed is not None:
+        if self._has_missed_pages:
+            self.on_change(None)
+        elif self.changed is not None:
             self.changed |= self._unpublished
         self._unpublished = set()
 

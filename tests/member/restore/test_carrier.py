@@ -68,6 +68,34 @@ async def test_a_deletion_that_is_applied_in_steps_is_noticed(tmp_path):
         assert not leased(member)
 
 
+async def test_a_revision_whose_first_pages_precede_the_copying_is_examined_completely(tmp_path):
+    keys = [b"key/%d" % number for number in range(3 * DEFAULT_BUDGET.keys)]
+    late = []
+
+    class Opener:
+        """A listener that creates a carrier after the first page, as if its first round had begun then."""
+
+        on_change = on_published = lambda *_: None
+
+        def on_staged(self, page):
+            if not late:
+                late.append(carrier.Carrier(member.store, Request(), None, 0, None))
+                member.store.listeners.remove(late[0])
+                late[0].changed = set()
+            else:
+                late[0].on_staged(page)
+
+    async with running_member(tmp_path) as member:
+        await put_leased(member, *keys)
+        member.store.listeners.append(Opener())
+        await submit(member, pb.LeaseRevokeRequest(ID=7))
+        late[0].on_published()
+        assert late[0].changed is None
+        late[0].changed = set()
+        late[0].on_published()
+        assert late[0].changed == set()
+
+
 async def test_a_member_catches_up_before_it_agrees_to_the_switch(tmp_path, monkeypatch, examined):
     monkeypatch.setattr(carrier, "FEW_KEYS", 0)
     monkeypatch.setattr(staging, "_CATCH_UP_SECONDS", 60)
