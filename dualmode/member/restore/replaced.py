@@ -46,6 +46,11 @@ class ReplacedStores:
         """The last revision of the kept store, or 0 if there is none."""
         return self._kept.revision if self._kept else 0
 
+    async def settled_revision(self) -> int:
+        """Return `revision` once it includes a switch that has just happened. The next one deletes that store."""
+        async with self._files:
+            return self.revision
+
     async def run(self) -> None:
         """Find the kept store, and delete those that are no longer wanted, until cancelled."""
         async with self._files:

@@ -1,6 +1,7 @@
 """One member's checks before a restore, and what it reports during the upload."""
 
 import json
+import time
 from dataclasses import replace
 from types import SimpleNamespace
 
@@ -119,3 +120,16 @@ async def test_a_discard_right_after_the_switch_reports_the_state_that_it_delete
         await submit(member, await stage(member))
         discard = Request(action=Request.DISCARD_REPLACED)
         assert [(await member.restoring.staging.step(discard)).replaced_revision for _ in range(2)] == [2, 0]
+
+
+async def test_a_check_that_follows_a_switch_immediately_knows_the_replaced_state(tmp_path, monkeypatch):
+    def slowly(member_dir, find=store_directories.replaced):
+        time.sleep(0.3)  # A slow disk, which is still busy when the next command arrives.
+        return find(member_dir)
+
+    async with running_member(tmp_path) as member:
+        await submit(member, etcdserverpb.PutRequest(key=b"never backed up"))
+        switch, revision = await stage(member), member.store.revision
+        monkeypatch.setattr(store_directories, "replaced", slowly)
+        await submit(member, switch)
+        assert (await member.restoring.staging.step(Request())).replaced_revision == revision
