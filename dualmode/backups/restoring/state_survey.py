@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 import google_crc32c
 
 from dualmode.api import dualmodepb
-from dualmode.backups.format.folded_snapshots import Row, revision_in
+from dualmode.backups.format.folded_snapshots import Row, is_named_after_lease, revision_in
 from dualmode.runtime.lazy_imports import lazily
 from dualmode.storage.layout import LARGE_RECORD_BYTES
 from dualmode.storage.mvcc.keyvalue import key_of, lease_of
@@ -66,8 +66,9 @@ class StateSurvey:
 
     def _compare(self, row: Row, mod_revision: int, size_bytes: int) -> None:
         if lease_of(row[1]):
-            self.displaced_keys += 1
-            self._displaced_bytes += len(row[1])
+            if not is_named_after_lease(row[1]):  # A rewind leaves those out.
+                self.displaced_keys += 1
+                self._displaced_bytes += len(row[1])
             self.differing_keys -= (mod_revision, size_bytes) == (revision_in(row[0]), len(row[1]))
         else:
             self.overwritten_keys += 1

@@ -8,7 +8,7 @@ import pytest
 
 import dualmode
 from dualmode.ctl.backup import restore_steps
-from tests.harness.grpc_client import error_of
+from tests.harness.grpc_client import Client, error_of
 from tests.harness.waiting import eventually
 from tests.member.restore.commands import Request, keys_of, run
 from tests.member.restore.sites import BAD, GOOD, enable_authentication
@@ -142,3 +142,20 @@ def test_a_second_rewind_keeps_the_original_state_and_the_printed_command_saves_
     run(*shlex.split(undo.replace("FILE", str(original := tmp_path / "original.db"))))
     site.run("restore", original, "--apply")
     assert keys_of(site.client) == BAD | {"never backed up": "1"}
+
+
+@pytest.mark.parametrize(
+    ("method", "fields"), [("v3lockpb.Lock/Lock", {}), ("v3electionpb.Election/Campaign", {"value": b"v"})]
+)
+def test_a_former_holder_that_keeps_its_session_does_not_find_its_key_again(tmp_path, method, fields):
+    """etcd's recipes adopt any key that is named after their lease, with its place in the queue."""
+    with dualmode.Member() as member, Client(f"{member.host}:{member.port}", timeout_seconds=60) as client:
+        for lease in (77, 78):
+            client.LeaseGrant(ID=lease, TTL=600)
+        client(method, name=b"job", lease=77, **fields)
+        client.Put(key=b"job-77", lease=77)
+        run("snapshot", "save", file := tmp_path / "held.db", "--endpoints", member.url)
+        client.DeleteRange(key=b"job", range_end=b"jp")
+        client(method, name=b"job", lease=78, **fields)
+        assert "brings back 1 leased key " in run("restore", file, "--apply", "--endpoints", member.url)
+        assert keys_of(client).keys() == {"job-77", "job/4e"}
