@@ -225,8 +225,8 @@ BUGS: Final = (
     Bug(
         "switch-ignores-late-leased-writes",
         "member/restore/carrier.py",
-        "elif self.changed is not None:",
-        "elif False:",
+        "for change in commit.changes if _has_lease(change))",
+        "for change in commit.changes if False)",
         (0, _RESTORING),
     ),
     # A watch that has seen the replaced state fails.
