@@ -12,6 +12,7 @@ from dualmode.errors import RpcError
 from dualmode.member.concurrency.local_client import LocalWatch
 from dualmode.member.server import MemberServer
 from dualmode.rpc.local_calls import LocalCall
+from dualmode.storage import authors
 from dualmode.storage.mvcc.budget import ApplyBudget
 from tests.member.harness import QUICK_DISK, running_member
 
@@ -111,6 +112,9 @@ async def test_responses_rows_and_events_do_not_depend_on_the_budget(tmp_path: P
                 requests = []
                 revision = plain.store.revision
                 assert await events_until(found, revision) == await events_until(expected, revision)
-        assert list(pausing.store.backend.scan(b"", b"\xff")) == list(plain.store.backend.scan(b"", b"\xff"))
+        rows = [dict(member.store.backend.scan(b"", b"\xff")) for member in (plain, pausing)]
+        # These are two clusters, so their authors differ in their IDs, and in nothing else.
+        named = [[one._replace(id=0) for one in authors.decode(each.pop(authors.ROW))] for each in rows]
+        assert (rows[0], named[0]) == (rows[1], named[1])
         counts = [member.applier.counts for member in (plain, pausing)]
         assert len({(one.puts, one.deletes, one.ranges, one.txns, one.put_bytes) for one in counts}) == 1

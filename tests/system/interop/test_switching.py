@@ -13,6 +13,7 @@ import pytest
 
 from dualmode.main import main
 from dualmode.member.offline.restoring import RestorePlan, restore_snapshot
+from dualmode.storage import authors
 from dualmode.storage.backend import Backend
 from dualmode.storage.bbolt.files import open_mapped
 from dualmode.storage.bbolt.summary import hash_history
@@ -103,6 +104,7 @@ def test_snapshots_of_etcd_and_dualmode_are_equal_bucket_by_bucket(
     snapshots: dict[tuple[str, str], Path], state: str
 ) -> None:
     expected, actual = buckets(snapshots["etcd", state]), buckets(snapshots["dualmode", state])
+    del actual[b"meta"][authors.META_ITEM]  # etcd keeps this item, and never reads it.
     assert list(actual) == list(expected)
     for name in expected:
         assert actual[name] == expected[name], name
