@@ -45,7 +45,7 @@ class Problem(StrEnum):
         "A member does not serve clients yet",
     )
     AWAITING_RESTORE = (
-        "awaiting-restore", CRITICAL, "everything-lost", "the cluster is empty, and waits for `dualmode restore`",
+        "awaiting-restore", CRITICAL, "restoring", "the cluster is empty, and waits for `dualmode restore`",
         "`--await-restore` is set, and no key has been written",
         ("reads-fail", "requests-rejected"),
     )
@@ -240,7 +240,7 @@ class Problem(StrEnum):
         "Unexpected exceptions have kept occurring for 10 s",
     )
     REPLACED_STATE = (
-        "replaced-state", WARNING, "everything-lost", "a member keeps the state that a restore has replaced",
+        "replaced-state", WARNING, "restoring", "a member keeps the state that a restore has replaced",
         "A member keeps its store from before a restore. A note unless its disk is nearly full",
     )
     WRONG_CLIENT_ADDRESS = (

@@ -77,7 +77,7 @@ def restore_all(reader):
         "Undoing a restore": "dualmode ctl get app/users/ben | grep 2; dualmode backup take backups",
         "After a total loss": '[ -z "$(dualmode ctl get app/users/ben)" ]; lose m1 m2 m3',
     }
-    reader.follow("recover/everything-lost", before, {"811": "$((deleted - 1))", "812": "$last"})
+    reader.follow("recover/restoring", before, {"811": "$((deleted - 1))", "812": "$last"})
 
 
 @pytest.mark.slow

@@ -51,7 +51,7 @@ def test_an_unknown_topic_leads_to_the_list(capsys):
     overview = capsys.readouterr()
     assert not overview.out
     main(overview.err.split("`")[1].split()[1:], {})
-    assert {*PROBLEMS, "everything-lost"} <= set(capsys.readouterr().out.split())
+    assert {*PROBLEMS, "restoring"} <= set(capsys.readouterr().out.split())
 
 
 @pytest.mark.parametrize("command", ["member", "proxy", "grpc-proxy", "gateway", "version"])

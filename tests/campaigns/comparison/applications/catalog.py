@@ -82,7 +82,7 @@ EVENTS: Final = {
     "recover/corruption": Event(recoveries.corruption),
     "recover/no-leader": Event(recoveries.no_leader),
     "recover/lost-writes": Event(recoveries.lost_writes),
-    "recover/everything-lost": Event(recoveries.everything_lost),
+    "recover/restoring": Event(recoveries.everything_lost),
     "recover/backup-check": Event(recoveries.backup_check),
     "recover/quota": Event(recoveries.quota),
     "recover/certificates": Event(recoveries.certificates),

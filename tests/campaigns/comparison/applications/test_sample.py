@@ -17,9 +17,9 @@ pytestmark = pytest.mark.slow
 SAMPLE = {
     "cut-off-then-stall": ["patroni-3.0.2"],
     "rewinding": ["patroni", "kube-apiserver"],
-    "recover/everything-lost": ["patroni-3.0.2", "kube-apiserver"],
+    "recover/restoring": ["patroni-3.0.2", "kube-apiserver"],
 }
-BEHIND_PROXIES = {"recover/everything-lost"}
+BEHIND_PROXIES = {"recover/restoring"}
 
 
 def require(*applications: str) -> None:
