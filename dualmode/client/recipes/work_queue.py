@@ -78,13 +78,14 @@ class AsyncQueue:
         delay: float = 0,
         id: Text | None = None,  # noqa: A002
         timeout: float | None = None,
-    ) -> None:
-        """Add an item. Items with a lower `priority` are taken first.
+    ) -> bool:
+        """Add an item, and return whether it was added. Items with a lower `priority` are taken first.
 
         With `delay`, no worker gets the item until that many seconds have passed, as the cluster measures them. It is
-        rounded up, and may be up to a year. With `id`, nothing is added if an item was put with the same ID in the last
-        5 minutes, even if that item is finished. The queue may remember an ID for longer, so never reuse one for
-        another item.
+        rounded up, and may be up to a year.
+
+        With `id`, it adds nothing and returns False while the queue remembers that ID, even if the item is finished.
+        The queue remembers an ID for at least 5 minutes, and for longer if no worker runs. So give each item its own.
 
         Raises UnknownOutcomeError if the item may have been added. After any other EtcdError it was not.
         """
@@ -92,8 +93,7 @@ class AsyncQueue:
         if delay != 0 or id is not None:
             deadline = cluster.deadline(timeout)
             adding = await self.prepare(value, priority=priority, delay=delay, id=id, timeout=timeout)
-            await cluster.transact(adding.message.request_txn, seconds_until(deadline))
-            return
+            return (await cluster.transact(adding.message.request_txn, seconds_until(deadline))).succeeded
         deadline = cluster.deadline(timeout)
 
         def insertion(position: int) -> tuple[Condition, list[Operation], Put]:
@@ -111,6 +111,7 @@ class AsyncQueue:
             is_overtaken, puts, new_tail = insertion(int(response.responses[0].response_range.kvs[0].value, 16) + 1)
             request = request_of((), [*puts, Txn(is_overtaken, [], [new_tail])], [])
             await cluster.transact(request, seconds_until(deadline))
+        return True
 
     async def prepare(
         self,

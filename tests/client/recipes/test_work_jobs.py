@@ -341,6 +341,13 @@ def test_a_put_with_an_id_can_be_repeated_for_five_minutes(client, url: str, nam
     assert drain(queue) == ["new"]
 
 
+def test_a_put_returns_whether_it_has_added_its_item(client) -> None:
+    queue = client.queue("jobs")
+    options = [{}, {"delay": 60}, {"id": "a"}, {"id": "a"}, {"id": "a", "delay": 60}, {"id": "b", "delay": 60}]
+    assert [queue.put("1", **each) for each in options] == [True, True, True, False, False, True]
+    assert queue.count() == 4
+
+
 @pytest.mark.parametrize("earlier_ids", [0, 5])
 def test_an_old_id_is_free_again_although_no_worker_has_run(client, monkeypatch, earlier_ids: int) -> None:
     monkeypatch.setattr(work_timers, "_BATCH_TIMERS", 2)
