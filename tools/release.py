@@ -3,9 +3,9 @@
 `dist/` receives the source distribution, the pure-Python wheel, the client-only wheel, and a compiled wheel for each
 architecture and each supported Python that is installed. The compiled wheels run on any Linux with glibc.
 
-Each package is installed into its own environment, where the examples in the README and docs/python.md are run. Wheels
-for another architecture are only built. `--plain` skips the compiled wheels, which take minutes each. The command
-finishes by listing what is still missing for publication.
+Each package is installed into its own environment, where the examples in the README and the Python guide are run.
+Wheels for another architecture are only built. `--plain` skips the compiled wheels, which take minutes each. The
+command finishes by listing what is still missing for publication.
 """
 
 from __future__ import annotations

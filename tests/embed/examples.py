@@ -1,4 +1,4 @@
-"""Extract the Python examples of the README and of docs/python.md into runnable files."""
+"""Extract the Python examples of the README and of the Python guide into runnable files."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final
 
 ROOT: Final = Path(__file__).parents[2]
-PAGES: Final = ("README.md", "docs/python.md")
+PAGES: Final = ("README.md", *sorted(f"docs/{page.name}" for page in (ROOT / "docs").glob("python*.md")))
 EXAMPLE: Final = re.compile(r"^```python\n(.*?)^```", re.DOTALL | re.MULTILINE)
 
 #: A script that runs several examples in one process, so that they share imports. Its arguments are the package's
@@ -32,7 +32,7 @@ def write_examples(directory: Path) -> tuple[list[Path], list[Path]]:
         for found in EXAMPLE.finditer(text):
             line = text.count("\n", 0, found.start()) + 1
             is_test = re.search(r"^def test_", found[1], re.MULTILINE)
-            file = directory / f"{'test_' if is_test else ''}{Path(page).stem}_{line}.py"
+            file = directory / f"{'test_' if is_test else ''}{Path(page).stem.replace('-', '_')}_{line}.py"
             file.write_text(found[1], encoding="utf-8")
             (tests if is_test else programs).append(file)
     return programs, tests

@@ -16,6 +16,7 @@ import pytest
 import dualmode
 from dualmode.client.public.asynchronous import ClientOptions
 from tests.client.recipes.lasting import unique
+from tools.api_page import pages
 
 BLOCKING = [getattr(dualmode, name) for name in dualmode.__all__ if f"Async{name}" in dualmode.__all__]
 
@@ -82,9 +83,7 @@ def test_every_public_class_has_a_plain_name():
 
 
 def test_every_exception_that_the_reference_names_is_exported_or_standard():
-    names = set(
-        re.findall(r"(?<![.\w])[A-Z]\w+Error\b", (Path(__file__).parents[3] / "docs/python-api.md").read_text())
-    )
+    names = set(re.findall(r"(?<![.\w])[A-Z]\w+Error\b", "".join(pages().values())))
     assert "ConfigError" in names
     assert {name for name in names if not hasattr(builtins, name)} <= set(dualmode.__all__)
     assert isinstance(dualmode.Put("a", "1"), dualmode.Operation)

@@ -137,6 +137,6 @@ def test_the_manual_has_the_error_and_the_cure_for_anyio_tests_that_begin_to_run
     error = re.search(r"^E +(RuntimeError: .*)", project.test(), re.MULTILINE)[1]
     cure = (ROOT / "examples/fastapi_service/conftest.py").read_text()
     assert "\n1 passed in" in project.test(conftest=cure)
-    page = (ROOT / "docs/python.md").read_text()
+    page = (ROOT / "docs/python-testing.md").read_text()
     assert error in page
     assert all(line in page for line in cure.splitlines()[-3:])
