@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from binascii import b2a_base64
 from collections.abc import Callable
 from functools import cache
 from json.encoder import encode_basestring
 from typing import Any
+
+from pybase64 import b64encode_as_string
 
 from dualmode.rpc.gateway.json_fields import JsonField, Shape, by_number
 
@@ -20,7 +21,7 @@ def _enum(field: JsonField, value: int) -> str:
 
 
 _ENCODERS: dict[Shape, Encode] = {
-    Shape.BYTES: lambda _, value: '"' + b2a_base64(value, newline=False).decode("ascii") + '"',
+    Shape.BYTES: lambda _, value: f'"{b64encode_as_string(value)}"',
     Shape.STRING: lambda _, value: encode_basestring(value),
     Shape.BOOL: lambda _, value: "true" if value else "false",
     Shape.INTEGER: lambda _, value: str(value),
@@ -60,7 +61,7 @@ def encode(message: Any) -> str:
                 parts.append(prefix + "[" + ",".join([encode_value(field, element) for element in value]) + "]")
         elif value:
             parts.append(prefix + encode_value(field, value))
-    return "{" + ",".join(parts) + "}"
+    return f"{{{','.join(parts)}}}"
 
 
 def encode_fields(message: Any) -> list[tuple[str, bool, str]]:
