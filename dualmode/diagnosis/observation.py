@@ -54,6 +54,17 @@ class ObservedCertificate:
 
 
 @frozen
+class ObservedClient:
+    """The certificate with which a client is connected."""
+
+    label: str
+    remaining_seconds: float
+    lifetime_seconds: float = math.inf
+    #: The client's name and address, or "" if the caller may not list the users.
+    holder: str = ""
+
+
+@frozen
 class Explanation:
     """What an unattended or a waiting member has concluded from its peers' reports, which include log positions."""
 
@@ -119,6 +130,7 @@ class Observation:
     syncs: int = 0
     slow_syncs: int = 0
     certificates: tuple[ObservedCertificate, ...] = ()
+    clients: tuple[ObservedClient, ...] = ()
     #: What the member's components have reported.
     conditions: tuple[Condition, ...] = ()
     #: The name and the hexadecimal ID of each learner that should have been promoted by now.

@@ -200,7 +200,8 @@ class Problem(StrEnum):
     )
     CERTIFICATE_EXPIRING = (
         "certificate-expiring", WARNING, "certificates", "a certificate expires soon",
-        "A member's certificate or CA expires within 14 days, and is in the last fifth of its lifetime",
+        "A member's certificate or CA, or a connected client's certificate, expires within 14 days, and is in the last "
+        "fifth of its lifetime",
     )
     CERTIFICATE_NOT_LOADED = (
         "certificate-not-loaded", WARNING, "certificates", "new TLS files cannot be loaded",

@@ -256,7 +256,8 @@ _PROCESS: Final = (
     Family(
         "dualmode_certificate_expiry_timestamp_seconds",
         GAUGE,
-        "Unix time at which the certificate in the file expires.",
+        "Unix time at which the certificate in the file expires. For up to 10 connected clients, `file` is "
+        "`client certificate SERIAL`.",
         ("file",),
     ),
     Family(

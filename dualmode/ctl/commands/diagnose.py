@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.diagnosis.local_listeners import exhausted_descriptors
+from dualmode.ctl.diagnosis.proxy_clients import proxy_client_findings
 from dualmode.ctl.diagnosis.queries import UNKNOWN_PROGRAM, diagnose_members, usable_credentials
 from dualmode.ctl.diagnosis.recent_writes import describe_recent_writes
 from dualmode.ctl.errors import CommandError, Exit, bad_arguments, check_count
@@ -39,14 +40,15 @@ async def diagnose(session: ConcurrentSession, words: tuple[str, ...]) -> int:
     if not session.endpoints:
         raise bad_arguments("no endpoint given; set --endpoints")
     session.credentials()  # prompts for the password before any timeout runs
-    outcomes = _once_per_member(await diagnose_members(session))
+    every_url = await diagnose_members(session)
+    outcomes = _once_per_member(every_url)
     diagnoses = [outcome for outcome in outcomes.values() if isinstance(outcome, Diagnosis)]
     inspected = await _inspect_failures(outcomes, session.tls)
     given_urls = set(map(session.url_of, session.endpoints))
     findings = compare(outcomes, inspected, await _recent_writes(outcomes, session), given_urls)
     if not diagnoses:
         findings = tuple(replace(found, severity=CRITICAL) for found in findings)
-    findings = causes([*findings, *_expiring_certificates(session)])
+    findings = causes([*findings, *_expiring_certificates(session), *await proxy_client_findings(session, every_url)])
     status = max(map(urgency, findings), default=0)
     outcomes = _without_second_hand(outcomes)
     members = sorted((_row(*pair) for pair in outcomes.items()), key=lambda row: (not row["name"], row["name"]))

@@ -11,6 +11,7 @@ import trio
 
 from dualmode import errors
 from dualmode.client.status import CallError
+from dualmode.ctl.diagnosis.proxy_clients import proxy_client_findings
 from dualmode.ctl.diagnosis.queries import diagnose_members, usable_credentials
 from dualmode.ctl.invocation.concurrent_session import ConcurrentSession
 from dualmode.diagnosis.comparison import compare
@@ -51,7 +52,9 @@ class Survey:
             if (now := trio.current_time()) >= self._cached_at + _CACHE_SECONDS or token != self._cached_token:
                 outcomes = await (self._observe(token) if token else self._observe_as_user())
                 given_urls = list(map(self._session.url_of, self._session.endpoints))
-                self._cached, self._cached_at, self._cached_token = describe(outcomes, given_urls), now, token
+                report = describe(outcomes, given_urls)
+                report["findings"] += map(asdict, await proxy_client_findings(self._session_with(""), outcomes))
+                self._cached, self._cached_at, self._cached_token = report, now, token
             return self._cached
 
     async def _observe_as_user(self) -> Outcomes:
@@ -67,8 +70,11 @@ class Survey:
         return outcomes
 
     async def _observe(self, token: str) -> Outcomes:
+        return await diagnose_members(self._session_with(token), _URL_SECONDS)
+
+    def _session_with(self, token: str) -> ConcurrentSession:
         changes = {"user": "", "password": "", "auth_jwt_token": token, "command_timeout": _TIMEOUT_SECONDS}
-        return await diagnose_members(ConcurrentSession(self._session.options.with_changes(**changes)), _URL_SECONDS)
+        return ConcurrentSession(self._session.options.with_changes(**changes))
 
     async def _log_in(self) -> bool:
         """Try to get a new token, and return whether that has worked."""

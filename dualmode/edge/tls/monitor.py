@@ -13,7 +13,7 @@ from dualmode.edge.tls.pem import describe_skipped
 from dualmode.runtime import log
 from dualmode.runtime.certificate_expiry import (
     describe_expired_issuer,
-    describe_remaining,
+    describe_expiry,
     notice_seconds,
     self_signed_remedy,
 )
@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from cryptography import x509
 
     from dualmode.edge.tls import ClientTls, ServerTls, bundles, certificates, compatibility
+    from dualmode.edge.tls.connected_clients import ClientCertificate
 else:  # slow to import, and not needed by a server without TLS
     bundles = lazily("dualmode.edge.tls.bundles")
     certificates, compatibility = lazily("dualmode.edge.tls.certificates"), lazily("dualmode.edge.tls.compatibility")
@@ -67,8 +68,13 @@ class CertificateMonitor:
         chain_files: Iterable[str],
         ca_files: Iterable[str],
         now: Callable[[], datetime] = lambda: datetime.now(UTC),
+        of_clients: Callable[[], Iterable[ClientCertificate]] = tuple,
     ) -> None:
-        """Monitor the server's own certificate chains and its CA bundles. Empty file names are ignored."""
+        """Monitor the server's own certificate chains and its CA bundles. Empty file names are ignored.
+
+        The metrics also have the certificates that `of_clients` returns.
+        """
+        self._of_clients = of_clients
         self._ca_files = [file for file in dict.fromkeys(ca_files) if file]
         self._chain_files = [file for file in chain_files if file]
         self._files = list(dict.fromkeys((*self._chain_files, *self._ca_files)))
@@ -102,12 +108,16 @@ class CertificateMonitor:
         return times
 
     def metric(self) -> dict[tuple[str, ...], float]:
-        """Return the expiry time of each file in Unix seconds."""
-        return {(file,): one.not_after.timestamp() for file, one in self.validities().items()}
+        """Return the expiry time of each file and of each client's certificate, in Unix seconds."""
+        times = {file: one.not_after.timestamp() for file, one in self.validities().items()}
+        times |= {one.label: one.expires_at for one in self._of_clients()}
+        return {(label,): value for label, value in times.items()}
 
     def lifetime_metric(self) -> dict[tuple[str, ...], float]:
-        """Return the lifetime in seconds of the certificate with which each file expires."""
-        return {(file,): one.lifetime_seconds for file, one in self.validities().items()}
+        """Return the lifetime in seconds of each certificate in `metric`."""
+        lifetimes = {file: one.lifetime_seconds for file, one in self.validities().items()}
+        lifetimes |= {one.label: one.lifetime_seconds for one in self._of_clients()}
+        return {(label,): value for label, value in lifetimes.items()}
 
     def bindings(self) -> dict[str, Callable[[], dict[tuple[str, ...], float]]]:
         """Return the function that reads each metric, by the metric's name."""
@@ -133,9 +143,8 @@ class CertificateMonitor:
             if seconds <= 0 and validity.optional_issuer:
                 yield describe_expired_issuer(validity.optional_issuer, file), validity.not_after
             elif seconds < validity.notice_seconds:
-                state = f"expires in {describe_remaining(seconds)}" if seconds > 0 else "has expired"
                 remedy = self_signed_remedy(file) or "replace the file (no restart is needed)"
-                yield f"the certificate in {file} {state}; {remedy}", validity.not_after
+                yield f"the certificate in {file} {describe_expiry(seconds)}; {remedy}", validity.not_after
 
     def _report_expiry(self) -> None:
         for text, expiry in self.notices():

@@ -13,7 +13,8 @@ import trio
 from dualmode.config.settings import MemberSettings
 from dualmode.diagnosis.checks import diagnose
 from dualmode.diagnosis.findings import LEADERLESS, RELEASE, WAITING, Diagnosis, ListedMember
-from dualmode.diagnosis.observation import Explanation, Observation, ObservedCertificate
+from dualmode.diagnosis.observation import Explanation, Observation, ObservedCertificate, ObservedClient
+from dualmode.edge.tls.connected_clients import ConnectedClients
 from dualmode.edge.tls.monitor import CertificateMonitor, Validity
 from dualmode.errors import RpcError
 from dualmode.member.diagnosis.options import compare_with_members
@@ -39,6 +40,7 @@ class Observer:
         explain: Callable[[], Explanation | None],
         verifies_clients: bool = False,
         now: Callable[[], float] = time.monotonic,
+        clients: ConnectedClients | None = None,
     ) -> None:
         """`verifies_clients` is whether the client listeners verify certificates. Threads call `now` too."""
         self._verifies_clients = verifies_clients
@@ -46,6 +48,7 @@ class Observer:
         self._name = name
         self._run_id = secrets.token_hex(8)
         self._certificates = certificates
+        self._clients = clients or ConnectedClients()
         self._explain = explain
         self._running: RunningMember | None = None
         #: The validity of each certificate file. Parsing them for every check would be too slow.
@@ -105,22 +108,42 @@ class Observer:
             return False
         return True
 
+    def _may_list_users(self, call: ClientCall) -> bool:
+        running = self._with_users
+        if running is None:
+            return False
+        try:
+            running.member.access.check_root(call)
+        except RpcError:
+            return False
+        return True
+
     def diagnosis(self) -> Diagnosis:
         """Return the diagnosis of what the member already knows."""
         return self._diagnose({}, "")
 
-    async def probed_diagnosis(self) -> Diagnosis:
+    async def diagnosis_for(self, call: ClientCall) -> Diagnosis:
+        """Return the diagnosis with what the caller may see. One that may see the details gets the current ones."""
+        if not self.may_see_details(call):
+            return self.diagnosis().without_details()
+        await self._clients.sample()
+        return await self.probed_diagnosis(names_clients=self._may_list_users(call))
+
+    async def probed_diagnosis(self, names_clients: bool = False) -> Diagnosis:
         """Return the diagnosis after querying the peers and trying a read, which finds a hung member sooner."""
         self._read_certificates()
         if self._running is None or not self.serving.is_set():
             return self.diagnosis()
         overview = await self._running.peering.overview.members()
-        return self._diagnose({int(row["id"], 16): row for row in overview["members"]}, overview["fault"])
+        rows = {int(row["id"], 16): row for row in overview["members"]}
+        return self._diagnose(rows, overview["fault"], names_clients)
 
     def _read_certificates(self) -> None:
         self._validities = self._certificates.validities()
 
-    def _diagnose(self, rows: Mapping[int, Mapping[str, Any]], read_error: str) -> Diagnosis:
+    def _diagnose(
+        self, rows: Mapping[int, Mapping[str, Any]], read_error: str, names_clients: bool = False
+    ) -> Diagnosis:
         seen = Observation(
             self._name,
             self._explain(),
@@ -135,6 +158,12 @@ class Observer:
                     one.skipped,
                 )
                 for file, one in self._validities.items()
+            ),
+            clients=tuple(
+                ObservedClient(
+                    one.label, one.expires_at - time.time(), one.lifetime_seconds, one.holder if names_clients else ""
+                )
+                for one in self._clients.certificates
             ),
             conditions=self.conditions.current(),
         )
