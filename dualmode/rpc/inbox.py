@@ -150,10 +150,8 @@ class Inbox:
         if claim is None:
             claim = self._partial = account.standing.take(0)
             self._link.hold(self._stream_id, claim)
-        if size_bytes > claim.size_bytes and not claim.share.has_room(size_bytes - claim.size_bytes):
-            claim.share.pool.refusals += 1
+        if not claim.try_resize(size_bytes):
             raise _TOO_MANY_PARTIAL
-        claim.resize(size_bytes)
 
     async def _let_others_run(self, size_bytes: int) -> None:
         """Yield periodically, so that a client that sends many messages ahead cannot monopolize the event loop."""

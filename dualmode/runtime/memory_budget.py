@@ -445,6 +445,14 @@ class Claim:
             change_bytes, self.size_bytes = size_bytes - self.size_bytes, size_bytes
             self.share.change(change_bytes)
 
+    def try_resize(self, size_bytes: int) -> bool:
+        """Resize the claim and return True, or count a refusal and return False if there is no room for its growth."""
+        if size_bytes > self.size_bytes and not self.share.has_room(size_bytes - self.size_bytes):
+            self.share.pool.refusals += 1
+            return False
+        self.resize(size_bytes)
+        return True
+
     def release(self) -> None:
         """Refund the claim or end its wait, unless it has another holder. Does nothing if it has none left."""
         if self.holders != 1:

@@ -59,9 +59,9 @@ class WebSocket:
         self._head = head
         self._route = route
         self._frames = Connection(ConnectionType.SERVER)
-        # A wrapper may allow a larger body. Unlike a body, a message is not charged to the memory budget.
-        limit_bytes = min(route.body_limit, innermost(route).body_limit)
-        self._message_limit = WEBSOCKET_MESSAGE_BYTES if route.body_limit == STREAMED else limit_bytes
+        self._message_limit = WEBSOCKET_MESSAGE_BYTES if route.body_limit == STREAMED else route.body_limit
+        #: The charge for a message beyond the server's own limit, which a proxy allows because its members may.
+        self._claim: Claim | None = None
         #: The Sink of the inner call, or None before it starts and after it ends.
         self._sink: Sink | None = None
         #: Whether a fragmented message has been started.
@@ -125,6 +125,9 @@ class WebSocket:
         if self._chunk_bytes > self._message_limit:
             self._close(CloseReason.MESSAGE_TOO_BIG)
             return
+        if not self._charge_message():
+            self._close(CloseReason.TRY_AGAIN_LATER)
+            return
         if chunk:
             self._chunks.append(chunk)
         if not event.message_finished:
@@ -138,6 +141,16 @@ class WebSocket:
                 self._sink.on_data(message, len(message))
         elif not self._has_called:  # a unary call takes only one request
             self._call(message)
+
+    def _charge_message(self) -> bool:
+        """Charge an oversized unary request until its stream ends. Return False if there is no memory for it."""
+        account = self.peer.account
+        if account is None or not 0 < innermost(self._route).body_limit < self._chunk_bytes:
+            return True
+        if self._claim is None:
+            self._claim = account.standing.take(0)
+            self.hold(self._stream_id, self._claim)
+        return self._claim.try_resize(max(self._chunk_bytes, self._claim.size_bytes))
 
     def on_end(self, trailers: Pairs) -> None:
         """Do nothing: this is only the end of the upgrade request's empty body."""

@@ -6,6 +6,7 @@ import base64
 import gc
 import json
 import sys
+from dataclasses import replace
 
 import httpx
 import pytest
@@ -23,6 +24,7 @@ from dualmode.rpc.departed_clients import DepartedClients
 from dualmode.rpc.gateway.json_encode import encode
 from dualmode.rpc.gateway.routes import upgraded
 from dualmode.rpc.grpc.framing import frame, prefix
+from dualmode.runtime.memory_budget import Account, MemoryBudget
 from tests.harness.servers import make_certificates, start_dualmode, start_etcd, start_proxy
 from tests.proxy.fake_upstreams import HEAD, FakeUpstreams
 from tests.rpc.fake_link import FakeLink
@@ -285,15 +287,37 @@ def test_the_memory_limit_bounds_a_body_unless_the_proxys_own_limit_is_higher(
     assert routes[b"/v3/kv/put"].body_limit == 2 * largest_bytes
 
 
-async def test_a_websocket_buffers_no_more_than_the_proxys_own_limit(proxy):
-    """Its messages are not charged to the memory budget."""
+def open_websocket(proxy, memory_limit_bytes):
+    """Return the budget, and a function that sends a part of a message and returns the codes of close frames."""
+    budget = MemoryBudget(memory_limit_bytes)
+    proxy.link.peer = replace(proxy.link.peer, account=Account(budget, "here:1"))
     fields = (b"upgrade", b"websocket"), (b"sec-websocket-version", b"13"), (b"sec-websocket-key", b"A" * 22 + b"==")
     head = RequestHead(b"GET", b"http", b"here", b"/v3/kv/put", fields, b"1.1")
     sink = upgraded(proxy.routes[head.path]).serve(proxy.link, 1, head, b"")
     client = Connection(ConnectionType.CLIENT)
-    sink.on_data(client.send(TextMessage(" " * (2 * LIMIT_BYTES + 1), message_finished=False)), 0)
-    client.receive_data(bytes(proxy.response.body))
-    assert [event.code for event in client.events()] == [CloseReason.MESSAGE_TOO_BIG]
+
+    def send(text, is_last=False):
+        sink.on_data(client.send(TextMessage(text, message_finished=is_last)), 0)
+        client.receive_data(bytes(proxy.response.body))
+        return [event.code for event in client.events()]
+
+    return budget, send
+
+
+async def test_a_websocket_takes_a_message_that_a_member_accepts(proxy):
+    _, send = open_websocket(proxy, 0)
+    assert send(put_of(3 * LIMIT_BYTES).decode(), is_last=True) == []
+    await wait_all_tasks_blocked()
+    assert len(proxy.received) == 1
+
+
+async def test_a_websockets_message_beyond_the_proxys_own_limit_is_charged_to_the_memory_budget(proxy):
+    budget, send = open_websocket(proxy, 16 * MIB)
+    assert (send(" " * LIMIT_BYTES), budget.standing.used_bytes) == ([], 0)
+    assert (send(" " * (MIB - LIMIT_BYTES)), budget.standing.used_bytes) == ([], MIB)
+    assert [send(" " * MIB) for _ in range(4)] == [[], [], [], [CloseReason.TRY_AGAIN_LATER]]
+    proxy.link.peer.account.end_stream(1)
+    assert budget.standing.used_bytes == 0
 
 
 def enable_authentication(client):
