@@ -482,7 +482,7 @@ def _cancellation(response: pb.WatchResponse) -> CallError:
     if response.compact_revision:
         return CompactedError(response.compact_revision)
     reason = response.cancel_reason
-    if not reason or errors.NO_LEADER.message in reason:
+    if not reason or errors.known_error(reason) is errors.NO_LEADER:
         return CallError(Code.UNAVAILABLE, reason or "the server cancelled the watch")
     code = next((code for code, name in errors.CODE_NAMES.items() if f"code = {name} " in reason), Code.UNKNOWN)
     return CallError(code, reason.rpartition("desc = ")[2])
