@@ -1,4 +1,4 @@
-"""Print a benchmark's table, keep its figures as JSON, and write the table into docs/benchmarks.md."""
+"""Print a benchmark's table, keep its figures as JSON, and write the table into the manual."""
 
 from __future__ import annotations
 
@@ -22,6 +22,8 @@ from dualmode.version import __version__
 from tests.harness.programs import label
 
 PAGE: Final = Path(__file__).parents[1] / "docs" / "benchmarks.md"
+#: The page for the tables that few users need, relative to the directory of `PAGE`.
+_FURTHER_PAGE: Final = "internals/measurements.md"
 RESULTS: Final = Path("bench-results")
 _OPTIMISATIONS: Final = {"PGO": "--enable-optimizations", "LTO": "--with-lto"}
 
@@ -39,7 +41,7 @@ def published(function: Callable[..., Measured]) -> Callable[..., None]:
         type=click.Path(dir_okay=False, path_type=Path),
         help=f"The file for the figures, which `publish` reads (default: a new file in {RESULTS}/).",
     )
-    @click.option("--save", is_flag=True, help="Also write the table into docs/benchmarks.md.")
+    @click.option("--save", is_flag=True, help="Also write the table into the manual.")
     @click.option("--section", default=name, help="The name in the markers between which the table is written.")
     @functools.wraps(function)
     def run(file: Path | None, save: bool, section: str, **arguments: Any) -> None:
@@ -78,6 +80,11 @@ def _python() -> str:
     return f"Python {platform.python_version()} configured {build}"
 
 
+def pages() -> dict[Path, str]:
+    """Return the text of each page that has tables."""
+    return {file: file.read_text(encoding="utf-8") for file in (PAGE, PAGE.parent / _FURTHER_PAGE) if file.exists()}
+
+
 def _show(record: dict[str, Any], save: bool) -> None:
     module = importlib.import_module(f"benchmarks.{BENCHMARKS[record['benchmark']][0]}")
     text = f"{module.render(record['figures'])}\n\n{record['conditions']}"
@@ -85,19 +92,20 @@ def _show(record: dict[str, Any], save: bool) -> None:
     with_machine = f"{text} {machine}".rstrip()
     click.echo(with_machine)
     if save:
-        page = PAGE.read_text(encoding="utf-8")
-        is_usual_machine = machine in " ".join(page.partition("\n## ")[0].split())  # The introduction names it once.
-        section = record.get("section", record["benchmark"])
+        texts, section = pages(), record.get("section", record["benchmark"])
+        file = next((file for file, page in texts.items() if section_of(page, section)), list(texts)[-1])
+        page, introduction = texts[file], texts[PAGE].partition("\n## ")[0]
+        is_usual_machine = machine in " ".join(introduction.split())  # The introduction names it once.
         text = text if is_usual_machine else with_machine
         if hasattr(module, "joined"):  # Its runs with different parameters share one table.
             text = module.joined(section_of(page, section), text)
-        PAGE.write_text(with_section(page, section, text), encoding="utf-8")
+        file.write_text(with_section(page, section, text), encoding="utf-8")
 
 
 @click.command()
 @click.argument("files", nargs=-1, required=True, type=click.Path(exists=True, dir_okay=False, path_type=Path))
 def main(files: tuple[Path, ...]) -> None:
-    """Write the tables of earlier runs into docs/benchmarks.md. FILES are the JSON files of those runs."""
+    """Write the tables of earlier runs into the manual. FILES are the JSON files of those runs."""
     for file in files:
         try:
             _show(json.loads(file.read_text()), save=True)

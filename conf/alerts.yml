@@ -1,4 +1,4 @@
-# Prometheus alerting rules, for prometheus.yml. See docs/operations.md.
+# Prometheus alerting rules, for prometheus.yml. See docs/monitoring.md.
 # A process may be away for 5 minutes, as for a reboot. Its series end with it, so some rules look back for them.
 groups:
   - name: dualmode

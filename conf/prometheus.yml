@@ -1,4 +1,4 @@
-# A complete Prometheus configuration. Put alerts.yml beside it, and substitute your addresses. See docs/operations.md.
+# A complete Prometheus configuration. Put alerts.yml beside it, and substitute your addresses. See docs/monitoring.md.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

@@ -8,7 +8,7 @@ from dualmode.status.catalogue import FAMILIES
 _HEAD = """\
 # Metrics
 
-`curl -s 127.0.0.1:2379/metrics | grep HELP` describes every metric, and [Operations](operations.md) sets up Prometheus.
+`curl -s 127.0.0.1:2379/metrics | grep HELP` describes every metric, and [Monitoring](monitoring.md) sets up Prometheus.
 `python -m tools.metrics_page` generates this page.
 
 ## The most useful of etcd's metrics

@@ -1,4 +1,4 @@
-"""Generate the README's comparison with etcd from docs/benchmarks.md: `python -m tools.readme_comparison`."""
+"""Generate the README's comparison with etcd from the manual's tables: `python -m tools.readme_comparison`."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from benchmarks.kubernetes import CPU_ROW, MEMORY_ROW
+from benchmarks.publishing import pages
 from benchmarks.tables import describe_runs, number_in, parse_table, section_of, table, with_section
 
 ROOT: Final = Path(__file__).parents[1]
@@ -111,5 +112,5 @@ def _cost_rows(section: str, names: dict[str, str]) -> Iterator[list[str]]:
 
 
 if __name__ == "__main__":
-    _README, _BENCHMARKS = ROOT / "README.md", ROOT / "docs" / "benchmarks.md"
-    _README.write_text(with_comparison(_README.read_text("utf-8"), _BENCHMARKS.read_text("utf-8")), "utf-8")
+    _README = ROOT / "README.md"
+    _README.write_text(with_comparison(_README.read_text("utf-8"), "".join(pages().values())), "utf-8")

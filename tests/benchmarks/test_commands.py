@@ -40,7 +40,7 @@ def row_names(output: str) -> list[str]:
 def test_a_benchmark_that_has_a_section_in_the_docs_can_rewrite_it(name: str) -> None:
     """`--save` writes a benchmark's results between its `begin` and `end` markers in docs/benchmarks.md."""
     can_be_saved = "--save" in run(name, "--help")
-    assert can_be_saved or f"<!-- {name}: begin -->" not in publishing.PAGE.read_text(encoding="utf-8")
+    assert can_be_saved or f"<!-- {name}: begin -->" not in "".join(publishing.pages().values())
 
 
 @pytest.mark.parametrize(

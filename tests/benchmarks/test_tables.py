@@ -58,7 +58,7 @@ def test_a_ratio_follows_from_the_rounded_figures_unless_they_have_only_one_digi
 
 
 def test_every_ratio_on_the_benchmarks_page_follows_from_the_figures_beside_it() -> None:
-    page = publishing.PAGE.read_text(encoding="utf-8")
+    page = "".join(publishing.pages().values())
     tables = [text for text in re.findall(r"(?:^\|.*\n)+", page, re.MULTILINE) if "| Ratio |" in text]
     assert len(tables) >= 3
     for text in tables:
@@ -148,6 +148,16 @@ def test_publishing_replaces_only_the_benchmarks_section(tmp_path: Path, monkeyp
     record.write_text("{}")
     assert "not a benchmark's result file" in CliRunner().invoke(publishing.main, [str(record)]).output
     assert page.read_text() == text
+
+
+@pytest.mark.parametrize("name", ["page.md", "internals/measurements.md"])
+def test_publishing_writes_into_the_page_that_has_the_section(name, tmp_path, monkeypatch):
+    monkeypatch.setattr(publishing, "PAGE", tmp_path / "page.md")
+    (tmp_path / "internals").mkdir()
+    for page in ("page.md", "internals/measurements.md"):
+        (tmp_path / page).write_text("<!-- failover: begin -->\nold\n<!-- failover: end -->\n" * (page == name))
+    publishing._show({"benchmark": "failover", "conditions": "new", "figures": {"Plain": [900]}}, save=True)
+    assert [file for file, text in publishing.pages().items() if "new" in text] == [tmp_path / name]
 
 
 @pytest.mark.parametrize(("machine", "line"), [("2 cores.", "3 kills."), ("8 cores.", "3 kills. 8 cores.")])

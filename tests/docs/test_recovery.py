@@ -73,7 +73,7 @@ def test_the_pages_for_failed_members(reader):
 def restore_all(reader):
     """Rewind to before the deletion, back that up, undo the restore, and then lose everything."""
     before = {
-        "Rewinding a cluster": "dualmode backup take backups; " + LAST_REVISION,
+        "Rewinding a cluster": LAST_REVISION,
         "Undoing a restore": "dualmode ctl get app/users/ben | grep 2; dualmode backup take backups",
         "After a total loss": '[ -z "$(dualmode ctl get app/users/ben)" ]; lose m1 m2 m3',
     }
@@ -121,6 +121,7 @@ def test_the_pages_for_space_speed_and_certificates(reader):
 def test_every_recovery_page_is_run_and_listed():
     pages = {page.stem for page in (ROOT / "docs" / "recover").glob("*.md")}
     run_here = re.findall(r'(?:recover\(\s*reader,\s*"|follow\("recover/)([\w-]+)"', Path(__file__).read_text())
+    run_here.append("container-data")  # tests/system/platforms/test_podman.py runs it.
     assert pages == {*run_here, *(page.removeprefix("recover/") for page in PAGES if page.startswith("recover/"))}
     assert pages == set(re.findall(r"recover/([\w-]+)\.md", (ROOT / "docs" / "troubleshooting.md").read_text()))
 

@@ -1,4 +1,4 @@
-"""The section on two sites works as written."""
+"""The page on two sites works as written."""
 
 import pytest
 
@@ -28,7 +28,7 @@ def test_either_copy_takes_over_with_the_last_write(tmp_path):
         "Activating the learner": STOP_THE_LEARNER,
     }
     with open_reader(tmp_path) as reader:
-        reader.follow("deploying", before)
+        reader.follow("two-sites", before)
         for port in (2379, 22379):
             ctl = f"dualmode ctl --endpoints http://127.0.0.1:{port}"
             reader.run(f"{ctl} put other 1; {ctl} get hello", "... hello last ...")

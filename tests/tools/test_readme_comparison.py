@@ -4,13 +4,13 @@ import re
 
 import pytest
 
-from benchmarks import kubernetes
+from benchmarks import kubernetes, publishing
 from benchmarks.reference import failover
 from benchmarks.tables import with_section
 from tools.readme_comparison import ROOT, speed_in_words, with_comparison
 
 README = (ROOT / "README.md").read_text(encoding="utf-8")
-BENCHMARKS = (ROOT / "docs" / "benchmarks.md").read_text(encoding="utf-8")
+BENCHMARKS = "".join(publishing.pages().values())
 
 
 def test_the_readme_has_the_current_figures() -> None:
