@@ -1,4 +1,4 @@
-"""Each Python example of the README and of docs/python.md runs, from the built wheel and away from the checkout."""
+"""The Python examples print what the manual shows, when run from the built wheel and away from the checkout."""
 
 from __future__ import annotations
 
@@ -12,7 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.embed.examples import ROOT, RUNNER, write_examples
+from tests.embed.examples import ROOT, RUNNER, examples, write_examples
+from tests.tiers import full_except
 
 pytestmark = [pytest.mark.slow, pytest.mark.plain]  # The wheel is built from a source checkout.
 
@@ -29,10 +30,23 @@ def installed(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return directory / "site"
 
 
-def test_example_programs_run(installed: Path, tmp_path: Path) -> None:
-    programs, _ = write_examples(tmp_path)
-    assert len(programs) > 10
-    _run(["-c", RUNNER, str(installed), *map(str, programs)], installed, tmp_path)
+@pytest.mark.parametrize("kind", full_except(["member", "cluster"], "member"))
+def test_example_programs_print_what_their_pages_show(installed: Path, tmp_path: Path, kind: str) -> None:
+    programs = [one for one in examples() if not one.is_test and not one.is_service]
+    chosen = {one.write(tmp_path): one for one in programs if ("Cluster(" in one.source) == (kind == "cluster")}
+    _run(["-c", RUNNER, str(installed), *map(str, chosen)], installed, tmp_path)
+    shown = {file: one.output for file, one in chosen.items() if one.output is not None}
+    assert shown
+    assert {file: file.with_suffix(".out").read_text(encoding="utf-8") for file in shown} == shown
+
+
+def test_every_program_of_the_guide_shows_its_output_and_has_a_test() -> None:
+    guide = [one for one in examples() if not one.is_test and not one.name.startswith("README")]
+    assert len(guide) > 10
+    assert [one.name for one in guide if not one.output] == []
+    # tests/client/recipes/test_leading.py, test_saved_position.py and test_projects.py run the services.
+    pages = [one.name.rpartition("_")[0] for one in guide if one.is_service]
+    assert pages == ["python_locks", "python_watches", "python_web"]
 
 
 def test_example_tests_pass(installed: Path, tmp_path: Path) -> None:

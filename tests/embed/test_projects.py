@@ -12,7 +12,7 @@ import pytest
 
 import dualmode
 from dualmode.embed.member import wait_until
-from tests.embed.examples import write_examples
+from tests.embed.examples import examples, service_of
 from tests.embed.projects import EXAMPLES, ROOT, web_server
 from tests.harness.processes import free_port
 
@@ -113,6 +113,26 @@ def test_the_flask_example_keeps_its_data_across_gunicorn_worker_restarts(python
 
 
 @pytest.mark.full
+def test_the_guides_application_registers_each_worker_and_reports_an_outage(python: str, tmp_path: Path) -> None:
+    port = free_port()
+    command = [python, "-m", "uvicorn", "app:app", "--workers", "2", "--port", str(port), "--app-dir", str(tmp_path)]
+    with dualmode.Member() as member, member.client() as etcd:
+        example = service_of("docs/python-web.md", member.url)
+        (tmp_path / "app.py").write_text(example.source)
+        with web_server(command, "", port) as url:
+
+            def is_served_as_shown() -> bool:  # A worker's mirror can lag behind the other's registration.
+                etcd.delete("visits")
+                return f"{http_request(f'{url}/visits', 'POST')[1]}\n" == example.output
+
+            wait_until(is_served_as_shown, 60, "the response is the manual's")
+            member.stop()
+            assert http_request(f"{url}/visits", "POST")[0] == 503
+            member.start()
+        wait_until(lambda: not etcd.count("workers/"), 60, "the workers have left")
+
+
+@pytest.mark.full
 def test_the_pytest_example_passes_under_xdist(python: str, tmp_path: Path) -> None:
     command = [python, "-m", "pytest", "-q", "-n", "2", "-p", "no:cacheprovider", "-c", str(tmp_path / "none.ini"), "."]
     (tmp_path / "none.ini").write_text("[pytest]\n")
@@ -123,7 +143,7 @@ def test_the_pytest_example_passes_under_xdist(python: str, tmp_path: Path) -> N
 @pytest.mark.full
 def test_the_projects_pass_mypy(python: str, tmp_path: Path) -> None:
     """The manual's examples are checked too."""
-    files = sorted(map(str, [*EXAMPLES.rglob("*.py"), *write_examples(tmp_path)[0]]))
+    files = sorted(map(str, [*EXAMPLES.rglob("*.py"), *(one.write(tmp_path) for one in examples() if not one.is_test)]))
     options = ["--strict", "--python-executable", python, "--cache-dir", str(ROOT / "build" / "mypy-examples")]
     command = [sys.executable, "-m", "mypy", *options, *files]
     result = subprocess.run(command, cwd=EXAMPLES / "pytest_suite", capture_output=True, text=True)

@@ -4,11 +4,9 @@
 
 import asyncio
 import signal
-import sqlite3
 import subprocess
 import sys
 import threading
-from contextlib import closing
 
 import pytest
 import trio
@@ -22,7 +20,7 @@ from dualmode.embed.member import wait_until
 from tests.client.programs import on_every_driver
 from tests.client.recipes.lasting import LONG_TTL, SHORT_TTL, Work, jobs, leaving_nothing, unique
 from tests.client.relay import Relay
-from tests.embed.examples import write_examples
+from tests.embed.examples import service_of
 from tests.harness.waiting import sleep, until
 
 
@@ -306,18 +304,13 @@ def test_an_observer_can_be_told_when_there_is_no_leader(run, url):
 
 
 @pytest.mark.slow
-def test_the_guides_service_survives_a_database_error_and_hands_over_at_sigterm(shared_member, tmp_path):
-    [source] = [text for file in write_examples(tmp_path)[0] if "jobs.db" in (text := file.read_text())]
-    for old, new in {"localhost:2379": shared_member.url, "timeout=0.1": "", "ttl=10": f"ttl={LONG_TTL}"}.items():
-        source = source.replace(old, new)
-    service = subprocess.Popen([sys.executable, "-c", source], cwd=tmp_path, stderr=subprocess.PIPE, text=True)
-    with service, shared_member.client() as client:
+def test_the_guides_leader_works_and_hands_over_at_sigterm(shared_member):
+    example = service_of("docs/python-locks.md", shared_member.url)
+    command = [sys.executable, "-c", example.source.replace("ttl=10", f"ttl={LONG_TTL}")]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as service, shared_member.client() as client:
         try:
-            assert any("no such table" in line for line in service.stderr)
-            with closing(sqlite3.connect(tmp_path / "jobs.db")) as database:
-                database.execute("CREATE TABLE jobs AS SELECT 7 AS id")
-            wait_until(lambda: client.get("schedule/next"), 60, "the leader schedules a job")
+            wait_until(lambda: client.get("clock"), 60, "the leader writes")
         finally:
             service.terminate()
-        assert service.wait(60) == 0
-        wait_until(lambda: not (client.leader("leaders/scheduler") or client.get("instances/web-1")), 60, "it has left")
+        assert (service.communicate(timeout=60)[0], service.returncode) == (example.output, 0)
+        wait_until(lambda: not client.leader("leaders/clock"), 60, "it has left")
