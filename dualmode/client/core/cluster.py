@@ -66,6 +66,7 @@ SHORTEST_ATTEMPT_SECONDS: Final = 0.02
 #: Timeouts cause at most one login in this time, because its password hash would add to an overload.
 _REPLACE_TOKEN_SECONDS: Final = 10.0
 
+_SEND_LESS: Final = "Split the data among several requests and keys, or raise --max-request-bytes on every member."
 #: An error of etcd -> the remedy.
 _BY_ERROR: Final = {
     errors.USER_EMPTY: "Authentication is enabled: pass user= and password= to the client.",
@@ -79,9 +80,15 @@ _BY_ERROR: Final = {
     errors.NOT_LEADER: "Only the leader serves this call: add its client URL to the endpoints.",
     errors.COMPACTED: "Read at a newer revision, or without one.",
     errors.LEASE_NOT_FOUND: "The lease has expired or was revoked; grant a new one.",
+    errors.REQUEST_TOO_LARGE: _SEND_LESS,
+    errors.TOO_MANY_OPERATIONS: (
+        "Read and write fewer keys in one transaction, or raise every member's limit with "
+        "`dualmode member --max-txn-ops N`."
+    ),
 }
-#: Part of a message of OpenSSL or the operating system -> the remedy.
+#: Part of a message of gRPC, OpenSSL or the operating system -> the remedy.
 _BY_MESSAGE: Final = {
+    "received message larger than max": _SEND_LESS,
     "certificate verify failed": (
         "Pass the CA certificate as ca_file=. If the server's certificate is for another name, pass server_name=."
     ),
@@ -608,5 +615,5 @@ def advice(error: CallError, server: ServerEndpoint) -> str:
     if may_need_tls and error.code == Code.UNAVAILABLE and not error.message.startswith("etcdserver:"):
         return "If the server uses TLS, use https:// and pass its CA certificate as ca_file=."
     if error.code == Code.DEADLINE_EXCEEDED:
-        return "No member responded in time. A write may still have been applied. Pass timeout= to allow more time."
+        return "No member responded in time. Pass timeout= to allow more time."
     return ""

@@ -330,6 +330,30 @@ def test_a_traceback_has_a_remedy_and_no_internal_frames(etcd: Server) -> None:
 
 
 @pytest.mark.parametrize(
+    ("write", "remedy"),
+    [
+        (lambda client: client.put("a", bytes(1600 << 10)), "--max-request-bytes"),  # over the member's limit
+        (lambda client: client.put("a", bytes(3 << 20)), "--max-request-bytes"),  # over that of its gRPC server
+        (lambda client: client.run_transaction(lambda stm: [stm.put(str(n), "") for n in range(129)]), "--max-txn-ops"),
+    ],
+)
+def test_a_write_that_is_too_large_has_a_remedy(shared_member, write, remedy) -> None:
+    with shared_member.client(namespace=unique("large")) as client, pytest.raises(dualmode.EtcdError) as raised:
+        write(client)
+    assert remedy in "".join(getattr(raised.value, "__notes__", ()))
+
+
+def test_a_read_that_times_out_mentions_no_write() -> None:
+    with dualmode.Member() as member, member.client() as client:
+        client.get("a")
+        member.freeze()
+        with pytest.raises(dualmode.EtcdError) as raised:
+            client.get("a", timeout=0.1)
+        member.thaw()
+    assert raised.value.__notes__ == ["No member responded in time. Pass timeout= to allow more time."]
+
+
+@pytest.mark.parametrize(
     "error",
     [
         dualmode.EtcdError(dualmode.Code.ABORTED, "no"),
