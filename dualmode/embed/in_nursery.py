@@ -1,12 +1,4 @@
-"""Run a member as a task in the program's own trio event loop.
-
-    async with trio.open_nursery() as nursery:
-        url = await nursery.start(dualmode.run_member)
-        async with dualmode.AsyncClient(url) as etcd: ...
-        nursery.cancel_scope.cancel()
-
-This suits trio programs that want a single process. Anything that blocks the loop also blocks the member.
-"""
+"""Run a member as a task in the program's own trio event loop."""
 
 from __future__ import annotations
 
@@ -29,6 +21,10 @@ async def run_member(
     *, task_status: trio.TaskStatus[str] = trio.TASK_STATUS_IGNORED, **options: Unpack[MemberOptions]
 ) -> None:
     """Run a member until it is cancelled, then shut it down gracefully.
+
+    It runs in a trio nursery instead of a process, so anything that blocks the loop also blocks the member:
+
+        url = await nursery.start(dualmode.run_member)
 
     The keyword arguments are those of `Member`, and `nursery.start` returns the client URL. Raises `ConfigError` or
     `StartError` if the member cannot start, and later any error that stops it.

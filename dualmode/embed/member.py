@@ -66,9 +66,12 @@ class _Resources:
 class Member:
     """An etcd member that this program owns, running in a separate process.
 
-    By default it is a single-member cluster on free ports, with a temporary data directory that `close` removes. The
-    keyword arguments are the options of `dualmode member`, with paths relative to the directory in which it is created.
-    As a context manager, it is ready when the block begins and is closed when the block ends.
+    By default it is a single-member cluster on free loopback ports, without fsync, and with a temporary data directory
+    that `close` removes. Pass `data_dir` to keep the data. The keyword arguments are the options of `dualmode member`,
+    with underscores, durations in seconds, and paths relative to the directory in which it is created.
+
+    As a context manager, it is ready when the block begins and is closed when the block ends. It exits with the
+    program, even after `kill -9`.
     """
 
     def __init__(self, **options: Unpack[MemberOptions]) -> None:

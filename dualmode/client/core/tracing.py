@@ -12,7 +12,8 @@ class Call:
     """One attempt at a call, passed to the client's `trace` function.
 
     `method` is the gRPC path, such as "/etcdserverpb.KV/Put", and `endpoint` is the member's URL. Pairs appended to
-    `metadata` are sent with the request.
+    `metadata` are sent with the request. With OpenTelemetry, pass
+    `trace=lambda call: tracer.start_as_current_span(call.method)`.
     """
 
     method: str

@@ -149,10 +149,18 @@ class AsyncRevisionWatch(_AsyncStartedReader[Revision]):
         """Return the cluster's current revision, and make the watch report when it has caught up with that.
 
         After the events up to there, the watch yields a Revision without events whose `revision` is at least the
-        result. Raises ValueError without `progress=True`. Raises EtcdError (UNIMPLEMENTED) on etcd before 3.4.31 and
-        3.5.13, which may report progress ahead of its events. Reading raises that error if the watch moves to such a
-        member, or after about 4 s if the request is ignored, as by etcd's grpc-proxy. It raises DEADLINE_EXCEEDED if a
-        member sends nothing for 2 minutes. After these errors the watch can still be read.
+        result. A batch job uses that to exit:
+
+            newest = revisions.request_progress()
+            for revision, events in revisions:
+                handle(revision, events)
+                if revision >= newest:
+                    break
+
+        Raises ValueError without `progress=True`. Raises EtcdError (UNIMPLEMENTED) on etcd before 3.4.31 and 3.5.13,
+        which may report progress ahead of its events. Reading raises that error if the watch moves to such a member,
+        or after about 4 s if the request is ignored, as by etcd's grpc-proxy. It raises DEADLINE_EXCEEDED if a member
+        sends nothing for 2 minutes. After these errors the watch can still be read.
         """
         self._check_readable()
         return await self._revisions.request_progress()

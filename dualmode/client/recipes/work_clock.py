@@ -6,6 +6,10 @@ has used up. The queue's time is that age, plus the time at which the stopwatch 
 
 An election or a restore resets the age. The next reader then starts a new stopwatch, from the latest time that it can
 prove. So the clock can lose time, but never gains any, and no delay ends early.
+
+While a worker waits, a reset or a revocation of the stopwatch costs the outage and up to two `SAVE_SECONDS`. Otherwise
+it costs up to the time between the last and the next use of the clock, by `take` or by a `put` with a delay or an ID.
+A stopwatch that expires unused costs its whole TTL. A restore rewinds the clock with the items.
 """
 
 from __future__ import annotations

@@ -53,8 +53,10 @@ class AsyncQueue:
 
     Items are taken in order of priority, and then in the order in which their `put` calls were made. A worker holds an
     item until it finishes or releases it, or until its lease expires. A worker that dies while it waits delays
-    one item by up to the TTL. Four or more in a row also delay all items once, by 0.25 s each and at most TTL / 3.
-    The queue's keys are below `NAME/queue/`, and a few remain when it is empty.
+    one item by up to the TTL.
+
+    The queue's keys are below `NAME/queue/`, which is all that a role needs to read and write. A few remain when the
+    queue is empty.
     """
 
     def __init__(self, get_cluster: GetCluster, name: Text, ttl_seconds: float, max_attempts: int | None) -> None:

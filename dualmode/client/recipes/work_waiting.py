@@ -41,6 +41,7 @@ _LATER_PAGE_KEYS: Final = 256
 #: A worker sleeps if this many workers ahead of it lack an item, and watches the nearest ones.
 _AWAKE_WORKERS: Final = 4
 #: If none of those is its own client's, all may be dead. It then sleeps for this long for each worker ahead of it.
+#: So four or more dead workers in a row delay all items once, by this much each and by at most a third of the TTL.
 _SLEEP_SECONDS: Final = 0.25
 
 
