@@ -7,17 +7,20 @@ import gc
 import os
 import sys
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from dualmode.ctl.command_line.commands import Command, Invocation
 from dualmode.ctl.command_line.flags import UsageError
 from dualmode.ctl.errors import Exit, as_command_error
 from dualmode.ctl.invocation.call import Call
 from dualmode.ctl.invocation.global_flags import options_of
-from dualmode.errors import DualmodeError, RpcError
+from dualmode.errors import REQUEST_TOO_LARGE, DualmodeError, RpcError
 
 if TYPE_CHECKING:
     from dualmode.ctl.invocation.data_dirs import LoadDataDirs
+
+#: How a server refuses a request. gRPC's own limit is slightly above etcd's, and is checked first.
+_TOO_LARGE: Final = (REQUEST_TOO_LARGE.message, "grpc: received message larger than max")
 
 
 def commands_of(program: str) -> Command:
@@ -78,6 +81,11 @@ def _run(invocation: Invocation, program: str, load_data_dirs: LoadDataDirs) -> 
     try:
         return command.run(call, tuple(parsed.words), **flags) or Exit.OK
     except RpcError as error:
+        if error.message.startswith(_TOO_LARGE):  # The last line stays etcdctl's.
+            _print_error(
+                "The request exceeds the server's --max-request-bytes, which is 1.5 MiB by default. Split the value or "
+                "the transaction, or raise that option on every member and proxy."
+            )
         is_down = getattr(error, "is_refused", False) and "," not in options.endpoints
         if not getattr(error, "may_have_left", True) and not is_down:
             from dualmode.ctl.diagnosis.queries import explain_waiting  # slow to import

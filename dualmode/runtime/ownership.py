@@ -5,6 +5,13 @@ from __future__ import annotations
 import os
 from contextlib import suppress
 from pathlib import Path
+from typing import Final
+
+#: Directories that all programs share. Changing their owner would break the system.
+_SYSTEM_DIRECTORIES: Final = (
+    "/ /etc /home /media /mnt /opt /root /run /srv /usr /usr/bin /usr/local /usr/local/bin /var /var/backups "
+    "/var/cache /var/lib /var/log /var/run"
+)
 
 
 def nearest_visible(path: Path) -> Path:
@@ -35,7 +42,12 @@ def owner_advice(denied: Path) -> str:
     owner = f"{status.st_uid}:{status.st_gid}"
     if status.st_uid == os.geteuid():
         remedy = "Correct its mode with chmod"
-    elif status.st_uid == 0:  # It may be a system directory, which must keep its owner.
+    elif str(path) in _SYSTEM_DIRECTORIES.split():
+        remedy = (
+            "Keep that owner, and use a directory that belongs to this user. Root can create one with "
+            f"`install -d -o {os.geteuid()} -g {os.getegid()} DIRECTORY`"
+        )
+    elif status.st_uid == 0:  # It may belong to another program, and then must keep its owner.
         remedy = f"Give this user access to it; for dualmode's own files, use `chown -R {user}`"
     else:
         remedy = f"Run it as {owner}, or change the owner of dualmode's files with `chown -R {user}`"

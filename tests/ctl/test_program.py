@@ -10,6 +10,7 @@ import sys
 
 import pytest
 
+import dualmode
 from dualmode.api import etcdserverpb as pb
 from dualmode.client.drivers.blocking import BlockingLink
 from dualmode.client.status import CallError
@@ -88,6 +89,16 @@ def test_a_program_named_etcdctl_behaves_as_etcdctl(tmp_path):
     assert result.stdout.startswith("etcdctl version: ")
     environment = os.environ | {"_ETCDCTL_COMPLETE": "bash_complete", "COMP_WORDS": "etcdctl lea", "COMP_CWORD": "1"}
     assert subprocess.run([link], capture_output=True, text=True, env=environment).stdout == "plain,lease\n"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("size_bytes", "error"), [(1_600_000, "etcdserver: request is too"), (3_000_000, "grpc: rec")])
+def test_a_value_that_is_too_large_gets_a_remedy_before_etcdctls_error(capsys, size_bytes, error):
+    with dualmode.Member() as member:
+        assert run("put", "a", "v" * size_bytes, f"--endpoints={member.url}") == 1
+    remedy, last = capsys.readouterr().err.splitlines()
+    assert "--max-request-bytes" in remedy
+    assert last.startswith(f"Error: {error}")
 
 
 def test_top_shows_rates_and_replica_lag():

@@ -301,3 +301,12 @@ def test_the_last_outdated_member_is_upgraded():
     for state in ({"lacks_leader": True}, {"is_serving": False}):
         [found] = findings(peers=(UP, outdated("m3")), **state)
         assert "Restart each upgraded member" not in found.remedy
+
+
+@pytest.mark.parametrize(
+    ("facts", "has_positions"),
+    [({}, True), ({"has_serving_peer": True}, False), ({"has_serving_peer": True, "has_lost_writes": True}, True)],
+)
+def test_a_member_that_joins_a_serving_cluster_does_not_report_each_log_position(facts, has_positions):
+    [found] = findings(is_serving=False, unattended=Explanation(logs="m1: entry 7", **facts))
+    assert ("entry 7" in found.evidence) == has_positions

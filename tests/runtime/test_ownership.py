@@ -39,6 +39,13 @@ def test_the_advice_names_the_directory_in_which_a_file_cannot_be_created(tmp_pa
     assert "chmod" in permission_advice(denied(tmp_path))
 
 
+def test_a_system_directory_keeps_its_owner(monkeypatch):
+    monkeypatch.setattr(os, "geteuid", lambda: 54321)
+    advice = permission_advice(denied("/var/log/dualmode-absent.log"))
+    assert "chown" not in advice
+    assert "install -d -o 54321" in advice
+
+
 @pytest.mark.parametrize("error", [StartError("no"), PermissionError("no file"), OSError(errno.ENOENT, "missing", "a")])
 def test_other_errors_get_no_advice(error):
     assert permission_advice(error) == ""

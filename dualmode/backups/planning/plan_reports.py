@@ -107,9 +107,10 @@ def warnings_for_time(plan: Plan, state: PastState, time: float) -> list[str]:
     return []
 
 
-def describe_loss(plan: Plan, state: PastState) -> list[str]:
-    """Return the lines that say what a restore of `state` keeps and loses."""
+def describe_loss(plan: Plan, state: PastState, is_file: bool = False) -> list[str]:
+    """Return the lines that say what a restore of `state` keeps and loses. A file says nothing of other backups."""
     record, lines = state.entry.record, []
+    unsaved = "every write that is not in that file" if is_file else "every write that was not backed up"
     if record.health in DOUBTS:
         lines.append(f"Warning: {DOUBTS[record.health]}.")
     if state.revision < record.revision:
@@ -131,11 +132,11 @@ def describe_loss(plan: Plan, state: PastState) -> list[str]:
             lines.append(f"The cluster's own backups end at {_describe_end(latest)}.")
     elif last > state.revision:
         lost = "1 revision" if last == state.revision + 1 else f"{last - state.revision:,} revisions"
-        lines.append(f"A restore loses the {lost} up to {last}, and every write that was not backed up.")
+        lines.append(f"A restore loses the {lost} up to {last}, and {unsaved}.")
     elif history is None or history in plan.histories.current:
-        lines.append("A restore loses every write that was not backed up.")
+        lines.append(f"A restore loses {unsaved}.")
     else:
-        lines.append("A restore loses the writes of all later histories, and every write that was not backed up.")
+        lines.append(f"A restore loses the writes of all later histories, and {unsaved}.")
     return lines
 
 

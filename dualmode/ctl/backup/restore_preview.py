@@ -109,7 +109,8 @@ def check_authentication(choice: Choice, found: Response, keeps_users: bool, wit
             "those of that backup, as after a break-in, add --restore-users."
         )
     elif in_state:
-        print("Authentication will be enabled, with the users, roles and passwords of that backup.")
+        change = "stays" if in_cluster else "will be"
+        print(f"Authentication {change} enabled, with the users and roles of that backup, and any passwords they had.")
     elif found.user_count:
         print(f"The users and roles of that backup replace the cluster's {counted(found.user_count, 'user')}.")
     return not keeps_users and (in_state or found.user_count > 0)

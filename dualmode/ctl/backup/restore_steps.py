@@ -16,6 +16,7 @@ from dualmode.client.core.link import finish
 from dualmode.client.status import CallError
 from dualmode.ctl.errors import CommandError
 from dualmode.ctl.invocation.session import BLOCKING_LINK, Session
+from dualmode.ctl.output.go_strings import format_size
 from dualmode.ctl.terminal.progress import ProgressPrinter, print_status
 from dualmode.errors import Code
 
@@ -169,7 +170,9 @@ class Transfer:
             if switch.size - offset > _WINDOW_CHUNKS * _CHUNK_BYTES:
                 offset = self._stream_from(offset)
             elif offset == switch.size and loaded_bytes:
-                self._progress("bytes loaded by the slowest member", min(loaded_bytes))
+                self._progress(
+                    "uploaded; waiting for the members to load it", f"{format_size(min(loaded_bytes))} so far"
+                )
                 await BLOCKING_LINK.pause(pause_seconds)
                 pause_seconds = min(pause_seconds * _POLL_GROWTH, 1.0)
             request = self._chunk_at(offset) if loaded_bytes else switch
@@ -207,5 +210,5 @@ class Transfer:
                     return start
                 window_chunks += 1 if seconds < _QUICK_CHUNK_SECONDS else -1
                 window_chunks = max(1, min(window_chunks, _WINDOW_CHUNKS))
-                self._progress(f"bytes uploaded, of {size}", start)
+                self._progress("uploading", f"{format_size(start)} of {format_size(size)}")
         return size

@@ -22,8 +22,8 @@ class ProgressPrinter:
         self._interval_seconds = interval_seconds
         self._printed_at = time.monotonic()
 
-    def __call__(self, stage: str, count: int | None, /) -> None:
-        """Report that the step `stage` has processed `count` items.
+    def __call__(self, stage: str, count: int | str | None, /) -> None:
+        """Report that the step `stage` has processed `count` items, or an amount such as "3.1 MB".
 
         A count of None marks its start and prints nothing.
         """

@@ -10,12 +10,12 @@ from typing import Any, NamedTuple
 
 from dualmode import datadir
 from dualmode.config.option import Mode
-from dualmode.errors import InUseError, StorageError
+from dualmode.errors import InUseError, StartError, StorageError
 from dualmode.member.directory import store_directories
 from dualmode.member.directory.start_checks import StoredState
 from dualmode.member.directory.vote_floor import unused_term
 from dualmode.member.offline.copying import Copied, copy_member
-from dualmode.member.offline.exporting import Exported, export_member, export_replaced
+from dualmode.member.offline.exporting import Exported, export_etcd_member, export_member, export_replaced
 from dualmode.member.offline.importing import import_data_dir
 from dualmode.member.offline.restoring import ProgressCallback, RestorePlan, restore_snapshot
 from dualmode.storage.backend import Backend
@@ -61,6 +61,11 @@ def export(
     is_replaced: bool = False,
 ) -> Exported:
     """Write a stopped member's data to the etcd snapshot `target`; see `export_member`."""
+    # A member's advice to export another's data cannot know which program that one runs.
+    if datadir.read_listing(data_dir, wal_dir).has_etcd_data:
+        if accepts_lost_end or accepts_damaged_keys or is_replaced:
+            raise StartError(f"{data_dir} was written by etcd, so its export takes no other flag than --wal-dir")
+        return export_etcd_member(data_dir, wal_dir, target, progress)
     with stopped_member(data_dir, wal_dir) as member_dir:
         if is_replaced:
             return export_replaced(member_dir, target, progress)

@@ -12,10 +12,11 @@ from __future__ import annotations
 import hashlib
 import tempfile
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
+from dualmode.config.option import Mode
 from dualmode.config.settings import CoreSettings
 from dualmode.errors import StartError, StorageError
 from dualmode.member.directory import store_directories
@@ -23,6 +24,7 @@ from dualmode.member.directory.kept_version import version_to_pass_on
 from dualmode.member.directory.open_member import OpenMember
 from dualmode.member.log_replay import apply_log
 from dualmode.member.offline.copying import open_copy
+from dualmode.member.offline.importing import Imported, import_data_dir
 from dualmode.member.offline.restoring import ProgressCallback, check_file
 from dualmode.member.snapshots.conf_state import encode_conf_state
 from dualmode.member.state.cluster.membership import Membership
@@ -52,6 +54,8 @@ class Exported:
     unconfirmed_entries: int
     #: Whether the member doubts that it has applied etcd's entries as its peers have.
     has_doubts: bool = False
+    #: The result of converting a copy of the data, if that was etcd's.
+    imported: Imported | None = None
 
 
 def export_member(
@@ -99,6 +103,18 @@ def export_member(
     except OSError as error:
         raise StorageError(f"cannot export to {target}: {error.strerror}") from error
     return Exported(state.revision, state.record_count, last - applied, last - committed, doubts.is_unconfirmed)
+
+
+def export_etcd_member(data_dir: Path, wal_dir: Path | None, target: Path, progress: ProgressCallback) -> Exported:
+    """Do what `export_member` does for a stopped etcd member, through a temporary converted copy of its data."""
+    _check_target(target, data_dir / Mode.MEMBER, wal_dir or data_dir / Mode.MEMBER / "wal")
+    try:
+        with tempfile.TemporaryDirectory(prefix=".export-", dir=target.parent) as scratch:
+            imported = import_data_dir(data_dir, Path(scratch), wal_dir, progress=progress)
+            member_dir = Path(scratch, Mode.MEMBER)
+            return replace(export_member(member_dir, member_dir / "wal", target, progress), imported=imported)
+    except OSError as error:
+        raise StorageError(f"cannot export to {target}: {error.strerror}") from error
 
 
 def export_replaced(member_dir: Path, target: Path, progress: ProgressCallback) -> Exported:

@@ -15,6 +15,7 @@ from dualmode.api import etcdserverpb, snappb
 from dualmode.config.option import Mode
 from dualmode.errors import StartError, StorageError
 from dualmode.member.directory.open_member import Bootstrap, open_member
+from dualmode.member.offline import data_dirs
 from dualmode.member.offline.etcd_data import open_etcd_data
 from dualmode.member.offline.importing import import_data_dir
 from dualmode.member.snapshots.conf_state import decode_conf_state, encode_conf_state
@@ -241,3 +242,15 @@ def test_a_database_that_etcd_had_received_but_not_installed_is_imported(etcd, t
     etcd.write_snap(9)
     _write_log_after_snapshot(etcd, 9, 9)
     assert _imported_keys(etcd, target) == (6, 10)
+
+
+@pytest.mark.slow
+def test_an_export_of_etcds_directory_has_the_writes_that_are_only_in_its_log(etcd: EtcdDir, tmp_path: Path) -> None:
+    etcd.write(6, 11, 10, 0)
+    before = {file: file.read_bytes() for file in etcd.path.rglob("*") if file.is_file()}
+    exported = data_dirs.export(etcd.path, tmp_path / "out.db", None, lambda *_: None)
+    assert (exported.records, exported.replayed_entries) == (8, 5)
+    assert sorted(file.name for file in tmp_path.iterdir()) == ["etcd", "out.db"]
+    assert before == {file: file.read_bytes() for file in etcd.path.rglob("*") if file.is_file()}
+    with pytest.raises(StartError, match="no other flag"):
+        data_dirs.export(etcd.path, tmp_path / "other.db", None, lambda *_: None, is_replaced=True)

@@ -48,6 +48,14 @@ def test_a_protected_state_does_not_enter_an_open_cluster_unasked(site):
     assert keys_of(site.client) == BAD
 
 
+def test_the_preview_says_whether_authentication_changes(site):
+    enable_authentication(site.client, "old")
+    site.run("snapshot", "save", site.file, "--user=root:old")
+    assert "Authentication stays enabled" in site.restore("--restore-users", "--user=root:old")
+    site.client.AuthDisable()
+    assert "Authentication will be enabled" in site.restore("--restore-users", "--accept-other-password")
+
+
 def test_running_leases_keep_their_keys_and_a_released_one_returns_for_one_ttl(site):
     client = site.client
     for lease, ttl in ((7, 600), (8, 2)):

@@ -137,7 +137,7 @@ def test_a_forced_member_still_awaits_its_restore(tmp_path):
 @pytest.mark.parametrize(
     ("third", "reason"),
     [
-        ("stopped", "start it, or remove it with `dualmode ctl member remove"),
+        ("stopped", "start it. Only if it is gone for good, run `dualmode ctl member remove"),
         pytest.param("etcd", "it runs etcd 3.5", marks=pytest.mark.interop),
         ("small quota", "raise --quota-backend-bytes"),
     ],

@@ -63,7 +63,7 @@ def test_a_restore_is_previewed_applied_and_undone(site, tmp_path):
     site.run("ctl", "diagnose")
     assert "ends at revision 4" in site.run("snapshot", "save", "--replaced=3", tmp_path / "bad.db", status=5)
     site.run("snapshot", "save", "--replaced=4", tmp_path / "bad.db")
-    site.run("restore", tmp_path / "bad.db", "--apply")
+    assert "loses every write that is not in that file" in site.run("restore", tmp_path / "bad.db", "--apply")
     assert keys_of(site.client) == BAD
     eventually(lambda: len(list(site.data_dir.glob("member/store*"))) == 2, "only the last replaced store is kept")
     assert "has deleted" in site.run("restore", "--discard-replaced")
