@@ -36,6 +36,10 @@ Give it the member's own flags, environment variables or --config-file. etcd the
 member, with all its data. The other members are notified over their peer ports, so that they accept it.
 The command is safe to repeat, also while etcd runs. See `dualmode help migrating`.
 
+Examples:
+  # Convert the data directory that this file names.
+  dualmode back-to-etcd --config-file member.yml
+
 Exit codes: 0 if the directory has etcd's format, even if a peer was not notified; 1 on an error; 2 if the
 configuration is invalid."""
 _FORCING: Final = "because etcd would remove all other members at every start"

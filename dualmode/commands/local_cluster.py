@@ -75,8 +75,12 @@ def main(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         "dualmode cluster",
-        description="Run three members with mutual TLS and authentication on this machine, until Ctrl-C. "
-        "The next run continues with their data.",
+        description="Run three members with mutual TLS and authentication on this machine, until Ctrl-C.\n"
+        "The next run continues with their data.\n\n"
+        "Examples:\n"
+        "  # Start them, and print how to connect.\n"
+        "  dualmode cluster --dir trial",
+        formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument(
         "--dir", type=Path, default="cluster.etcd", help="directory for certificates, data and logs (%(default)s)"

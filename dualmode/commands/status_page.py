@@ -15,15 +15,13 @@ from dualmode import errors
 from dualmode.client.status import CallError
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import UsageError, boolean, number
-from dualmode.ctl.invocation.global_flags import GLOBAL_FLAGS
+from dualmode.ctl.invocation.global_flags import GLOBAL_FLAGS, IGNORED_FLAGS, OUTPUT_FLAGS
 
 if TYPE_CHECKING:
     from dualmode.config.settings import ProxySettings
     from dualmode.ctl.invocation.call import Call
     from dualmode.ctl.invocation.concurrent_session import ConcurrentSession
     from dualmode.ctl.invocation.global_flags import GlobalOptions
-
-_OUTPUT_FLAGS: Final = ("write-out", "print-as", "hex")
 
 
 def _serve(call: Call, words: tuple[str, ...], port: int, allow_writes: bool) -> int:
@@ -133,9 +131,15 @@ The URL contains a secret that grants your access to the keys until the command 
 
 For etcd members, the page shows no watchers, and sizes only for the member in use. etcd 3.5.30 reports its leader \
 and sizes only to users with the root role. If it serves HTTP on a separate port, other users see no alarms either.""",
+    examples={
+        "": "Show the member on this machine.",
+        "--endpoints https://m1:2379 --cacert ca.pem --user root": "Show a cluster with TLS and a password.",
+    },
     flags=[
         number("port", "Port to listen on. The default is any free port.", 0),
         boolean("allow-writes", "Let the page change and delete keys."),
     ],
-    shared_flags=[flag for flag in GLOBAL_FLAGS if flag.name not in _OUTPUT_FLAGS],
+    shared_flags=[
+        flag.hidden() if flag.name in IGNORED_FLAGS else flag for flag in GLOBAL_FLAGS if flag.name not in OUTPUT_FLAGS
+    ],
 )

@@ -65,6 +65,7 @@ LINK_ETCD: Final = Command(
     "link-etcd",
     _link,
     help="Provide the commands etcd, etcdctl and etcdutl as links to dualmode. No existing file is replaced.",
+    examples={"--dir ~/.local/bin": "Provide them in a directory on your PATH."},
     flags=[
         text("dir", "Directory for the links. The default is that of the dualmode command on the PATH.", ""),
         boolean("shadow", "Add the links even if other programs with these names are on the PATH."),

@@ -72,6 +72,12 @@ CTL: Final = Command(
     help="""A client for dualmode and etcd clusters, with etcdctl's commands, flags, output and exit codes.
 
 Global flags may appear anywhere. Each has an environment variable, such as ETCDCTL_ENDPOINTS for --endpoints.""",
+    examples={
+        "put app/colour red": "Write a key to the member on this machine.",
+        "get --prefix app/": "Read all keys with a prefix.",
+        "watch --prefix app/": "Print their changes until Ctrl-C.",
+        "diagnose --endpoints https://m1:2379 --cacert ca.pem --user root": "Find out what is wrong with a cluster.",
+    },
     shared_flags=GLOBAL_FLAGS,
     commands=LazyCommands(_COMMANDS),
     unabbreviated=("changes", "diagnose", "undo"),  # In etcdctl, `ch` means `check` and `u` means `user`.

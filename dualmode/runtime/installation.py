@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shlex
 import sys
 from importlib.util import find_spec
@@ -21,6 +22,12 @@ def pure_python_packages() -> list[str]:
 
     implementations = {"protobuf": api_implementation.Type(), "google-crc32c": google_crc32c.implementation}
     return [package for package, implementation in implementations.items() if implementation == "python"]
+
+
+def own_command(*arguments: str) -> str:
+    """Return the shell command that runs this program with `arguments`, even if it is not on the PATH."""
+    is_on_path = any(os.path.isfile(os.path.join(directory, "dualmode")) for directory in os.get_exec_path())
+    return shlex.join([*(["dualmode"] if is_on_path else [sys.executable, "-m", "dualmode"]), *arguments])
 
 
 def install_command(package: str) -> str:

@@ -2,6 +2,7 @@
 
 import json
 import re
+import shlex
 import socket
 import subprocess
 import sys
@@ -50,6 +51,21 @@ def test_a_start_names_the_release_and_reports_its_state_to_systemd(tmp_path):
     assert first["msg"] == f"starting dualmode {__version__}"
     assert (first["data_dir"], first["status_page"]) == (str(tmp_path / "default.etcd"), f"{url}/")
     assert sum(line["logger"] == "raft" for line in others) == 3
+    assert re.fullmatch(f"listening on {url}, .* `.*dualmode ctl --endpoints {url} put hello world`", others[-1]["msg"])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("options", "hints"), [({}, 1), ({"await_restore": True}, 0)])
+def test_the_command_to_try_is_logged_only_while_it_can_work_and_overwrite_nothing(options, hints):
+    with dualmode.Member(log_level="info", **options) as member:
+        for command in re.findall("try `(.*)`", member.log()):
+            subprocess.run(shlex.split(command), check=True, timeout=60)
+        member.stop()
+        first_log = member.log()
+        member.start()
+        member.stop()
+        assert first_log.count("try `") == hints
+        assert "try `" not in member.log().removeprefix(first_log)
 
 
 @pytest.mark.slow

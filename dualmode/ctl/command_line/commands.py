@@ -28,6 +28,7 @@ class Command:
         usage: str = "",
         *,
         help: str,  # noqa: A002
+        examples: Mapping[str, str] | None = None,
         roles: Sequence[PathRole] = (),
         flags: Sequence[Flag] = (),
         shared_flags: Sequence[Flag] = (),
@@ -42,6 +43,8 @@ class Command:
         #: The roles of the first positional arguments, if they can name files or directories.
         self.roles = roles
         self.help = help
+        #: The arguments of each example, as they follow the command's name in a shell, and a sentence about it.
+        self.examples = examples or {}
         self.flags = flags
         #: Flags that the group's subcommands inherit.
         self.shared_flags = shared_flags

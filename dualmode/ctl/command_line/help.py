@@ -16,10 +16,14 @@ _NAME_COLUMNS: Final = 34
 
 
 def help_of(invocation: Invocation) -> str:
-    """Return the help of the selected command: usage, description, subcommands, and flags with their defaults."""
+    """Return the help of the selected command: usage, description, examples, subcommands and flags."""
     command = invocation.command
     arguments = "COMMAND" if command.commands else command.usage
     lines = [f"Usage: {invocation.path} [FLAGS] {arguments}".rstrip(), "", *_paragraphs(command.help)]
+    if command.examples:
+        lines += ["", "Examples:"]
+        for arguments, description in command.examples.items():
+            lines += [f"  # {description}", f"  {invocation.path} {arguments}".rstrip()]
     subcommands = [
         (name, subcommand.help) for name, subcommand in sorted(command.commands.items()) if not subcommand.is_hidden
     ]

@@ -120,6 +120,10 @@ def _flag(variable: str, help_text: str) -> Flag:
 
 
 GLOBAL_FLAGS: Final = tuple(_flag(*entry) for entry in _HELP.items())
+#: The flags that are accepted only because etcdctl has them.
+IGNORED_FLAGS: Final = ("keepalive-time", "keepalive-timeout", "max-request-bytes", "max-recv-bytes")
+#: The flags that format the result of a call.
+OUTPUT_FLAGS: Final = ("write-out", "print-as", "hex")
 
 
 def options_of(given: Mapping[str, Any], environ: Mapping[str, str]) -> GlobalOptions:

@@ -22,6 +22,10 @@ def main(arguments: Sequence[str]) -> int:
 CERTS: Final = Command(
     "certs",
     help="Create and inspect certificates. Keep the generated ca-key.pem off the machines that it signs for.",
+    examples={
+        "create --hosts m1,m2,m3 --client-cn root,app": "Create the certificates of three members and two users.",
+        "show --ca certs/ca.pem certs/server.pem": "Print a certificate's names and dates, and verify it.",
+    },
     commands=[
         Command(
             "create",
