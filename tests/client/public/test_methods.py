@@ -324,7 +324,7 @@ def test_a_traceback_has_a_remedy_and_no_internal_frames(etcd: Server) -> None:
         with pytest.raises(dualmode.CompactedError) as raised:
             client.get("a", revision=1)
         traceback = "".join(format_exception(raised.value))
-        assert "\ndualmode.CompactedError: rpc error: code = OutOfRange" in traceback
+        assert f"\ndualmode.CompactedError: {raised.value.message} (OUT_OF_RANGE)\n" in traceback
         assert traceback.endswith("Read at a newer revision, or without one.\n")
         assert traceback.count("/dualmode/client/") <= 2
 
