@@ -109,7 +109,8 @@ def problems_of(histories: Histories, now: float, name: str = "") -> list[str]:
             f"If it is right, run {accept} with that name"
         )
     past = [entry for entry in histories.entries if entry.backup.taken_at <= now + MAX_CLOCK_SKEW_SECONDS]
-    if not name:  # No restore uses a superseded history's backup unasked.
+    # Without a name, the check is about the backup that a restore would choose, which is in a current history.
+    if not name:
         past = [entry for entry in past if histories.by_name[entry.record.history] in histories.current]
     for backup, record in [entry for entry in past if name in ("", entry.backup.name)][-1:]:
         # A continuous backup that has gone on since has the writes that an isolated member may have lacked.

@@ -82,7 +82,9 @@ async def step_patiently(cluster: Cluster, request: Request, wait_seconds: float
             print_status(f"waiting for up to {wait_seconds:.0f} s: {problems}")
             is_reported = True
         if request.action == Request.UPLOAD:
-            request.data = b""  # Only a call without data finds that the restore has ended.
+            # The coordinating member passes a chunk on without reading the log. Only for a call without data does it
+            # check whether the restore has ended, in which case there is nothing left to wait for.
+            request.data = b""
         await BLOCKING_LINK.pause(_POLL_SECONDS)
 
 

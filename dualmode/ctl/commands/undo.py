@@ -134,7 +134,9 @@ def _stored_state(target: _Target, key: bytes, range_end: bytes, skip_hash_check
     By the next run, a relative time has moved, and the newest backup may contain the unwanted change.
     """
     is_wanted = in_range(key, range_end)
-    # Released exit codes depend on whether the state must be searched for, or is the last one of a backup.
+    # Scripts may test these exit codes, so they stay as they were released, although they differ. A wrong path exits
+    # with 128 if --to is given, and otherwise with 1. A missing --identity exits with 1 if --to is given or the
+    # location has stored changes, and otherwise with 128.
     if_missing = Exit.BAD_ARGUMENTS if target.point else Exit.ERROR
     with (
         clean_up_on_signal(),

@@ -131,7 +131,9 @@ async def _commit(cluster: Cluster, writes: Sequence[Write], is_dry_run: bool) -
         response = await cluster.call(TXN, _request(writes, is_dry_run), pb.TxnResponse, repeatable=True)
     except CallError as error:
         half = len(writes) // 2
-        if error.known is errors.LEASE_NOT_FOUND and half:  # It refuses all writes, but concerns one.
+        # One expired lease fails the whole transaction, and the error does not name it. Halving finds the writes that
+        # it concerns, and makes the others.
+        if error.known is errors.LEASE_NOT_FOUND and half:
             await _commit(cluster, writes[:half], is_dry_run)
             await _commit(cluster, writes[half:], is_dry_run)
         elif error.known is errors.LEASE_NOT_FOUND:

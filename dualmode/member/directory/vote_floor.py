@@ -12,7 +12,9 @@ from dualmode.runtime.frozen import frozen
 
 #: A term that is further ahead of the clock is not expected to be passed by it.
 _CLOCK_SKEW_SECONDS: Final = 60
-#: Added to a term that equals the clock, with less for each second that it is ahead. 400 remain at the largest skew.
+#: The margin that is added to a known term, for the elections that absent members may have held since. It changes with
+#: the clock, so that two starts from one copy get different terms. A term that equals the clock gets 1,000, one that is
+#: 30 s ahead gets 700, and 710 a second later. At the largest skew, 60 s, it still covers 400 elections.
 _MARGIN_TERMS: Final = 1000
 _MARGIN_TERMS_PER_SECOND: Final = 10
 

@@ -111,7 +111,9 @@ class Carrier:
             self.is_due = False
         if record_bytes >= self._quota_bytes:
             self.error = f"with the keys of the running leases, {over_quota(record_bytes)}"
-        # If clients write faster than a round copies, only the switch can catch up, because it holds up their writes.
+        # Further rounds help only while the backlog shrinks: after 5,000 keys and then 900, a third is worthwhile. If
+        # clients have changed as many keys as this round has copied, no round will catch up. Only the switch can,
+        # because it holds up their writes.
         self.is_ready = self.changed is not None and (self.is_ready or not FEW_KEYS < self._backlog_keys < round_keys)
 
     def _copy(self, source: View, staged: Path, changed: set[bytes] | None) -> int:

@@ -185,7 +185,9 @@ def find_successors(own: Report, survey: Survey) -> list[Report]:
     successors = survey.successors_of(own)
     if not own.is_manual:
         return successors
-    # An exit is final, and a follower may simply not have applied this member's addition yet.
+    # A manual member exits for a successor instead of rejoining, so it needs more evidence. A follower that does not
+    # list this member may simply not have applied its addition yet. Only a recorded removal counts, or a leader's list
+    # after this member has applied its own addition.
     is_added = own.lists(own.member_id)
     certain = (report for report in successors if own.member_id in report.removed or (report.is_leader and is_added))
     return [report for report in certain if relation(report, own) is Relation.LATER_EPOCH]
@@ -248,7 +250,8 @@ def decide_forcing(own: Report, survey: Survey, trusts_leaders: bool) -> Refuse 
         return Refuse("the others have a quorum") if has_quorum(own, survey, trusts_leaders) else False
     if better := better_survivor(own, survey):
         return Refuse(f"{better.name} has a longer log or is being forced too, so force that member if need be", better)
-    # Another member with the flag yields, unless it has missed this one and gone ahead.
+    # Two members with the flag must not both found a cluster. This one is preferred, so the other yields once it has
+    # seen this one. But it may have missed this one and be forcing already, which only a later survey shows.
     return not any(report.is_forcing for report in survivors(own, survey))
 
 

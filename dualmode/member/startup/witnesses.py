@@ -26,8 +26,11 @@ def vote_floor(own: Report, witnesses: Sequence[Report], voter_ids: Set[int], ha
     """
     reports = [own, *witnesses]
     term = max(report.term for report in reports)
-    # A learner cannot be elected, so a floor that only its log reaches would block elections. It may have been promoted
-    # since, but a quorum of four or more voters includes one besides it and this member.
+    # A learner cannot be elected, so a floor that only its log reaches would block elections. But it may have been
+    # promoted since, and then have committed an entry together with this member. With three listed voters, that is
+    # harmless once all have responded: m1, m2, m3 and the promoted m4 need a quorum of three, so m2 or m3 has that
+    # entry too. With two, this member and the promoted one would be a quorum, so the learner's log counts until the
+    # wait has ended.
     if has_waited or (len(voter_ids) >= 3 and voter_ids <= {report.member_id for report in reports}):
         reports = [report for report in reports if report is own or report.member_id in voter_ids]
     return VoteFloor(term, max((report.log_end for report in reports if not report.is_only_learner), default=LogEnd()))

@@ -39,7 +39,9 @@ def complete(rows: BucketRows, restore: dualmodepb.CompletedRestore) -> None:
 def apply(rows: BucketRows, membership: Membership, request: dualmodepb.RestoreRequest, index: int) -> bool:
     """Apply the entry at `index`. Return True, without any effect, if it switches stores. Raises `RpcError`."""
     if request.action == request.BEGIN:
-        if completed(rows).id >= index:  # It is from another log, whose snapshot etcd has restored with this row.
+        # A restore's ID is its index, so one from this log is below `index`. A higher one came with a snapshot that
+        # etcd has restored, and would make this restore look overtaken by a later one.
+        if completed(rows).id >= index:
             rows.bucket_delete(_BUCKET, _COMPLETED_ROW)
         record = dualmodepb.RestoreRequest(id=index, size=request.size, sha256=request.sha256)
         rows.bucket_put(_BUCKET, _BEGUN_ROW, record.SerializeToString())

@@ -80,14 +80,22 @@ class Callers:
         if head.get(CLUSTER) != b"%x" % self._member.opened.cluster_id or not addressee_of(head) or not self.is_alone:
             return
         if self.has_served and self._member.state.accounts.is_enabled and not self._checks_certificates:
-            return  # A caller without a credential may do nothing else, so it may not stop the member either.
+            # Without peer certificates, any process can send such a call and pose as its sender. Authentication keeps
+            # that process from the keys, so it must not be able to stop a member whose data has already passed this
+            # check.
+            return
         (sender, urls), header, data_dirs = sender_of(head), head.get(HEADER), self._data_dirs
         conflict = data_dirs.conflict(sender, header)
-        # Only a recovery excuses an unknown caller. A restore into a running member is one, but begins no epoch.
+        # Suppose that this member is the sole m1, and m2 calls it as a peer. That is expected after a recovery, which
+        # leaves old members behind. A restore from a snapshot sets `begun_at`, a restore into a running member leaves a
+        # record, and forcing begins an epoch. With none of the three, nothing explains m2's call.
         began_empty = data_dirs.own.begun_at == 0 and not restores.completed(self._member.store).id
         has_replaced_nothing = began_empty and data_dirs.epoch is None
+        # Nor does a recovery explain a caller from this member's own epoch, which joined only after that recovery.
         is_same_epoch = header is not None and conflict is None  # etcd names no epoch.
+        # In both cases this data lacks the addition of m2, unless it also has its removal, which m2 may have missed.
         is_forgotten = (has_replaced_nothing or is_same_epoch) and not self._member.state.membership.is_removed(sender)
+        # If m2 knows m1 by another data directory, and this one comes from no restore, m1 has lost that directory.
         if is_forgotten or (began_empty and conflict is Conflict.SELF_REPLACED):
             self._suspect = sender, tuple(url for url in urls if url.startswith(self._schemes))
             self._called.set()

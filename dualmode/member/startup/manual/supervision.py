@@ -83,7 +83,8 @@ class ManualSupervisor:
         """Adopt the epoch in which this member was added, or stop if a new cluster was forced without it."""
         peers = list(peering.transport.peers.values())
         strangers = [one for one in peers if one.has_other_epoch or one.is_address_taken]
-        # The other peers may know that a stranger was removed.
+        # All peers are asked, not only the strangers. A cluster that was forced on a removed member has no authority
+        # over this one, and a peer may have applied that removal before this member has.
         urls = [url for peer in peers for url in peer.urls] if strangers else []
         survey = await Surveyor(peering.client).survey(self.report(), urls)
         await self._tracker.set_epoch(survey.epoch_of(self.report()))
