@@ -99,9 +99,15 @@ def check_authentication(choice: Choice, found: Response, keeps_users: bool, wit
     if in_cluster != in_state and not (in_cluster if keeps_users else in_state) and not without_authentication:
         has, lacks = ("the cluster", "that state") if in_cluster else ("that state", "the cluster")
         alternative = ", or --restore-users for that state's users" if in_state else ""
+        safe_way = ""
+        if in_cluster and found.header.revision == FIRST_REVISION:
+            safe_way = (
+                "A cluster keeps its users only once it has had a key. So write one, as with `dualmode ctl put "
+                "moved-in yes`, and repeat this command. Members with --await-restore refuse that write. "
+            )
         raise CommandError(
             f"{has} has authentication enabled and {lacks} has not, so every client could read and write every key. "
-            f"To accept that, add --without-authentication{alternative}. Nothing was changed"
+            f"{safe_way}To accept open access, add --without-authentication{alternative}. Nothing was changed"
         )
     if keeps_users:
         print(
