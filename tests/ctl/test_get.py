@@ -36,4 +36,13 @@ def test_a_response_is_printed_as_its_keys_and_values(pairs: list[tuple[bytes, b
         count=len(pairs),
     )
     lines = [value + b"\n" if value_only else key + b"\n" + value + b"\n" for key, value, _ in pairs]
-    assert get.format_response(response.SerializeToString(), value_only) == b"".join(lines)
+    assert b"".join(get.format_response(response.SerializeToString(), value_only)) == b"".join(lines)
+
+
+@pytest.mark.parametrize("count", [0, 128, 129, 4096, 4097, 5000])
+@pytest.mark.parametrize("value_only", [False, True])
+def test_any_number_of_keys_is_printed(count: int, value_only: bool) -> None:
+    pairs = [(b"k%d" % number, b"v" * (number % 3)) for number in range(count)]
+    response = pb.RangeResponse(kvs=[{"key": key, "value": value} for key, value in pairs], count=count)
+    lines = [value + b"\n" if value_only else key + b"\n" + value + b"\n" for key, value in pairs]
+    assert b"".join(get.format_response(response.SerializeToString(), value_only)) == b"".join(lines)

@@ -1,12 +1,14 @@
 """The `get` command.
 
 Scripts call it in loops, and importing protobuf would dominate its run time. For the default output format, this module
-therefore encodes the request and decodes the response itself.
+therefore encodes the request itself, and decodes the response too unless it has many keys.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import chain, islice
+from operator import attrgetter
 from typing import Any, Final
 
 from dualmode.ctl.command_line.commands import Command
@@ -35,6 +37,10 @@ _REQUEST_FIELDS: Final = (
 )
 #: The tags of `RangeResponse.kvs`, `KeyValue.key` and `KeyValue.value`.
 _KVS, _KEY, _VALUE = (tag_of(field_number, LENGTH_DELIMITED) for field_number in (2, 1, 5))
+#: Decoding this many keys here takes about half as long as importing protobuf.
+_DECODED_KEYS: Final = 4096
+#: The output is written in parts, which stay in the processor's cache.
+_WRITTEN_LINES: Final = 256
 
 _RANGE: Final = "/etcdserverpb.KV/Range"
 _ORDERS: Final = {"": 0, "ASCEND": 1, "DESCEND": 2}
@@ -53,14 +59,22 @@ def encode_request(fields: Mapping[str, bytes | int]) -> bytes:
     return b"".join(parts)
 
 
-def format_response(response: bytes, value_only: bool) -> bytes:
-    """Format the keys and values of a serialized RangeResponse, one per line."""
-    lines = []
-    for tag, kv in _fields(response):
-        if tag == _KVS:
-            pair = dict(_fields(kv))
-            lines += [pair.get(_VALUE, b"")] if value_only else [pair.get(_KEY, b""), pair.get(_VALUE, b"")]
-    return b"".join(line + b"\n" for line in lines)
+def format_response(response: bytes, value_only: bool) -> Iterator[bytes]:
+    """Yield the keys and values of a serialized RangeResponse, one per line, in chunks."""
+    pairs = _pairs(response)
+    lines = (value for _, value in pairs) if value_only else chain.from_iterable(pairs)
+    while some := list(islice(lines, _WRITTEN_LINES)):
+        yield b"\n".join([*some, b""])
+
+
+def _pairs(response: bytes) -> Iterator[tuple[bytes, bytes]]:
+    """Return the keys of a serialized RangeResponse with their values."""
+    kvs = list(islice((kv for tag, kv in _fields(response) if tag == _KVS), _DECODED_KEYS + 1))
+    if len(kvs) <= _DECODED_KEYS:
+        return ((fields.get(_KEY, b""), fields.get(_VALUE, b"")) for fields in map(dict, map(_fields, kvs)))
+    from dualmode.api import etcdserverpb as pb
+
+    return map(attrgetter("key", "value"), pb.RangeResponse.FromString(response).kvs)
 
 
 def _fields(message: bytes) -> Iterator[tuple[int, bytes]]:
@@ -116,7 +130,8 @@ async def get(session: Session, words: tuple[str, ...], print_value_only: bool, 
         encoded = await cluster.call_raw(
             _RANGE, encode_request(fields), repeatable=True, is_serializable=bool(fields.get("serializable"))
         )
-        session.write(format_response(encoded, print_value_only))
+        for chunk in format_response(encoded, print_value_only):
+            session.write(chunk)
         return
     from dualmode.api import etcdserverpb as pb
     from dualmode.ctl.output import keys as output
