@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import math
 from collections import deque
+from io import BytesIO
 from typing import TYPE_CHECKING, Final, Protocol
 
 from dualmode.client import status
@@ -41,6 +42,7 @@ if TYPE_CHECKING:
 
 #: The maximum size of a response message, as in etcd's client.
 CLIENT_MESSAGE_BYTES: Final = 2**31 - 1
+_LARGE_MESSAGE_BYTES: Final = 1024 * 1024
 
 #: A connection that has been silent for this long is probed before it carries another request.
 IDLE_SECONDS: Final = 1.0
@@ -108,7 +110,9 @@ class CallState:
         "is_ended",
         "is_half_closed",
         "is_repeatable",
+        "large",
         "messages",
+        "missing_bytes",
         "silence_seconds",
         "since",
         "stream_id",
@@ -142,6 +146,9 @@ class CallState:
         self.http_status = 0
         self.fields: Pairs = ()
         self.unframer: Unframer | None = None
+        #: The start of a large message. Unlike the unframer's bytearray, a BytesIO becomes bytes without a copy.
+        self.large: BytesIO | None = None
+        self.missing_bytes = 0
         #: Flow-control credit that is withheld until the caller has consumed `messages`.
         self.unacknowledged_bytes = 0
 
@@ -166,17 +173,33 @@ class CallState:
 
     def feed(self, data: bytes) -> None:
         """Split response body bytes into messages. Raises RpcError if the gRPC framing is invalid."""
+        if self.large is not None:
+            self._feed_large(self.large, data)
+            return
         if self.unframer is None:
-            size = len(data) - PREFIX_BYTES
-            if size >= 0 and data[0] == 0 and int.from_bytes(data[1:PREFIX_BYTES], "big") == size:
-                self.messages.append(data[PREFIX_BYTES:])
-                return
+            if len(data) >= PREFIX_BYTES and data[0] == 0:
+                size_bytes = int.from_bytes(data[1:PREFIX_BYTES], "big")
+                if size_bytes == len(data) - PREFIX_BYTES:
+                    self.messages.append(data[PREFIX_BYTES:])
+                    return
+                if _LARGE_MESSAGE_BYTES <= size_bytes <= CLIENT_MESSAGE_BYTES:
+                    self.large, self.missing_bytes = BytesIO(), size_bytes
+                    self._feed_large(self.large, data[PREFIX_BYTES:])
+                    return
             self.unframer = Unframer(None, CLIENT_MESSAGE_BYTES)
         self.unframer.feed(data)
         while (message := self.unframer.take()) is not None:
             self.messages.append(message)
         if not self.unframer.buffered_bytes:
             self.unframer = None
+
+    def _feed_large(self, large: BytesIO, data: bytes) -> None:
+        taken_bytes = large.write(data[: self.missing_bytes])
+        self.missing_bytes -= taken_bytes
+        if not self.missing_bytes:
+            self.messages.append(large.getvalue())
+            self.large = None
+            self.feed(data[taken_bytes:])
 
 
 class ConnectionSession:
@@ -568,7 +591,7 @@ class ConnectionSession:
     def _on_data(self, exchange: CallState, data: bytes, flow_bytes: int) -> None:
         exchange.unacknowledged_bytes += flow_bytes
         if exchange.http_status == 200:  # any other body is the error page of an HTTP proxy
-            if not self._guard.is_active and exchange.unframer is None:
+            if not self._guard.is_active and exchange.unframer is None and exchange.large is None:
                 self._cluster_id = self._guard.learn(data, PREFIX_BYTES)
             try:
                 exchange.feed(data)

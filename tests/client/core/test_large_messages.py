@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import AsyncExitStack
+from random import Random
 
 import pytest
 
 import dualmode
 from dualmode.client.core import session
+from dualmode.http.interface import Fields
+from dualmode.rpc.grpc.framing import frame
 from tests.client.programs import Program, on_every_loop
 from tests.harness.servers import Server
 
@@ -36,3 +39,15 @@ def test_unread_watches_block_no_call(run: Callable[[Program], None], etcd: Serv
             assert await client.get("unread") is not None
 
     run(program)
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_large_and_small_messages_are_split_wherever_their_chunks_end(seed: int) -> None:
+    random = Random(seed)
+    messages = [random.randbytes(random.choice([0, 3, 2**20 - 1, 2**20, 2**20 + 9])) for _ in range(6)]
+    body, call, position = b"".join(map(frame, messages)), session.CallState(Fields(), b"", 1, 1, False), 0
+    while position < len(body):
+        size_bytes = random.choice([1, 4, 5, 16_384, 2**20 + 5, 2**21])
+        call.feed(body[position : position + size_bytes])
+        position += size_bytes
+    assert list(call.messages) == messages
