@@ -3,8 +3,9 @@
 /proxy/health     whether the proxy can serve requests, in the format of etcd's /health
 /proxy/endpoints  which endpoints are healthy, which are in use, and why the others are not
 /proxy/metrics    the proxy's metrics; /metrics is forwarded to a member, as by etcd's gRPC proxy
+/proxy/loaded     what `dualmode setup status` compares, only for a certificate with the common name root
 
-With --workers, the first two describe the worker that responds, and the metrics cover all workers. If the member serves
+With --workers, the metrics cover all workers, and the others describe the worker that responds. If the member serves
 no HTTP on its client port, the proxy serves /health itself.
 """
 
@@ -13,6 +14,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable
 
+from dualmode.errors import PERMISSION_DENIED
 from dualmode.http.routing import Route
 from dualmode.proxy.cache.ranges import ResponseCache
 from dualmode.proxy.endpoints.failover import Upstreams
@@ -23,7 +25,7 @@ from dualmode.proxy.workers.worker import Worker, metrics_route
 from dualmode.status.metrics import Bindings, process_page
 from dualmode.status.prometheus_text import Labels
 from dualmode.status.responses import JSON, HttpResponse
-from dualmode.status.routes import AwaitedPageRoute, PageRoute
+from dualmode.status.routes import AwaitedPageRoute, PageCall, PageRoute
 
 
 def local_pages(
@@ -75,6 +77,12 @@ def local_pages(
         b"/proxy/metrics": metrics_route(metrics, worker),
         b"/proxy/endpoints": PageRoute(lambda: endpoints(upstreams)),
     }
+
+
+def check_root_certificate(call: PageCall) -> None:
+    """Raise RpcError unless the caller has a verified certificate of root. A proxy knows no roles."""
+    if call.peer.common_name != "root":
+        raise PERMISSION_DENIED
 
 
 def _states(upstreams: Upstreams) -> dict[Labels, int]:
