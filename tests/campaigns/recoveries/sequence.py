@@ -57,9 +57,9 @@ class Operator:
 
     # --- Checks ------------------------------------------------------------------------------------------------
 
-    def _call(self, host, method, **fields):
+    def _call(self, host, method, timeout_seconds=_CALL_SECONDS, **fields):
         """Return the response of a member, or None."""
-        with suppress(grpc.RpcError), Client(host.target, timeout_seconds=_CALL_SECONDS) as client:
+        with suppress(grpc.RpcError), Client(host.target, timeout_seconds=timeout_seconds) as client:
             return client(method, **fields) if host.is_running else None
         return None
 
@@ -234,7 +234,8 @@ class Operator:
         for member in listed.members if listed else ():
             if host.peer_url in member.peerURLs:
                 self._call(via, "MemberRemove", ID=member.ID)
-        if not (added := self._call(via, "MemberAdd", peerURLs=[host.peer_url])):
+        # An addition that is applied after its timeout leaves a sole member without a quorum.
+        if not (added := self._call(via, "MemberAdd", _LONG_SECONDS, peerURLs=[host.peer_url])):
             return False
         urls = {url for member in added.members for url in member.peerURLs}
         host.wipe()
