@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import datetime
 import json
-from collections.abc import Iterable, Sequence
+import secrets
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from typing import Final
 
 from cryptography import x509
+from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from dualmode.commands.setup import cluster_file
+from dualmode.commands.setup.host.manifest import PASSWORDS
 from dualmode.ctl.tls import certificates
 from dualmode.ctl.tls.certificates import CA_EXTRA_DAYS, CLIENT, SERVER, Pair, is_issued_by, load_pair
 from dualmode.ctl.tls.hosts import hosts_of
@@ -24,13 +27,19 @@ STATE: Final = "state.json"
 REVOCATIONS: Final = "crl.pem"
 #: The owner of the certificate with which `setup` itself connects.
 ADMINISTRATOR: Final = "setup"
-#: The common name of each of a host's certificates.
+#: The common name of each of a host's certificates. With a name, a proxy's would make its callers that user.
 HOST_NAMES: Final = {"server": "server", "peer": "peer", "client-root": "root"}
+PROXY_NAMES: Final = {"server": "server", "client": ""}
 
 
 def pem(chain: Iterable[x509.Certificate | x509.CertificateRevocationList]) -> bytes:
     """Return certificates or revocation lists as PEM."""
     return b"".join(one.public_bytes(Encoding.PEM) for one in chain)
+
+
+def passwords_text(passwords: Mapping[str, str]) -> bytes:
+    """Return a file with one line of NAME:PASSWORD for each user."""
+    return "".join(f"{name}:{password}\n" for name, password in sorted(passwords.items())).encode()
 
 
 class Stored:
@@ -54,7 +63,12 @@ class State:
     hosts_issuer: int = 0
     #: The hosts for which files were last built, and the former ones.
     hosts: list[str] = field(default_factory=list)
+    proxies: list[str] = field(default_factory=list)
     removed: list[str] = field(default_factory=list)
+    #: The users whose passwords a revoked user or proxy knows.
+    exposed_passwords: list[str] = field(default_factory=list)
+    #: Where the directory was first built. A copy keeps this, so that it is no different from the original.
+    place: str = ""
     #: An adopted cluster keeps authentication as it is, and its first CA may have issued unknown certificates.
     is_adopted: bool = False
     #: A digest of the hosts' files, and when it last changed.
@@ -78,8 +92,11 @@ class Deployment:
             self.state = State(**json.loads(files[name]))
             lists = read_lists(files[name := REVOCATIONS])
             for name in sorted(files):
-                if name.startswith(("authorities/", "issued/")):
+                if name.startswith(("authorities/", "issued/", "revoked/")):
                     self._stored[name] = Stored(files[name])
+            lines = files.get(name := PASSWORDS, b"").decode("utf-8-sig").split()
+            #: The passwords that the cluster has from `setup`, by user.
+            self.passwords = dict(line.split(":", 1) for line in lines)
             name = "a file in authorities/"
             self.authorities[self.state.hosts_issuer]
         except (LookupError, TypeError, ValueError) as error:
@@ -164,6 +181,36 @@ class Deployment:
         """The users that get files."""
         return sorted({"root", *self.owners("users")} - set(MEMBER_NAMES))
 
+    @property
+    def revoked_users(self) -> set[str]:
+        return set(self.owners("users", with_revoked=True)) - set(self.users)
+
+    def new_password(self, name: str) -> str:
+        """Return a user's password, after creating one if it has none that is still secret."""
+        if name not in self.passwords or name in self.state.exposed_passwords:
+            self.set_password(name, secrets.token_hex(24))
+        return self.passwords[name]
+
+    def set_password(self, name: str, password: str) -> None:
+        """Record a user's password, or with "" that it has none that anybody knows."""
+        self.passwords = {user: one for user, one in (self.passwords | {name: password}).items() if one}
+        self.files[PASSWORDS] = passwords_text(self.passwords)
+        self.state.exposed_passwords = [one for one in self.state.exposed_passwords if one != name]
+
+    def expose_passwords(self, names: Iterable[str]) -> None:
+        """Record that these users' passwords, if they have any, must be replaced."""
+        self.state.exposed_passwords = sorted({*self.state.exposed_passwords, *names} & self.passwords.keys())
+
+    @property
+    def next_step(self) -> str:
+        """What an unfinished new CA needs next, or ""."""
+        if not self.is_replacing_ca:
+            return ""
+        users = (
+            "" if self.state.hosts_issuer == self.newest else "restart the applications with their new directories, "
+        )
+        return f"A new CA is unfinished. Apply the hosts' files, {users}and then run `dualmode setup new-ca --finish`."
+
     def _current(self, owner: str, issuer: int, name: str, hosts: Sequence[str], renew: bool) -> Stored | None:
         """Return an owner's newest certificate, after issuing one if needed. Return None if the CA's key is lost."""
         if (authority := self.authorities[issuer].pair) is None:
@@ -187,10 +234,10 @@ class Deployment:
 
     def host_certificates(self, host: str, renew: bool = False) -> dict[str, Stored]:
         """Return a host's current certificates by the names of their files, or none if the CA's key is lost."""
-        hosts = {"server": list(dict.fromkeys([host, *self.settings.aliases])), "peer": [host], "client-root": []}
+        hosts = {"server": list(dict.fromkeys([host, *self.settings.aliases])), "peer": [host]}
         found = {
-            file: self._current(f"hosts/{host}/{file}", self.hosts_issuer, name, hosts[file], renew)
-            for file, name in HOST_NAMES.items()
+            file: self._current(f"hosts/{host}/{file}", self.hosts_issuer, name, hosts.get(file, ()), renew)
+            for file, name in (PROXY_NAMES if host in self.settings.proxies else HOST_NAMES).items()
         }
         return {file: one for file, one in found.items() if one}
 
@@ -216,6 +263,8 @@ class Deployment:
             pairs = [one.pair for one in self.authorities if one.pair]
             self.files[REVOCATIONS] = with_revoked(self.files[REVOCATIONS], added, pairs, self.now)
             self.revoked.update(map(identity, added))
+            # A merge of two copies keeps only one list, but the files of both.
+            self.files |= {f"revoked/{one.fingerprint(SHA256()).hex()}.pem": pem([one]) for one in added}
         return len(added)
 
     def complete_revocations(self) -> list[str]:
@@ -223,17 +272,24 @@ class Deployment:
 
         An older copy of the directory may have renewed such a user's certificate before it was given that list.
         """
+        self.revoke(one.certificate for one in self._under("revoked"))
         known, completed = set(self.state.revoked_serials), []
         for name in sorted(set(self.owners("users")) - {"root"}):
             issued = self.issued(f"users/{name}")
             if any(self.is_revoked(one) and one.serial_number not in known for one in issued):
                 self.revoke(issued)
                 completed.append(name)
+        self.expose_passwords(self.revoked_users)
         return completed
 
     def update_hosts(self, remove: Sequence[str]) -> None:
         """Revoke the hosts in `remove`. Refuse a cluster.yml that has lost another host, as by a typing error."""
-        hosts, present = self.settings.hosts, self.state.hosts
+        settings, state = self.settings, self.state
+        hosts, present = settings.machines, [*state.hosts, *state.proxies]
+        if moved := {*settings.hosts} & {*state.proxies} | {*settings.proxies} & {*state.hosts}:
+            raise ValueError(
+                f"{min(moved)} cannot change between `hosts` and `proxies`; remove it first, and add it later"
+            )
         for host in remove:
             if host in hosts or host not in (*present, *self.state.removed):
                 raise ValueError(f"to remove {host}, it must be a host that you have deleted from cluster.yml")
@@ -244,10 +300,10 @@ class Deployment:
             )
         if remove and not self.authorities[self.hosts_issuer].pair:
             raise ValueError("the hosts' certificates are unknown; first run `dualmode setup new-ca --finish`")
-        if remove and 2 * len(set(present) & set(remove)) >= len(present):
+        if remove and 2 * len(set(state.hosts) & set(remove)) >= len(state.hosts):
             raise ValueError("remove fewer than half of the hosts at a time, so that the others keep the quorum")
         self.revoke(one for host in remove for one in self.issued(f"hosts/{host}"))
-        self.state.hosts = hosts
+        state.hosts, state.proxies = settings.hosts, settings.proxies
         self.state.removed = sorted({*self.state.removed, *remove} - set(hosts))
 
     def begin_new_ca(self) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import datetime
 import json
+import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any
@@ -13,6 +14,7 @@ import yaml
 
 from dualmode.commands.setup import cluster_file
 from dualmode.commands.setup.deployment import ADMINISTRATOR, REVOCATIONS, STATE, Deployment, pem
+from dualmode.commands.setup.host.manifest import PASSWORDS, TLS
 from dualmode.ctl.tls.certificates import CA_EXTRA_DAYS, DEFAULT_DAYS, load_pair, make_ca, sign_revocations
 from dualmode.ctl.tls.hosts import hosts_of, parse_host
 from dualmode.ctl.tls.renewal import MEMBER_NAMES, check_user
@@ -20,11 +22,11 @@ from dualmode.ctl.tls.revocations import read_lists
 from dualmode.edge.tls.certificates import common_name, read_certificates
 
 
-def found(hosts: Sequence[str], now: datetime.datetime) -> Deployment:
-    """Return the state of a new cluster. Raises ValueError."""
+def found(hosts: Sequence[str], now: datetime.datetime, **settings: Any) -> Deployment:
+    """Return the state of a new cluster, with further `settings` for its cluster.yml. Raises ValueError."""
     ca = make_ca(now, DEFAULT_DAYS + CA_EXTRA_DAYS)
     files = {
-        cluster_file.NAME: cluster_file.new_text(hosts),
+        cluster_file.NAME: cluster_file.new_text(hosts, **settings),
         "authorities/00001.pem": ca.certificate_pem + ca.key_pem,
         # A member does not start without its list, and could be given one later only by a restart.
         REVOCATIONS: sign_revocations(ca.certificate.subject, ca.key, (), now),
@@ -65,7 +67,14 @@ def adopt(old: Mapping[str, bytes], has_lost_key: bool, now: datetime.datetime) 
             {"is_adopted": True} | {name: applied[name] for name in ("built_at", "history") if name in applied}
         ).encode(),
     }
+    if PASSWORDS in old:
+        files[PASSWORDS] = re.sub(rb"(?m)^#.*\n", b"", old[PASSWORDS])
     deployment = Deployment(files, now)
+    if deployment.settings.proxies and PASSWORDS not in old:
+        raise ValueError(
+            f"--adopt: copy {TLS}/{PASSWORDS} from a proxy into the directory, or its clients are locked out"
+        )
+    deployment.expose_passwords(deployment.passwords if has_lost_key else ())
     _record_certificates(deployment, old, has_lost_key)
     if has_lost_key:
         deployment.begin_new_ca()
@@ -91,14 +100,14 @@ def _cluster_text(options: Mapping[str, Any], old: Mapping[str, bytes]) -> bytes
     listed = options["cluster-hosts"]
     hosts = [parse_host(str(host).strip()) for host in (listed if isinstance(listed, list) else listed.split(","))]
     client, peer = (urlsplit(str(options[f"{name}-urls"])) for name in ("advertise-client", "initial-advertise-peer"))
-    if options.get("cluster-size") != len(hosts) or not options.get("name") == client.hostname == peer.hostname:
-        raise ValueError("--adopt: each member must have its host as its name and in its URLs, and be in cluster-hosts")
+    if options.get("cluster-size") != len(hosts) or client.hostname != peer.hostname or peer.hostname not in hosts:
+        raise ValueError("--adopt: cluster-hosts must list each member, by the host that is in both of its URLs")
     ports = {
         name: url.port
         for name, url, usual in (("client-port", client, 2379), ("peer-port", peer, 2380))
         if url.port != usual
     }
-    usual_options = cluster_file.parse(cluster_file.new_text(hosts, options={}, **ports)).member_options(hosts[0])
+    usual_options = cluster_file.parse(cluster_file.new_text(hosts, options={}, **ports)).options_of(hosts[0])
     own = {
         name: value
         for name, value in options.items()

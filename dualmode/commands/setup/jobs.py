@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import datetime
-import shlex
+import json
+import secrets
 import sys
-import tempfile
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
@@ -15,26 +15,23 @@ from typing import Final
 
 from cryptography import x509
 
-from dualmode.commands.setup import cluster_file, comparison, directory, founding, outputs
+from dualmode.commands.setup import cluster_file, comparison, directory, expected, founding, outputs, validation
 from dualmode.commands.setup.cluster import RunningCluster
-from dualmode.commands.setup.deployment import Deployment
+from dualmode.commands.setup.deployment import Deployment, pem
+from dualmode.commands.setup.expected import Expected
 from dualmode.commands.setup.host import accounts
 from dualmode.commands.setup.host.members import CallError
 from dualmode.commands.setup.host.program import archive, unpack
+from dualmode.commands.setup.status import Accounts, Failure, Status
 from dualmode.commands.setup.wheels import Wheels
-from dualmode.config.load import load
-from dualmode.config.option import Mode
-from dualmode.ctl.command_line.commands import Invocation
 from dualmode.ctl.command_line.flags import UsageError
-from dualmode.ctl.etcdctl import CTL
 from dualmode.ctl.tls.hosts import parse_host
 from dualmode.ctl.tls.renewal import check_user
-from dualmode.errors import ConfigError
-from dualmode.runtime.problems import WARNING
 
 _POLL_SECONDS: Final = 1.0
-#: The flag that the backup job's unit makes of each variable.
-_BACKUP_FLAGS: Final = {"BACKUP_EVERY": "every", "BACKUP_KEEP": "keep", "BACKUP_METRICS_URL": "listen-metrics-urls"}
+_OUT_OF_DATE: Final = "the files are out of date, as after an edit or when a renewal is due; run `dualmode setup build`"
+#: The flag of kube-apiserver for each of a client's variables.
+_API_SERVER_FLAGS: Final = {"ENDPOINTS": "servers", "CACERT": "cafile", "CERT": "certfile", "KEY": "keyfile"}
 
 
 def _now() -> datetime.datetime:
@@ -44,77 +41,65 @@ def _now() -> datetime.datetime:
 class _Job:
     """One command's changes to a directory, which stay in memory until `finish`."""
 
-    def __init__(self, path: Path, deployment: Deployment, wheels: Path | None = None) -> None:
-        self.path, self.deployment = path, deployment
+    def __init__(
+        self, path: Path, deployment: Deployment, wheels: Path | None = None, remove: Sequence[str] = ()
+    ) -> None:
+        self.path, self.deployment, self._remove = path, deployment, remove
+        deployment.state.place = deployment.state.place or str(path.resolve())
         if wheels is not None:
             self.wheels = Wheels({file.name: file.read_bytes() for file in wheels.glob("*.whl")})
             deployment.files[directory.PROGRAM] = archive(self.wheels.files)
         else:
             self.wheels = Wheels(unpack(deployment.files.get(directory.PROGRAM) or archive({})))
 
-    def changes(self) -> dict[str, bytes | None]:
-        """Return what differs from the disk."""
+    @property
+    def expected(self) -> Expected:
+        return outputs.summarize(self.deployment, self.wheels)
+
+    def connect(self, endpoints: str) -> RunningCluster:
+        """Return the cluster, with the certificate of `setup` itself."""
+        own = self.deployment.administrator()
+        assert own.pair is not None
+        pair = pem(own.chain) + own.pair.key_pem
+        return RunningCluster(self.expected, pem(self.deployment.trusted), pair, _items(endpoints))
+
+    def files(self) -> dict[str, bytes]:
+        """Return the state and the files that are derived from it."""
         modules = sorted(resources.files("dualmode.commands.setup.host").iterdir(), key=lambda one: one.name)
         sources = {one.name: one.read_bytes() for one in modules if one.name.endswith(".py")}
-        derived = outputs.derive(self.deployment, self.wheels, sources, str(self.path.resolve()))
-        return directory.differing(self.path, self.deployment.files | derived)
+        spelled = {file.stem: file.stem.lower() for file in self.path.glob("hosts/*.pyz")}
+        leaving = {name: host for name, host in spelled.items() if host in self._remove}
+        derived = outputs.derive(self.deployment, self.wheels, sources, leaving | {host: host for host in self._remove})
+        return self.deployment.files | derived
 
     def finish(self, is_dry_run: bool, changed: Sequence[str] = ()) -> None:
         """Write the changes, and print them after those that are already `changed`."""
-        changes = self.changes()
+        files, exists = self.files(), (self.path / cluster_file.NAME).exists()
+        changes, exposed = (
+            directory.differing(self.path, files),
+            directory.readable_by_others(self.path, files) * exists,
+        )
         if not is_dry_run:
-            (directory.store if (self.path / cluster_file.NAME).exists() else directory.create)(self.path, changes)
+            for path in exposed:
+                path.chmod(path.stat().st_mode & 0o700)
+            (directory.store if exists else directory.create)(self.path, changes)
         outputs = [name.split("/")[:2] for name in changes if name.startswith(("hosts/", "users/"))]
-        names = [*changed, *dict.fromkeys(str(self.path.joinpath(*parts)) for parts in outputs)]
+        names = [*changed, *["permissions"] * bool(exposed)]
+        names += dict.fromkeys(str(self.path.joinpath(*parts)) for parts in outputs)
         summary = ", ".join(names) or str(self.path)
-        print(f"{'would change' if is_dry_run else 'changed'}: {summary}" if changes or changed else "unchanged")
+        print(f"{'would change' if is_dry_run else 'changed'}: {summary}" if changes or names else "unchanged")
 
 
 @contextmanager
 def _job(path: Path, wheels: Path | None = None, remove: Sequence[str] = ()) -> Iterator[_Job]:
     with directory.locked(path):
-        job = _Job(path, Deployment(directory.load(path), _now()), wheels)
+        job = _Job(path, Deployment(directory.load(path), _now()), wheels, remove)
         for name in job.deployment.complete_revocations():
             remedy = f"`dualmode setup user {name}` issues a new one"
             print(f"warning: crl.pem revokes {name}, so its later certificates go too; {remedy}", file=sys.stderr)
         job.deployment.update_hosts(remove)
-        _check_options(job.deployment)
+        validation.check(job.deployment.settings)
         yield job
-
-
-def _check_options(deployment: Deployment) -> None:
-    """Raise ValueError if a member would refuse its options. Each host checks again, with its own release."""
-    _check_backup(deployment.settings.backup)
-    with tempfile.TemporaryDirectory() as temporary:
-        file = Path(temporary, "member.yml")
-        file.write_bytes(deployment.settings.member_text(deployment.settings.hosts[0]))
-        try:
-            load("member", [f"--config-file={file}"], {}).settings(Mode.MEMBER)
-        except ConfigError as error:
-            raise ValueError(
-                f"cluster.yml has invalid options: {str(error).replace(str(file), 'member.yml')}"
-            ) from None
-
-
-def _check_backup(variables: Mapping[str, str]) -> None:
-    """Raise ValueError if the backup job would refuse its flags."""
-    line = [f"--{flag}={variables[name]}" for name, flag in _BACKUP_FLAGS.items() if name in variables]
-    known = {*_BACKUP_FLAGS, "BACKUP_LOCATION", "BACKUP_FLAGS"}
-    for name in variables.keys() - known:
-        # Other variables are for the bucket's library, and only those for an HTTP proxy may be in lower case.
-        is_lower = name != name.upper() and not name.endswith("_proxy")
-        if is_lower or name.startswith("BACKUP_") or f"BACKUP_{name}" in known:
-            raise ValueError(
-                f"cluster.yml: the backup job reads no {name}, only {', '.join(sorted(known))} and a bucket's "
-                "variables, in capitals"
-            )
-    try:
-        invocation = Invocation("", CTL, ["backup", "take", *line, *shlex.split(variables.get("BACKUP_FLAGS", ""))])
-        invocation.find()
-        if words := invocation.flags.parse(invocation.rest).words:
-            raise UsageError(f"{words[0]} is no flag")
-    except (UsageError, ValueError) as error:
-        raise ValueError(f"cluster.yml has invalid variables under `backup`: {error}") from None
 
 
 def _arguments(words: Sequence[str], count: int) -> Sequence[str]:
@@ -132,22 +117,24 @@ def init(
     dir: Path,  # noqa: A002
     dry_run: bool,
     hosts: str,
+    proxies: str,
     wheels: Path,
     adopt: Path | None,
     new_ca: bool,
 ) -> None:
     """Create the directory and the hosts' files."""
     _arguments(words, 0)
-    if bool(hosts) == bool(adopt) or (new_ca and not adopt):
-        raise UsageError("pass either --hosts, or --adopt with an optional --new-ca")
+    if bool(hosts) == bool(adopt) or (new_ca and not adopt) or (proxies and adopt):
+        raise UsageError("pass either --hosts with optional --proxies, or --adopt with an optional --new-ca")
     deployment = (
         founding.adopt(directory.files_to_adopt(adopt), new_ca, _now())
         if adopt
-        else founding.found(_items(hosts), _now())
+        else founding.found(_items(hosts), _now(), proxies=_items(proxies))
     )
     if (dir / cluster_file.NAME).exists():
         with _job(dir) as job:
             is_same = job.deployment.settings.hosts == deployment.settings.hosts
+            is_same &= not proxies or job.deployment.settings.proxies == deployment.settings.proxies
             is_same &= job.wheels.digest == _Job(dir, deployment, wheels).wheels.digest
             if not is_same or (adopt and job.deployment.bundle([0]) != deployment.bundle([0])):
                 raise ValueError(
@@ -158,8 +145,10 @@ def init(
     if dir.exists() and any(dir.iterdir()):
         raise ValueError(f"{dir} is not empty; pass another --dir")
     deployment.update_hosts(())
-    _check_options(deployment)
+    validation.check(deployment.settings)
     _Job(dir, deployment, wheels).finish(dry_run)
+    if adopt:
+        print("Each member is named after its host. One that has another name is renamed as it restarts.")
 
 
 def build(words: Sequence[str], dir: Path, dry_run: bool, wheels: Path | None, renew: bool, remove: str) -> None:  # noqa: A002
@@ -167,36 +156,60 @@ def build(words: Sequence[str], dir: Path, dry_run: bool, wheels: Path | None, r
     _arguments(words, 0)
     with _job(dir, wheels, [parse_host(host) for host in _items(remove)]) as job:
         deployment = job.deployment
-        for host in deployment.settings.hosts:
+        for host in deployment.settings.machines:
             deployment.host_certificates(host, renew)
         for name in deployment.users:
             deployment.user_certificate(name, renew)
         job.finish(dry_run)
 
 
-def user(words: Sequence[str], dir: Path, dry_run: bool, read: str, readwrite: str) -> None:  # noqa: A002
+def user(
+    words: Sequence[str],
+    dir: Path,  # noqa: A002
+    dry_run: bool,
+    endpoints: str,
+    read: str,
+    readwrite: str,
+    with_password: bool,
+    kubernetes: bool,
+) -> None:
     """Create a user, its role and its files."""
     name = check_user(_arguments(words, 1)[0])
     prefixes = dict.fromkeys(_items(read), "READ") | dict.fromkeys(_items(readwrite), "READWRITE")
+    if name == "root" and (with_password or kubernetes):
+        raise UsageError("root connects only to the members, with its certificate; choose another name")
+    if kubernetes and prefixes:
+        raise UsageError("--kubernetes gives access to all keys, so it takes no prefixes")
     with _job(dir) as job:
-        job.deployment.user_certificate(name)
-        job.changes()  # Nothing may fail in the directory after the cluster has changed.
-        call = RunningCluster(job.deployment).call
+        deployment = job.deployment
+        deployment.user_certificate(name)
+        password = deployment.new_password(name) if with_password or name in deployment.passwords else ""
+        job.files()  # Nothing may fail in the directory after the cluster has changed.
+        call = job.connect(endpoints).call
         if not accounts.is_auth_enabled(call):
             raise ValueError(
                 "authentication is off, so this certificate would have full access. Apply the hosts' files, or for "
                 "an adopted cluster see `dualmode help authentication`"
             )
-        steps = accounts.user_steps(call, name, prefixes)
-        if not prefixes and any(method == "auth/user/add" for _, method, _ in steps):
-            raise UsageError(f"the new user {name} needs --read or --readwrite")
+        steps = accounts.user_steps(call, name, prefixes, password, is_root=kubernetes)
+        if not (prefixes or kubernetes) and any(method == "auth/user/add" for _, method, _ in steps):
+            raise UsageError(f"the new user {name} needs --read, --readwrite or --kubernetes")
         if not dry_run:
             accounts.run_steps(call, steps)
         job.finish(dry_run, [description for description, _, _ in steps])
+        if deployment.settings.proxies and name != "root":
+            usage = "once they have applied their files" if password else "only if you repeat this with --with-password"
+            print(f"{name} can use the proxies {usage}.")
+        if kubernetes:
+            variables = deployment.settings.client_variables("/etc/kubernetes/pki/dualmode/", "client", bool(password))
+            print(f"Copy {dir}/users/{name} to /etc/kubernetes/pki/dualmode, and give kube-apiserver these flags:")
+            print(
+                *(f"--etcd-{flag}={variables[f'ETCDCTL_{key}']}" for key, flag in _API_SERVER_FLAGS.items()), sep="\n"
+            )
 
 
-def revoke(words: Sequence[str], dir: Path, dry_run: bool, host: bool) -> None:  # noqa: A002
-    """Revoke all certificates of a user or a host."""
+def revoke(words: Sequence[str], dir: Path, dry_run: bool, endpoints: str, host: bool) -> None:  # noqa: A002
+    """Revoke all certificates of a user or a host, and the user's password."""
     name = parse_host(_arguments(words, 1)[0]) if host else _arguments(words, 1)[0]
     with _job(dir) as job:
         deployment = job.deployment
@@ -208,27 +221,49 @@ def revoke(words: Sequence[str], dir: Path, dry_run: bool, host: bool) -> None: 
         is_first_adopted_ca = deployment.state.is_adopted and not deployment.state.first_trusted
         # In an older copy of the directory, root's unknown certificates may be those of the hosts.
         if not host and (name != "root" or is_first_adopted_ca):
-            found += _certificates_seen(deployment, name)
+            found += _certificates_seen(job, endpoints, name)
         if not found:
-            hint = "; for a host, pass --host" if name in deployment.settings.hosts and not host else ""
+            hint = "; for a host, pass --host" if name in deployment.settings.machines and not host else ""
             raise ValueError(f"{dir} knows no certificate of {name}{hint}")
         count = deployment.revoke(found)
-        job.finish(dry_run)
-        print(f"Certificates to revoke: {count}. Each member accepts them until its host has applied its file.")
+        if host and deployment.issued(f"hosts/{name}/client"):
+            deployment.expose_passwords(deployment.passwords)
+        changed = [] if host or name not in deployment.passwords else _end_password(job, endpoints, name, dry_run)
+        job.finish(dry_run, changed)
+        print(f"Certificates to revoke: {count}. Each host accepts them until it has applied its file.")
+        for exposed, remedy in job.expected.exposed_passwords.items():
+            print(f"The password of {exposed} is still valid; {remedy}.")
+        if not host and name in deployment.passwords:
+            raise ValueError("the files are ready, but no member has changed the password; repeat this command")
 
 
-def _certificates_seen(deployment: Deployment, name: str) -> list[x509.Certificate]:
+def _end_password(job: _Job, endpoints: str, name: str, is_dry_run: bool) -> list[str]:
+    """Give a user a password that is stored nowhere, since its own works with any other user's certificate."""
+    job.deployment.expose_passwords([name])
+    step = accounts.password_step(name, secrets.token_hex(24))
+    try:
+        call = job.connect(endpoints).call
+        if name in call("auth/user/list").get("users", ()) and not is_dry_run:
+            accounts.run_steps(call, [step])
+    except CallError as error:  # The certificates must be revoked even while the cluster cannot be reached.
+        print(f"warning: {error}", file=sys.stderr)
+        return []
+    job.deployment.set_password(name, "")
+    return [step[0]]
+
+
+def _certificates_seen(job: _Job, endpoints: str, name: str) -> list[x509.Certificate]:
     """Return a user's certificates that members know, which an adopted directory or an older copy may lack."""
-    reports = RunningCluster(deployment).reports()
+    deployment, reports = job.deployment, job.connect(endpoints).reports()
     if unchecked := [host for host, report in reports.items() if not report.loaded]:
         print(f"warning: not checked for further certificates of {name}: {', '.join(unchecked)}", file=sys.stderr)
     if deployment.state.is_adopted and not deployment.state.first_trusted:
         remedy = "`dualmode setup new-ca`" if name == "root" else f"`dualmode ctl user delete {name}`"
         print(f"warning: certificates that neither --adopt nor a member has seen need {remedy}", file=sys.stderr)
-    return [use.certificate for use in comparison.seen_certificates(deployment, reports.values()) if use.name == name]
+    return [use.certificate for use in comparison.seen_certificates(job.expected, reports.values()) if use.name == name]
 
 
-def new_ca(words: Sequence[str], dir: Path, dry_run: bool, finish: bool, force: bool) -> None:  # noqa: A002
+def new_ca(words: Sequence[str], dir: Path, dry_run: bool, endpoints: str, finish: bool, force: bool) -> None:  # noqa: A002
     """Begin a new CA, or take its next step."""
     _arguments(words, 0)
     if force and not finish:
@@ -240,19 +275,19 @@ def new_ca(words: Sequence[str], dir: Path, dry_run: bool, finish: bool, force: 
             deployment.begin_new_ca()
         elif deployment.is_replacing_ca:
             if not force:
-                _check_new_ca(job)
+                _check_new_ca(job, endpoints)
             deployment.advance_new_ca()
         job.finish(dry_run)
         gone = "The old CA is gone" + ("." if is_dropped and finish else " once all hosts have applied their files.")
         gone += " Deliver the users' directories again, because their earlier ones still trust it."
-        print(_next_step(deployment) or (gone if was_replacing else "No new CA is unfinished."))
+        print(deployment.next_step or (gone if was_replacing else "No new CA is unfinished."))
 
 
-def _check_new_ca(job: _Job) -> None:
-    cluster = RunningCluster(job.deployment)
+def _check_new_ca(job: _Job, endpoints: str) -> None:
+    cluster = job.connect(endpoints)
     reports = cluster.reports()
     users = cluster.call("auth/user/list").get("users", ()) if any(one.loaded for one in reports.values()) else ()
-    if obstacles := list(comparison.new_ca_obstacles(job.deployment, job.wheels, reports, users)):
+    if obstacles := list(comparison.new_ca_obstacles(job.deployment, job.expected, reports, users)):
         raise ValueError(
             "\n  ".join(["the old CA is still needed:", *obstacles])
             + "\nConnect as each with its directory from `dualmode setup user NAME`. For a user that is no longer "
@@ -261,63 +296,42 @@ def _check_new_ca(job: _Job) -> None:
         )
 
 
-def _next_step(deployment: Deployment) -> str:
-    if not deployment.is_replacing_ca:
-        return ""
-    has_users = deployment.state.hosts_issuer == deployment.newest
-    users = "" if has_users else "restart the applications with their new directories, "
-    return f"A new CA is unfinished. Apply the hosts' files, {users}and then run `dualmode setup new-ca --finish`."
-
-
-def status(words: Sequence[str], dir: Path, wait: float) -> None:  # noqa: A002
-    """Print how the running members differ from the directory."""
+def status(words: Sequence[str], dir: Path, endpoints: str, wait: float, write_out: str) -> None:  # noqa: A002
+    """Print how the running hosts differ from the directory, or from the summary in a copy of root's directory."""
     _arguments(words, 0)
-    deadline = time.monotonic() + wait
-    with _job(dir) as job:
-        is_built = not job.changes()
+    if write_out not in ("simple", "json"):
+        raise UsageError("--write-out must be simple or json")
+    deadline, is_built, passwords = time.monotonic() + wait, True, {}
+    if (dir / expected.NAME).exists():
+        summary = Expected.from_json((dir / expected.NAME).read_bytes())
+        cas, *pair = ((dir / f"{name}.pem").read_bytes() for name in ("ca", "client", "client-key"))
+        cluster = RunningCluster(summary, cas, b"".join(pair), _items(endpoints))
+    else:
+        with _job(dir) as job:
+            is_built, passwords = not directory.differing(dir, job.files()), job.deployment.passwords
+            summary, cluster = job.expected, job.connect(endpoints)
+    awaited = ""
     while True:
-        lines, is_well = _status(job)
-        if is_well or not is_built or time.monotonic() >= deadline:
+        reports = cluster.reports()
+        found = _accounts(cluster, passwords) if any(reports[host].diagnosis for host in summary.hosts) else Accounts()
+        result = Status(summary, reports, found, _now().timestamp())
+        result.failures += [Failure(f"T{_OUT_OF_DATE[1:]}", needs_command=True)] * (not is_built)
+        if not result.failures or any(one.needs_command for one in result.failures) or time.monotonic() >= deadline:
             break
+        if not awaited:
+            awaited = ": ".join(filter(None, [result.failures[0].host, result.failures[0].text]))
+            print(f"waiting up to {wait:g} s. {awaited}", file=sys.stderr)
         time.sleep(_POLL_SECONDS)
-    print("\n".join(lines))
-    if not is_built:
-        raise ValueError(
-            "the files are out of date, as after an edit or when a renewal is due; run `dualmode setup build`"
-        )
-    if not is_well:
-        raise ValueError("the cluster does not match the directory, or has a problem")
+    print(json.dumps(result.to_json()) if write_out == "json" else result.text())
+    if result.failures:
+        raise ValueError("the cluster does not match the directory, or has a problem" if is_built else _OUT_OF_DATE)
 
 
-def _status(job: _Job) -> tuple[list[str], bool]:
-    deployment, cluster = job.deployment, RunningCluster(job.deployment)
-    reports, lines, is_well = cluster.reports(), [], True
-    for host, report in reports.items():
-        problems = comparison.member_problems(deployment, job.wheels, host, report)
-        is_well &= not problems
-        warnings = comparison.findings(report, WARNING)  # A slow disk must not fail every job.
-        facts = [report.diagnosis[name] for name in ("state", "release") if name in report.diagnosis]
-        lines.append(f"{host}: {', '.join([*facts, '; '.join(problems) or 'up to date', *warnings])}")
-    state, missing = "not checked", []
+def _accounts(cluster: RunningCluster, passwords: Mapping[str, str]) -> Accounts:
     with suppress(CallError):
-        if any(report.diagnosis for report in reports.values()):
-            state = "on" if accounts.is_auth_enabled(cluster.call) else "off"
-        if state == "on":
-            missing = sorted(set(deployment.users) - set(cluster.call("auth/user/list").get("users", ())))
-    # An adopted certificate may only admit the connections of a client that logs in with a password.
-    is_well &= not missing or deployment.state.is_adopted
-    is_well &= state == "on" or (state == "off" and deployment.state.is_adopted)
-    uses = comparison.seen_certificates(deployment, reports.values())
-    expiry, what = comparison.expiries(deployment, uses)[0]
-    lines.append("Backups: not checked; `systemctl --failed` on a host lists a job that is failing or behind")
-    lines += [f"Authentication: {state}", f"Next expiry: {expiry:%F}, {what}"]
-    lines += [
-        f"The cluster has no user {name}, as after a restore; run `dualmode setup user {name}` with its prefixes, or "
-        f"`dualmode setup revoke {name}` if its certificate is no longer needed"
-        for name in missing
-    ]
-    lines += [
-        f"{name} has connected with an earlier certificate than that in users/{name}"
-        for name in comparison.outdated_users(deployment, uses)
-    ]
-    return [*lines, *filter(None, [_next_step(deployment)])], is_well
+        if not accounts.is_auth_enabled(cluster.call):
+            return Accounts("off")
+        users = cluster.call("auth/user/list").get("users", ())
+        known = [name for name in passwords if name in users]
+        return Accounts("on", users, [one for one in known if accounts.login_error(cluster.call, one, passwords[one])])
+    return Accounts()

@@ -36,4 +36,5 @@ class Wheels:
         self.oldest_peer = constants["OLDEST_PEER"]
         #: A release's own units, because those of another may pass flags that it lacks.
         self.units = {name: own[f"dualmode/{INSTALLED_DIRECTORY}/conf/{name}"] for name in (MEMBER_UNIT, *BACKUP_UNITS)}
+        self.reports_proxies = "dualmode/loaded.py" in own
         self.digest = hashlib.sha256(b"".join(self.files.values())).hexdigest()[:12]

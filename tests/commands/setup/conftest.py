@@ -12,7 +12,7 @@ def members(tmp_path, monkeypatch):
     monkeypatch.setattr("dualmode.runtime.platform.sync_file", lambda descriptor: None)
     write_wheels("wheels")
     members = Members()
-    monkeypatch.setattr("dualmode.commands.setup.jobs.RunningCluster", lambda deployment: members)
+    monkeypatch.setattr("dualmode.commands.setup.jobs.RunningCluster", members.reach)
     return members
 
 

@@ -9,6 +9,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from dualmode.commands.setup.command import SETUP
 from dualmode.commands.setup.comparison import Report
 from dualmode.commands.setup.host.manifest import BACKUP_UNITS, MEMBER_UNIT, Manifest
+from dualmode.commands.setup.host.members import CallError
 from dualmode.commands.setup.host.program import archive, unpack
 from dualmode.ctl.invocation.local_tools import run_tool
 from dualmode.edge.tls.certificates import read_certificates
@@ -20,6 +21,7 @@ def write_wheels(directory, release="0.14.0"):
     """Write a wheel that has only what `setup` reads."""
     files = {f"dualmode/manual-files/conf/{unit}": release.encode() for unit in (MEMBER_UNIT, *BACKUP_UNITS)}
     files["dualmode/version.py"] = f'__version__ = "{release}"\nOLDEST_PEER: Final = "0.13.0"\n'.encode()
+    files |= {} if release == "0.13.0" else {"dualmode/loaded.py": b""}
     Path(directory).mkdir()
     Path(directory, f"dualmode-{release}-py3-none-any.whl").write_bytes(archive(files))
 
@@ -56,14 +58,24 @@ def user_certificate(name):
 
 
 class Members:
-    """A stand-in for the running cluster. A member reports the file that `apply` has last given it."""
+    """A stand-in for the running cluster. A member or a proxy reports the file that `apply` has last given it."""
 
     def __init__(self):
         self.applied, self.clients, self.users, self.calls = {}, [], ["root"], []
-        self.is_auth_enabled, self.findings = True, []
+        self.is_auth_enabled, self.is_reachable, self.findings = True, True, []
+        self.machines, self.passwords = HOSTS, {}
+        #: By host, what replaces the notes of a file that has been applied without a problem.
+        self.notes = {}
+
+    def reach(self, expected, cas, pair, endpoints):
+        self.machines = [*expected.hosts, *expected.proxies]
+        return self
 
     def apply(self, *hosts):
-        self.applied |= {host: host_file(host) for host in hosts or HOSTS}
+        files = Path("deployment/hosts").iterdir()
+        self.applied |= {
+            host: host_file(host) for host in hosts or [*HOSTS, *(one.stem for one in files if "p" in one.stem)]
+        }
 
     def connect(self, certificate, is_connected=False):
         encoded = base64.b64encode(certificate.public_bytes(Encoding.DER)).decode()
@@ -71,19 +83,31 @@ class Members:
 
     def reports(self):
         return {
-            host: self._report(self.applied[host]) if host in self.applied else Report(error="down") for host in HOSTS
+            host: self._report(self.applied[host]) if host in self.applied else Report(error="down")
+            for host in self.machines
         }
 
     def _report(self, file):
         applied = Manifest.from_json(file["manifest.json"])
-        members = [{"name": host, "is_voter": True} for host in self.applied]
+        members = [{"name": host, "is_voter": True} for host in self.applied if host in HOSTS]
         diagnosis = {"state": "follower", "release": f"dualmode {applied.release}", "members": members}
         digests = {f"/etc/dualmode/{name}": hashlib.sha256(content).hexdigest() for name, content in file.items()}
         loaded = {"files": digests, "prefix": f"/opt/{applied.program}-python3.13", "clients": self.clients}
+        notes = {"built_at": applied.built_at, "backup_settings": applied.backup_settings}
+        notes |= {"backup_problem": ""} if applied.has_backup_job else {}
+        loaded |= {} if applied.release == "0.13.0" else {"notes": notes | self.notes.get(applied.host, {})}
+        if applied.is_proxy:
+            return Report({"state": "proxy"}, loaded if "notes" in loaded else {})
         return Report(diagnosis | {"findings": self.findings}, loaded)
 
     def call(self, method, **fields):
+        if not self.is_reachable:
+            raise CallError("no member serves it")
         self.calls.append(method)
         if method == "auth/user/add":
             self.users.append(fields["name"])
+        if method == "auth/authenticate" and self.passwords.get(fields["name"]) != fields["password"]:
+            raise CallError("authentication failed")
+        if "password" in fields:
+            self.passwords[fields["name"]] = fields["password"]
         return {"enabled": self.is_auth_enabled, "users": self.users}

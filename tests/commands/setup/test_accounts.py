@@ -5,6 +5,7 @@ import pytest
 
 import dualmode
 from dualmode.commands.setup.host import accounts
+from dualmode.commands.setup.host.members import CallError
 
 
 @pytest.fixture
@@ -45,3 +46,44 @@ def test_an_existing_role_is_used_only_if_no_user_gains_more_than_was_asked(memb
         accounts.run_steps(call, accounts.user_steps(call, "reports", {"reports/": "READ"}))
         assert call("auth/user/get", name="reports")["roles"] == ["reports"]
         assert accounts.user_steps(call, "reports", {"reports/": "READ"}) == []
+
+
+@pytest.fixture
+def call(member):
+    """Return root's calls on a member that has authentication, and the user anna without a password."""
+    with member.client() as client:
+        client.users.add("root", "secret")
+        client.users.grant_role("root", "root")
+    url = f"{member.url}/v3"
+    httpx.post(f"{url}/auth/enable", json={}).raise_for_status()
+    token = httpx.post(f"{url}/auth/authenticate", json={"name": "root", "password": "secret"}).json()["token"]
+
+    def call(method, **fields):
+        response = httpx.post(f"{url}/{method}", json=fields, headers={"authorization": token})
+        if response.is_error:
+            raise CallError(response.json()["message"])
+        return response.json()
+
+    accounts.run_steps(call, accounts.user_steps(call, "anna", {"a/": "READ"}))
+    return call
+
+
+@pytest.mark.parametrize("interrupted_after", range(4))
+def test_a_user_gets_a_password_and_keeps_its_access(call, interrupted_after):
+    def steps(password):
+        return accounts.user_steps(call, "anna", {"a/": "READ"}, password)
+
+    accounts.run_steps(call, steps("first")[:interrupted_after])
+    for password in ("first", "second"):
+        accounts.run_steps(call, steps(password))
+        assert (accounts.login_error(call, "anna", password), steps(password)) == ("", [])
+    assert accounts.login_error(call, "anna", "first")
+    assert call("auth/user/get", name="anna")["roles"] == ["anna"]
+
+
+@pytest.mark.parametrize(("prefixes", "is_root"), [({}, True), ({"b/": "READ"}, True), ({"a/": "READ"}, False)])
+def test_no_user_is_created_again_with_less_access(call, prefixes, is_root):
+    accounts.run_steps(call, accounts.user_steps(call, "anna", {}, is_root=True))
+    assert call("auth/user/get", name="anna")["roles"] == ["anna", "root"]
+    with pytest.raises(ValueError, match="would lose the access"):
+        accounts.user_steps(call, "anna", prefixes, "secret", is_root)

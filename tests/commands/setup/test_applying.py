@@ -12,6 +12,7 @@ from dualmode.backups.recording.status import JobStatus
 from dualmode.commands.setup.host import applying, checking, machine
 from dualmode.commands.setup.host.manifest import BACKUP_UNITS, INTERIM_CAS, TLS, Manifest
 from dualmode.commands.setup.host.members import Response
+from dualmode.commands.setup.host.rules import Wait
 
 PENDING = JobStatus(3600, print).problem()
 STORED = "backups are up to date"
@@ -186,3 +187,11 @@ def test_the_old_ca_is_kept_at_first_but_never_trusted_again(monkeypatch, tmp_pa
     monkeypatch.setattr(machine, "read", lambda file: installed if file == TLS / "ca.pem" else b"")
     contents = {"member.yml": b"", checking._READER: b"", "tls/ca.pem": b"new", INTERIM_CAS: b"old, new"}
     assert checking.Checks(Manifest("m1", []), contents, tmp_path, tmp_path).tls["ca.pem"] == expected
+
+
+def test_a_long_wait_is_reported_once_and_briefly(host, capsys):
+    waits = [Wait(f"m4 to copy entry {number} of the log{' ' * 300}.") for number in range(5)]
+    file = Manifest("m1", [])
+    applying.Application({"manifest.json": file.to_json()}, 600, False)._wait(lambda: waits and waits.pop())
+    [line] = capsys.readouterr().err.splitlines()
+    assert len(line) < 200

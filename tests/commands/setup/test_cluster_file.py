@@ -29,8 +29,16 @@ def test_a_file_is_read_however_it_was_saved(encoding):
         (f"{HOSTS}quota-backend-bytes: 1", "belongs under `options`"),
         (f"{HOSTS}options: [a]", "NAME: VALUE"),
         (f"{HOSTS}options: {{cluster-size: 5}}", "remove cluster-size"),
-        (f"{HOSTS}options: {{peer-client-cert-auth: false}}", "remove client-cert-auth"),
+        (f"{HOSTS}options: {{peer-client-cert-auth: false}}", "remove peer-client-cert-auth"),
         (f"{HOSTS}options: {{client-transport-security: {{crl-file: a}}}}", "remove crl-file"),
+        (f"{HOSTS}options:\n  Cluster-Size: 5", "line 3: remove cluster-size"),
+        (f"{HOSTS}options:\n  Peer-Transport-Security:\n    CRL-File: a", "line 4: remove crl-file"),
+        (f"{HOSTS}options:\n  data-dir: /a\n  Data-Dir: /b", "line 4: Data-Dir is given twice"),
+        (f"{HOSTS}proxies: [m3]", "line 2: m3 is in `hosts` too"),
+        (f"{HOSTS}proxy-options: {{namespace: a}}", "no effect without `proxies`"),
+        (f"{HOSTS}proxies: [p1]\nproxy-options: {{cert: root.pem}}", "line 3: remove cert"),
+        (f"{HOSTS}proxies: [p1]\nproxy-options: {{Unknown-Users: anonymous}}", "remove unknown-users"),
+        (f"{HOSTS}backup-hosts: [m4]", "m4 cannot run the backup job"),
         (f"{HOSTS}certificate-days: 0", "from 1 to"),
         (f"{HOSTS}client-port: 65536", "from 1 to"),
         (f"{HOSTS}backup: {{ETCDCTL_CERT: a}}", "cannot set"),
@@ -42,12 +50,21 @@ def test_a_mistake_is_named(text, error):
         parse(text.encode())
 
 
+@pytest.mark.parametrize(
+    "line", ['AWS_KEY: "hunter2', "AWS_KEY: a: hunter2", "AWS_KEY=hunter2: a", "AWS_KEY: [hunter2]"]
+)
+def test_an_error_repeats_no_secret(line):
+    with pytest.raises(ValueError, match="line 3") as raised:
+        parse(f"{HOSTS}backup:\n  {line}".encode())
+    assert "hunter2" not in str(raised.value)
+
+
 def test_a_number_may_be_in_quotes():
     assert parse(f'{HOSTS}certificate-days: "90"'.encode()).certificate_days == 90
 
 
 def test_addresses_and_ports_reach_the_members_options():
-    options = parse(b"hosts: ['fd00::2', 'fd00::1', m3]\npeer-port: 7001").member_options("fd00::2")
+    options = parse(b"hosts: ['fd00::2', 'fd00::1', m3]\npeer-port: 7001").options_of("fd00::2")
     assert options["cluster-hosts"] == "[fd00::1]:7001,[fd00::2]:7001,m3:7001"
     assert (options["listen-peer-urls"], options["advertise-client-urls"]) == (
         "https://[::]:7001",
@@ -57,7 +74,7 @@ def test_addresses_and_ports_reach_the_members_options():
 
 @pytest.mark.parametrize("value", ["0123", "off", "1:30", "1.10", "2027-01-01", "1_000", "12", "true"])
 def test_an_option_reaches_the_member_as_it_was_written(value):
-    text = parse(f"{HOSTS}options:\n  initial-cluster-token: {value}".encode()).member_text("m1").decode()
+    text = parse(f"{HOSTS}options:\n  initial-cluster-token: {value}".encode()).options_text("m1").decode()
     assert f"\ninitial-cluster-token: {value}\n" in text.replace("'", "")
 
 

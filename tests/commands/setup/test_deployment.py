@@ -99,11 +99,14 @@ def test_each_step_of_an_adopted_ca_needs_its_evidence(members):
     wheels = Wheels({file.name: file.read_bytes() for file in Path("wheels").iterdir()})
 
     def apply():
-        files = outputs.derive(deployment, wheels, {}, "")
+        files = outputs.derive(deployment, wheels, {}, {})
         members.applied = {host: unpack(files[f"hosts/{host}.pyz"]) for host in HOSTS}
 
     def obstacles():
-        return [one.split()[0] for one in comparison.new_ca_obstacles(deployment, wheels, members.reports(), ["anna"])]
+        found = comparison.new_ca_obstacles(
+            deployment, outputs.summarize(deployment, wheels), members.reports(), ["anna"]
+        )
+        return [one.split()[0] for one in found]
 
     apply()
     members.connect(deployment.user_certificate("root").certificate)
@@ -121,11 +124,13 @@ def test_each_step_of_an_adopted_ca_needs_its_evidence(members):
     assert obstacles() == []
 
 
-def test_the_expiries_cover_the_ca_the_hosts_and_the_users():
-    texts = [text for _, text in comparison.expiries(deployment_with("intermediate"), [])]
+def test_the_expiries_cover_the_ca_the_hosts_and_the_users(members):
+    wheels = Wheels({file.name: file.read_bytes() for file in Path("wheels").iterdir()})
+    expiries = outputs.summarize(deployment_with("intermediate"), wheels).expiries
+    texts = [one.subject for one in sorted(expiries, key=lambda one: one.ends_at)]
     assert (texts[0], set(texts[1:])) == (
         "the CA",
-        {"the certificate in users/root", *(f"a certificate of {one}" for one in HOSTS)},
+        {"the certificate in users/root", *(f"the certificate of {one}" for one in HOSTS)},
     )
 
 

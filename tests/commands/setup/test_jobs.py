@@ -11,8 +11,10 @@ import pytest
 import yaml
 
 from dualmode.commands.setup import directory, jobs
-from dualmode.commands.setup.host import file_texts
+from dualmode.commands.setup.command import SETUP
+from dualmode.commands.setup.host import file_texts, rules
 from dualmode.commands.setup.host.manifest import INTERIM_CAS
+from dualmode.ctl.invocation.local_tools import run_tool
 from dualmode.ctl.tls import certs
 from dualmode.ctl.tls.hosts import hosts_of
 from dualmode.edge.tls.revocation import RevocationList
@@ -62,6 +64,7 @@ JOBS = {
     "build --remove m3": ("m3]", "m4]"),
     "build --wheels previous": None,
     "user bob --readwrite b/": None,
+    "user bob --read b/ --with-password": None,
     "revoke anna": None,
     "revoke --host m2": None,
     "new-ca": None,
@@ -134,6 +137,23 @@ def test_init_can_be_repeated_but_replaces_no_directory(members, capsys):
         ("build", ("backup:", "backup: {location: /srv}"), "reads no location"),
         ("build", ("backup:", "backup: {EVERY: 15m}"), "reads no EVERY"),
         ("build", ("backup:", "backup: {aws_region: here}"), "reads no aws_region"),
+        ("build", ("backup:", "backup: {BACKUP_LOCATION: backups}"), "must be an absolute path"),
+        ("build", ("backup:", "backup: {BACKUP_LOCATION: 's3://a:b@c'}"), "without credentials"),
+        ("build", ("options:", "options:\n  snapshot-cont: 1"), "line 9: invalid options: snapshot-cont: unknown"),
+        ("build", ("options:", "options:\n  snapshot-count: many"), "line 9: invalid options: snapshot-count"),
+        ("build", ("options:", "options:\n  restore-identity: /key"), "line 9: invalid options"),
+        ("build", ("options:", "options:\n  cache-bytes: 1"), "line 9: invalid options: cache-bytes has no effect"),
+        ("build", ("options:", "options:\n  enable-pprof: true"), "line 9: invalid options: enable-pprof is ignored"),
+        ("build", ("options:", "options:\n  quota-backend-bytes: 4"), "line 9: quota-backend-bytes is in bytes"),
+        ("build", ("options:", "options:\n  Data-Dir: data"), "line 9: data-dir must be an absolute path"),
+        ("build", ("options:", "options:\n  data-dir: /home/data"), "outside /home"),
+        ("build", ("options:", "options:\n  log-outputs: [stderr, /etc/log]"), "log-outputs must be"),
+        ("build", ("options:", "options:\n  listen-client-urls: https://0.0.0.0:4001"), "with the port 2379"),
+        ("build", ("options:", "options:\n  listen-peer-urls: https://0.0.0.0:7001"), "with the port 2380"),
+        ("build", ("options:", "options:\n  cluster-forbid-empty: false"), "is true on each host"),
+        ("build", ("[]\n# Further names", "[p1]\nproxy-options: {wal-dir: /a}\n#"), "line 5: invalid proxy-options"),
+        ("user root --with-password", None, "only to the members"),
+        ("user bob --kubernetes --read a", None, "takes no prefixes"),
         ("build --wheels deployment", None, "one wheel each"),
         ("user peer --read a", None, "members' own"),
         ("user .. --read a", None, "letters, digits"),
@@ -412,6 +432,7 @@ def test_an_adoption_keeps_the_ca_the_users_and_the_options(by_hand):
     settings = yaml.safe_load(Path("deployment/cluster.yml").read_text())
     assert settings == {
         "hosts": HOSTS,
+        "proxies": [],
         "aliases": ["etcd"],
         "options": {"snapshot-count": 20000},
         "backup": None,
@@ -439,8 +460,8 @@ def test_revoking_an_adopted_user_covers_the_certificates_that_members_have_seen
         ({}, "crl.pem", "copy it into the directory as crl.pem"),
         ({}, "peer.pem", "needs the members' peer.pem"),
         ({}, "member.yml", "has no member.yml"),
-        ({"name": "first"}, "", "its host as its name"),
-        ({"cluster-size": 5}, "", "its host as its name"),
+        ({"advertise-client-urls": "https://first:4001"}, "", "cluster-hosts must list each member"),
+        ({"cluster-size": 5}, "", "cluster-hosts must list each member"),
         ({"peer-transport-security": None}, "", "TLS on both ports"),
         ({"peer-transport-security": {"trusted-ca-file": "other.pem"}}, "", "the same trusted-ca-file"),
     ],
@@ -454,10 +475,10 @@ def test_a_cluster_that_would_lose_something_is_not_adopted(by_hand, capsys, cha
 
 
 def test_a_member_starts_only_once_the_disks_of_its_directories_are_mounted(cluster):
-    assert file_texts.drop_in(manifest("m1").directories).endswith("'\n")
+    assert file_texts.drop_in(manifest("m1")).endswith("'\n")
     edit("options:", "options:\n  data-dir: /srv/our data\n  wal-dir: /mnt/100%")
     assert setup("build") == 0
-    assert '[Unit]\nRequiresMountsFor="/srv/our data" "/mnt/100%%"\n' in file_texts.drop_in(manifest("m1").directories)
+    assert '[Unit]\nRequiresMountsFor="/srv/our data" "/mnt/100%%"\n' in file_texts.drop_in(manifest("m1"))
 
 
 def test_the_backup_job_gets_the_variables_of_a_bucket_and_of_an_http_proxy(cluster):
@@ -504,3 +525,71 @@ def test_a_host_file_names_the_python_that_it_needs(cluster):
     command = [sys.executable, "-I", "-S", "-c", older, "deployment/hosts/m1.pyz", "--help"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
     assert (done.returncode, done.stderr.count("\n"), "Python 3.11 or later" in done.stderr) == (1, 1, True)
+
+
+@pytest.mark.parametrize(("name", "host"), [("first", "m1"), ("M1", "M1")])
+def test_a_member_with_another_name_than_its_host_is_adopted_and_renamed(by_hand, capsys, name, host):
+    by_hand |= {"name": name, "advertise-client-urls": f"https://{host}:4001"}
+    Path("tls/member.yml").write_text(yaml.safe_dump(by_hand))
+    assert (setup("init --adopt tls --wheels wheels"), "is renamed" in capsys.readouterr().out) == (0, True)
+    wanted = yaml.safe_load(host_file("m1")["member.yml"])
+    rules.check_options(by_hand, wanted, is_edited=True, is_moved=False)
+    assert wanted["name"] == "m1"
+
+
+def test_a_copy_is_up_to_date_and_its_users_load_their_own_keys(cluster, capsys):
+    shutil.copytree("deployment", "a copy")
+    assert (run_tool(SETUP, ["build", "--dir=a copy"]), capsys.readouterr().out) == (0, "unchanged\n")
+    for user in ("root", "anna"):
+        script = f'. "a copy/users/{user}/client.env"; cd /; echo "$ETCDCTL_KEY"'
+        printed = subprocess.check_output(["bash", "-c", script], text=True)
+        assert printed == f"{Path.cwd()}/a copy/users/{user}/client-key.pem\n"
+    script = '. deployment/users/root/client.env; cd /; test -f "$ETCDCTL_KEY"'
+    assert subprocess.run(["sh", "-c", script], check=False).returncode == 0
+
+
+def test_a_clone_becomes_private_again(cluster, capsys):
+    Path("deployment").chmod(0o755)
+    Path("deployment/ca-key.pem").chmod(0o644)
+    assert (setup("build"), capsys.readouterr().out) == (0, "changed: permissions\n")
+    assert {Path("deployment", name).stat().st_mode & 0o077 for name in ("", "ca-key.pem")} == {0}
+
+
+def test_a_merge_of_two_copies_keeps_the_revocations_of_both(cluster):
+    setup("user bob --read b/")
+    both = {user_certificate(name).serial_number for name in ("anna", "bob")}
+    shutil.copytree("deployment", "theirs")
+    assert setup("revoke anna") == setup("revoke bob --dir theirs") == 0
+    shutil.copytree("theirs", "deployment", dirs_exist_ok=True)
+    assert (setup("build"), revoked(), Path("deployment/users/anna").exists()) == (0, both, False)
+
+
+def test_a_host_has_a_file_under_its_spelling_until_it_is_removed(cluster, capsys):
+    edit("m3]", "m3, DB4]")
+    setup("build")
+    assert host_file("DB4") == host_file("db4")
+    edit(", DB4]", "]")
+    setup("build --remove DB4")
+    assert manifest("DB4").is_leaving
+    capsys.readouterr()
+    assert (setup("build --renew"), "db4" in capsys.readouterr().out.lower()) == (0, False)
+
+
+def test_members_get_a_buckets_variables_only_to_restore_from_it(cluster):
+    edit("backup:", "backup-hosts: [m2]\nbackup: {BACKUP_LOCATION: 's3://a/b', AWS_SECRET_ACCESS_KEY: first}")
+    setup("build")
+    assert [manifest(host).has_backup_job for host in HOSTS] == [False, True, False]
+    assert "bucket.env" not in host_file("m1")
+    edit("options:", "options:\n  restore-from: s3://a/b")
+    setup("build")
+    options = host_file("m1")["member.yml"]
+    assert (host_file("m1")["bucket.env"], b"first" in options) == (b"AWS_SECRET_ACCESS_KEY=first\n", False)
+    edit("first", "second")
+    setup("build")
+    assert host_file("m1")["member.yml"] != options
+
+
+def test_the_paths_in_the_options_are_checked_on_the_host(cluster):
+    edit("options:", "options:\n  log-outputs: stderr,/var/log/a\n  restore-from: /srv\n  restore-identity: /etc/key")
+    setup("build")
+    assert (manifest("m1").written_paths, manifest("m1").read_paths) == (["/var/log/a"], ["/etc/key"])

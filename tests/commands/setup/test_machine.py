@@ -25,3 +25,12 @@ def test_the_members_user_must_be_able_to_run_this_python(tmp_path, monkeypatch,
     else:
         with pytest.raises(ValueError, match="outside /home and /root"):
             machine.check_python()
+
+
+def test_a_path_is_checked_without_roots_rights(tmp_path):
+    (tmp_path / "key").touch(0o600)
+    assert [machine.can_access(path, is_written=False) for path in (tmp_path / "key", Path("/etc/passwd"))] == [
+        False,
+        True,
+    ]
+    assert [machine.can_access(Path(one, "new/log"), is_written=True) for one in ("/var/log", "/tmp")] == [False, True]

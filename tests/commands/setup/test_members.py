@@ -2,9 +2,11 @@
 
 import base64
 import hashlib
+import socket
 import ssl
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
@@ -36,6 +38,16 @@ def running_member():
 @pytest.mark.parametrize("text", ["not ready", "{not JSON", '{"health": "false"}', '["message"]', "5", ""])
 def test_a_response_without_a_json_message_is_summarized_by_its_first_line(text):
     assert Response(503, text).summary == Response(503, f"{text}\n" + "more" * bool(text)).summary == text
+
+
+def test_a_closed_connection_is_not_blamed_on_tls(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    certs.main(["create", "--dir=."])
+    with socket.create_server((HOST, 0)) as server, ThreadPoolExecutor() as pool:
+        port = Port(server.getsockname()[1], "ca.pem", "client-root.pem", "client-root-key.pem")
+        response = pool.submit(port.request, HOST, "/readyz")
+        server.accept()[0].close()
+        assert ("TLS fails" in response.result().text, "during a restart" in response.result().text) == (False, True)
 
 
 def test_accounts_are_created_once_and_only_root_reads_what_is_loaded(tmp_path, monkeypatch):
@@ -85,6 +97,13 @@ def test_accounts_are_created_once_and_only_root_reads_what_is_loaded(tmp_path, 
                     application.put(key, "value")
             assert is_connected()
         wait_until(lambda: not is_connected(), 60, "the connection is closed")
+
+        files = ("ca.pem", "client-root.pem", "client-root-key.pem")
+        tunnelled = Port(free_port(), *files, tunnels=dict.fromkeys(("localhost", "other"), (HOST, number)))
+        assert (tunnelled.request("localhost", "/readyz").is_ok, tunnelled.request("other", "/readyz").is_refused) == (
+            True,
+            True,
+        )
 
         Path("member.yml").write_text("name: edited")
         report = root.request(HOST, loaded.LOADED_PATH).json()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import base64
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from dualmode.commands.setup.host.members import CallError
@@ -19,27 +19,57 @@ def is_auth_enabled(call: Call) -> bool:
     return bool(call("auth/status").get("enabled"))
 
 
-def user_steps(call: Call, name: str, prefixes: Mapping[str, str]) -> list[Step]:
-    """Return what is missing for a user without a password, whose role of the same name has access to `prefixes`.
+def login_error(call: Call, name: str, password: str) -> str:
+    """Return why the cluster does not accept a password, or "". Raises CallError if it cannot tell."""
+    try:
+        call("auth/authenticate", name=name, password=password)
+    except CallError as error:
+        if "authentication failed" not in str(error):
+            raise
+        return str(error)
+    return ""
 
-    The values of `prefixes` are READ or READWRITE. An existing user keeps its roles and permissions. Raises ValueError
-    if a role of that name would give this user or another more than `prefixes`.
+
+def password_step(name: str, password: str) -> Step:
+    """Return the step that changes a user's password."""
+    return f"password of {name}", "auth/user/changepw", {"name": name, "password": password}
+
+
+def user_steps(
+    call: Call, name: str, prefixes: Mapping[str, str], password: str = "", is_root: bool = False
+) -> list[Step]:
+    """Return what is missing for a user whose role of the same name has access to `prefixes`.
+
+    The values of `prefixes` are READ or READWRITE. With `is_root`, the user gets the role root too. An existing user
+    keeps its roles and permissions. Raises ValueError if a role of that name would give this user or another more than
+    `prefixes`.
     """
     steps: list[Step] = []
-    users = call("auth/user/list").get("users", ())
+    users = list(call("auth/user/list").get("users", ()))
+    roles = call("auth/user/get", name=name).get("roles", ()) if name in users else ()
+    error = login_error(call, name, password) if password and name in users else ""
+    if "no password user" in error:  # As in etcd, such a user can never get one.
+        _check_repeatable(call, name, roles, prefixes, is_root)
+        steps.append((f"earlier user {name}", "auth/user/delete", {"name": name}))
+        users.remove(name)
+        roles = ()
+    elif error:
+        steps.append(password_step(name, password))
     if name not in users:
-        steps.append((f"user {name}", "auth/user/add", {"name": name, "options": {"no_password": True}}))
+        login = {"password": password} if password else {"options": {"no_password": True}}
+        steps.append((f"user {name}", "auth/user/add", {"name": name, **login}))
+    if is_root and "root" not in roles:
+        steps.append((f"role root for {name}", "auth/user/grant", {"user": name, "role": "root"}))
     if not prefixes and name != "root":
         return steps
     granted, holders = [], []
     if name in call("auth/role/list").get("roles", ()):
-        granted = [{"permType": "READ"} | one for one in call("auth/role/get", role=name).get("perm", ())]
+        granted = _granted(call, name)
         holders = [user for user in users if name in call("auth/user/get", name=user).get("roles", ())]
     else:
         steps.append((f"role {name}", "auth/role/add", {"name": name}))
     if name not in holders:
-        wanted = [_permission(prefix, one) for prefix, access in prefixes.items() for one in ("READ", access)]
-        if name != "root" and any(one not in wanted for one in granted):
+        if name != "root" and not _covers(prefixes, granted):
             raise ValueError(
                 f"the role {name} exists and has other permissions, which the user would get too; choose another "
                 f"name or, if no user needs that role, run `dualmode ctl role delete {name}`"
@@ -67,6 +97,25 @@ def run_steps(call: Call, steps: list[Step]) -> None:
         except CallError as error:
             if "already exists" not in str(error):
                 raise
+
+
+def _check_repeatable(call: Call, name: str, roles: Sequence[str], prefixes: Mapping[str, str], is_root: bool) -> None:
+    """Raise ValueError unless the command names all of a user's access, so that it can be interrupted and repeated."""
+    named = {name} if prefixes and name in roles and _covers(prefixes, _granted(call, name)) else set()
+    if lost := set(roles) - named - ({"root"} if is_root else set()):
+        raise ValueError(
+            f"{name} must be created again to get a password, and would lose the access of the role {min(lost)}. Pass "
+            f"all flags with which it was created, or run `dualmode ctl user revoke-role {name} {min(lost)}` first"
+        )
+
+
+def _granted(call: Call, role: str) -> list[dict[str, str]]:
+    return [{"permType": "READ"} | one for one in call("auth/role/get", role=role).get("perm", ())]
+
+
+def _covers(prefixes: Mapping[str, str], granted: Sequence[Mapping[str, str]]) -> bool:
+    wanted = [_permission(prefix, one) for prefix, access in prefixes.items() for one in ("READ", access)]
+    return all(one in wanted for one in granted)
 
 
 def _permission(prefix: str, access: str) -> dict[str, str]:

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Sequence
 from typing import Final
 
-from dualmode.commands.setup.host.manifest import CONFIGURATION
+from dualmode.commands.setup.host.manifest import BUCKET_VARIABLES, CONFIGURATION, PROXY_OPTIONS, Manifest
 
 _HEADER: Final = "# Written by `dualmode setup`. Change the options in cluster.yml. Checksum: "
 _BEGIN: Final = "# Written by `dualmode setup` from cluster.yml, up to the next comment.\n"
@@ -22,12 +21,22 @@ _DROP_IN: Final = f"""\
 EnvironmentFile=-{FOUNDED}
 ExecStartPost=-+/bin/sh -c 'test -s {FOUNDED} || (echo {FORBID_EMPTY} >{FOUNDED}; sync {FOUNDED})'
 """
+_PROXY_ARGUMENT: Final = f"--config-file={PROXY_OPTIONS}"
+_PROXY_DROP_IN: Final = f"""\
+# Written by `dualmode setup`. This machine runs a proxy in place of a member.
+[Unit]
+Description=dualmode, an etcd v3 proxy
+[Service]
+ExecStart=
+ExecStart=/usr/local/bin/dualmode proxy {_PROXY_ARGUMENT}
+"""
 
 
-def drop_in(directories: Sequence[str]) -> str:
-    """Return the addition to the member's unit. Without the disks of `directories`, the member would start empty."""
-    quoted = ['"' + re.sub(r'(["\\])', r"\\\1", one).replace("%", "%%") + '"' for one in directories]
-    return _DROP_IN + (f"[Unit]\nRequiresMountsFor={' '.join(quoted)}\n" if quoted else "")
+def drop_in(file: Manifest, reads_bucket: bool = False) -> str:
+    """Return the addition to the unit. Without the disks of its directories, a member would start empty."""
+    quoted = ['"' + re.sub(r'(["\\])', r"\\\1", one).replace("%", "%%") + '"' for one in file.directories]
+    text = _PROXY_DROP_IN if file.is_proxy else _DROP_IN + f"EnvironmentFile={BUCKET_VARIABLES}\n" * reads_bucket
+    return text + (f"[Unit]\nRequiresMountsFor={' '.join(quoted)}\n" if quoted else "")
 
 
 def with_checksum(options: str) -> str:
@@ -38,6 +47,11 @@ def with_checksum(options: str) -> str:
 def is_edited(text: str) -> bool:
     """Return whether a member.yml was written or changed by hand."""
     return text != with_checksum(text.partition("\n")[2])
+
+
+def read_variables(text: str) -> dict[str, str]:
+    """Return the variables in a client.env."""
+    return dict(re.findall(r"^(\w+)=['\"]?([^'\"\r\n]*)", text, re.MULTILINE))
 
 
 def merged_variables(installed: str, wanted: str) -> str:

@@ -16,10 +16,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from dualmode.commands.setup.host.manifest import CONFIGURATION, TLS
+from dualmode.commands.setup.host.manifest import CONFIGURATION, MEMBER_UNIT, TLS
 
 USER: Final = "dualmode"
 UNITS: Final = Path("/etc/systemd/system")
+DROP_IN: Final = UNITS / f"{MEMBER_UNIT}.d/setup.conf"
 PROGRAM: Final = Path("/usr/local/bin/dualmode")
 BUILDS: Final = Path("/opt/dualmode/builds")
 _COMMAND_SECONDS: Final = 900.0
@@ -53,13 +54,20 @@ def run(*command: str | Path, failure: str = "", locks: tuple[int, ...] = ()) ->
 
 def unit_state(unit: str) -> dict[str, str]:
     """Return some of a unit's properties."""
-    text = run("systemctl", "show", "--property=ActiveState,SubState,UnitFileState,StatusText,Job", unit)
+    text = run("systemctl", "show", "--property=ActiveState,SubState,UnitFileState,StatusText,Job,NRestarts", unit)
     return {name: value for name, _, value in (line.partition("=") for line in text.splitlines())}
 
 
 def is_running(state: Mapping[str, str]) -> bool:
     """Return whether a unit with these properties has a process."""
     return state["ActiveState"] not in ("inactive", "failed") and not state["SubState"].startswith("auto-restart")
+
+
+def journal(unit: str) -> str:
+    """Return the last lines that a unit's processes have logged, or nothing if the journal cannot be read."""
+    with suppress(OSError, ValueError):
+        return run("journalctl", "--quiet", "--output=cat", "--lines=20", f"_SYSTEMD_UNIT={unit}")
+    return ""
 
 
 def has_address(host: str) -> bool:
@@ -154,17 +162,25 @@ def check_python() -> None:
     failure = f"the user {USER} cannot run {python}; use a Python that all users can run, outside /home and /root"
     if any(map(python.is_relative_to, ("/home", "/root", "/run/user"))):  # The unit hides these.
         raise ValueError(failure)
-    run(
-        "setpriv",
-        f"--reuid={_NOBODY}",
-        f"--regid={_NOBODY}",
-        "--clear-groups",
-        "env",
-        python,
-        "-Ic",
-        "",
-        failure=failure,
-    )
+    if not _succeeds_as_user("env", python, "-Ic", ""):
+        raise ValueError(failure)
+
+
+def can_access(path: Path, is_written: bool) -> bool:
+    """Return whether the member's user can read a file, or write or create it."""
+    if not is_written:
+        return _succeeds_as_user("test", "-r", path)
+    return _succeeds_as_user("test", "-w", next(one for one in (path, *path.parents) if one.exists()))
+
+
+def _succeeds_as_user(*command: str | Path) -> bool:
+    identity = [f"--reuid={_NOBODY}", f"--regid={_NOBODY}", "--clear-groups"]
+    with suppress(KeyError):
+        identity = [f"--reuid={USER}", f"--regid={pwd.getpwnam(USER).pw_gid}", "--init-groups"]
+    with suppress(ValueError):
+        run("setpriv", *identity, *command)
+        return True
+    return False
 
 
 def build(directory: Path, wheels: Mapping[str, bytes]) -> None:

@@ -6,7 +6,7 @@ import http.client
 import json
 import socket
 import ssl
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from dataclasses import dataclass
@@ -17,6 +17,9 @@ from typing import Any, Final, TypeVar
 TIMEOUT_SECONDS: Final = 4.0
 DIAGNOSIS_PATH: Final = "/status/diagnosis"
 LOADED_PATH: Final = "/status/loaded"
+REPORT_PATH: Final = "/dualmode/report"
+PROXY_HEALTH_PATH: Final = "/proxy/health"
+PROXY_LOADED_PATH: Final = "/proxy/loaded"
 _MAX_RESPONSE_BYTES: Final = 64 * 1024 * 1024
 
 _Result = TypeVar("_Result")
@@ -36,6 +39,7 @@ class Response:
     is_refused: bool = False
     #: The serial number of the server's certificate.
     serial: int = 0
+    is_timed_out: bool = False
 
     @property
     def is_ok(self) -> bool:
@@ -50,7 +54,8 @@ class Response:
         """The first line of the text, or of a JSON error's message. A member that is not ready adds its diagnosis."""
         text = self.text
         with suppress(ValueError, LookupError, TypeError):
-            text = str(json.loads(text)["message"])
+            fields = json.loads(text)
+            text = str(fields["reason" if "reason" in fields else "message"])
         return text.strip().partition("\n")[0][:300]
 
     def json(self) -> dict[str, Any]:
@@ -62,14 +67,21 @@ class Port:
     """One port of all members, as seen with one certificate."""
 
     def __init__(
-        self, number: int, ca: str | Path, certificate: str | Path, key: str | Path, own_host: str = ""
+        self,
+        number: int,
+        ca: str | Path,
+        certificate: str | Path,
+        key: str | Path,
+        own_host: str = "",
+        tunnels: Mapping[str, tuple[str, int]] | None = None,
     ) -> None:
         """Load the files. Raises OSError.
 
         If `own_host` is an address, it is the source of each connection. A peer port admits a certificate only from
-        its own address, and a machine with a floating address may prefer that one.
+        its own address, and a machine with a floating address may prefer that one. `tunnels` has the address and the
+        port at which a host is reached instead of its own.
         """
-        self._number, self._own_host = number, own_host
+        self._number, self._own_host, self._tunnels = number, own_host, tunnels or {}
         self._context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         self._context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
         self._context.load_verify_locations(ca)
@@ -77,14 +89,15 @@ class Port:
 
     def request(self, host: str, path: str, body: dict[str, Any] | None = None) -> Response:
         """Send a GET request, or a POST request if there is a `body`."""
-        source = None
+        source, address = None, self._tunnels.get(host, (host, self._number))
+        port = f"port {address[1]}"
         with suppress(ValueError):  # Either may be a name.
             if ip_address(host).version == ip_address(self._own_host).version:
                 source = self._own_host, 0
         try:
-            transport = socket.create_connection((host, self._number), TIMEOUT_SECONDS, source)
+            transport = socket.create_connection(address, TIMEOUT_SECONDS, source)
         except OSError as error:
-            return Response(0, f"port {self._number}: {error.strerror or error}")
+            return Response(0, f"{port}: {error.strerror or error}")
         with transport, closing(http.client.HTTPConnection(host, self._number)) as connection:
             try:
                 connection.sock = secured = self._context.wrap_socket(transport, server_hostname=host)
@@ -93,9 +106,12 @@ class Port:
                 response = connection.getresponse()
                 text = response.read(_MAX_RESPONSE_BYTES).decode(errors="replace")
             except TimeoutError:
-                return Response(0, f"port {self._number}: timed out")
+                return Response(0, f"{port}: timed out", is_timed_out=True)
+            except (ConnectionError, ssl.SSLEOFError):
+                reason = "the connection was closed, as during a restart or for a certificate that is refused"
+                return Response(0, f"{port}: {reason}", is_refused=True)
             except (OSError, http.client.HTTPException) as error:
-                return Response(0, f"port {self._number}: TLS fails: {error}", is_refused=True)
+                return Response(0, f"{port}: TLS fails: {error}", is_refused=True)
         # A peer port explains why it does not admit a certificate.
         return Response(response.status, text, response.status == 412 and text.startswith("TLS"), serial)
 

@@ -14,13 +14,15 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-from dualmode.commands.setup.host import machine
+from dualmode.commands.setup.host import machine, removal
 from dualmode.commands.setup.host.applying import Application, UnfinishedError
 from dualmode.commands.setup.host.checking import check_identity
+from dualmode.commands.setup.host.manifest import DEFAULT_BACKUPS, VARIABLES
 
 EXIT_UNFINISHED: Final = 3
 _RUNTIME: Final = Path("/run/dualmode-setup")
 _BACKGROUND_UNIT: Final = "dualmode-setup.service"
+_BACKGROUND_FILE: Final = _RUNTIME / "host.pyz"
 
 
 def archive(contents: Mapping[str, bytes]) -> bytes:
@@ -55,6 +57,13 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--dry-run", action="store_true", help="Run the checks, and only list the changes.")
     parser.add_argument("--wait", type=_seconds, default="10m", help="How long to wait for a member (default 10m).")
     parser.add_argument("--from-older-copy", action="store_true", help="Accept a file from a backup of the directory.")
+    parser.add_argument(
+        removal.UNINSTALL, action="store_true", help="Stop dualmode now, and delete its units and keys."
+    )
+    parser.add_argument(removal.DELETE_DATA, action="store_true", help="When uninstalling, delete the data too.")
+    parser.add_argument(
+        removal.DELETE_BACKUPS, action="store_true", help=f"When uninstalling, delete those in {DEFAULT_BACKUPS} too."
+    )
     parser.add_argument("--in-background", action="store_true", help=argparse.SUPPRESS)
     return parser
 
@@ -65,6 +74,8 @@ def main() -> int:
     try:
         if os.geteuid() or not Path("/run/systemd/system").is_dir():
             raise ValueError("run this as root, on a machine with systemd")
+        if (flags.delete_data or flags.delete_backups) and not flags.uninstall:
+            raise ValueError(f"to delete the data or the backups, also pass {removal.UNINSTALL}")
         os.umask(0o022)  # The member's user must be able to read the program.
         contents = unpack(Path(sys.argv[0]).read_bytes())
         application = Application(contents, flags.wait, flags.in_background)
@@ -90,7 +101,10 @@ def _run(application: Application, contents: Mapping[str, bytes], flags: argpars
             fcntl.flock(os.open(_RUNTIME, os.O_RDONLY), fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise ValueError("another host file is being applied on this machine; repeat this afterwards") from None
-    check_identity(application.file, flags.from_older_copy)
+    check_identity(application.file, flags.from_older_copy, flags.uninstall)
+    if flags.uninstall:
+        _uninstall(application, contents, flags)
+        return
     # A dry run builds on the file system of the real builds, because hardened hosts execute nothing in /var/tmp.
     beside_builds = next(one for one in machine.BUILDS.parents if one.is_dir())
     with tempfile.TemporaryDirectory(dir=_RUNTIME) as scratch, tempfile.TemporaryDirectory(dir=beside_builds) as large:
@@ -98,8 +112,8 @@ def _run(application: Application, contents: Mapping[str, bytes], flags: argpars
     if is_dry_run:
         application.preview()
         return
-    if not is_in_background and machine.is_running(machine.unit_state(_BACKGROUND_UNIT)):
-        machine.run("sh", "-c", f"systemctl stop {_BACKGROUND_UNIT} || ! systemctl is-active {_BACKGROUND_UNIT}")
+    if not is_in_background:
+        _stop_background_run()
     try:
         application.apply()
     except UnfinishedError as error:
@@ -113,8 +127,24 @@ def _run(application: Application, contents: Mapping[str, bytes], flags: argpars
         )
 
 
+def _uninstall(application: Application, contents: Mapping[str, bytes], flags: argparse.Namespace) -> None:
+    stored = removal.Removal(application.file, contents.get(VARIABLES.name, b""))
+    if not flags.dry_run:
+        _stop_background_run()
+    application.changes += stored.uninstall(flags.delete_data, flags.delete_backups, flags.dry_run)
+    if not flags.dry_run:
+        own = f"kept: {Path(sys.argv[0]).resolve()} has this host's keys, until you delete it"
+        print(*stored.remaining(), own, sep="\n", file=sys.stderr)
+
+
+def _stop_background_run() -> None:
+    if machine.is_running(machine.unit_state(_BACKGROUND_UNIT)):
+        machine.run("sh", "-c", f"systemctl stop {_BACKGROUND_UNIT} || ! systemctl is-active {_BACKGROUND_UNIT}")
+    _BACKGROUND_FILE.unlink(missing_ok=True)
+
+
 def _continue_in_background(contents: Mapping[str, bytes]) -> None:
-    file = _RUNTIME / "host.pyz"
+    file = _BACKGROUND_FILE
     machine.write(file, archive({name: one for name, one in contents.items() if name[:7] != "wheels/"}), 0o600)
     command = [sys.executable, str(file), "--in-background", "--wait=24h"]
     machine.run("systemd-run", "--collect", f"--unit={_BACKGROUND_UNIT}", *command)

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import json
 import re
 from base64 import b64decode
 from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any, Final
 
-from dualmode.commands.setup.host.manifest import Manifest
+from dualmode.commands.setup.host.manifest import MEMBER_OPTIONS, Manifest
 from dualmode.commands.setup.host.members import Response
 
 USE_NEWEST: Final = "Use the newest file from `dualmode setup build`"
@@ -60,12 +63,17 @@ class Survey:
         return Wait(f"{host} to be ready ({response.summary})", response.is_refused)
 
 
-def check_file(file: Manifest, applied: Manifest | None, trusted: Collection[str]) -> None:
-    """Raise ValueError for the file of another host or cluster, or an outdated one. The host trusts those CAs now."""
+def check_host(file: Manifest, applied: Manifest | None) -> None:
+    """Raise ValueError for the file of another host."""
     if applied and applied.host != file.host and not applied.is_leaving:
         raise ValueError(
             f"this file is for {file.host}, but this machine is {applied.host}; delete it, and use {applied.host}.pyz"
         )
+
+
+def check_file(file: Manifest, applied: Manifest | None, trusted: Collection[str]) -> None:
+    """Raise ValueError for the file of another host or cluster, or an outdated one. The host trusts those CAs now."""
+    check_host(file, applied)
     if not set(trusted) & set(file.authorities) and trusted:
         raise ValueError(
             "this file is for another cluster, because it knows none of this machine's CAs. To take charge of this "
@@ -116,13 +124,51 @@ def check_release(file: Manifest, running: Mapping[str, tuple[str, str]]) -> Non
             )
 
 
+def can_open_data(release: str, file: Manifest) -> bool:
+    """Return whether `release`, if it is known, opens data on which the file's release has run.
+
+    Every release opens the data of earlier ones, and can be rolled back as far as its oldest peer.
+    """
+    return bool(release) and version(release) >= version(file.oldest_peer)
+
+
+def is_stuck(report: Response, health: Response) -> bool:
+    """Return whether a member that is not ready, in a cluster with a quorum, is not on its way there either.
+
+    `report` is from its peer port, and `health` from its client port. Opening a large store can take long, and so can
+    catching up with a leader.
+    """
+    if report.status == 503 or report.is_timed_out:
+        return False
+    return not (report.json().get("hasLeader") and (health.status or health.is_timed_out))
+
+
+def reason_in(journal: str) -> str:
+    """Return the last errors in a unit's log. A configuration error or a traceback is plain text."""
+    errors = []
+    for line in journal.splitlines():
+        text = line.strip()
+        with suppress(ValueError, LookupError, TypeError):
+            entry = json.loads(line)
+            is_error = entry["level"] not in ("debug", "info", "warn")
+            text = ": ".join(str(entry[key]) for key in ("msg", "error") if key in entry) * is_error
+        errors += [text[:500]] * bool(text)
+    return " ".join(dict.fromkeys(errors[-3:])) or "`journalctl -u dualmode` has no error"
+
+
 def version(release: str) -> list[int]:
     """Return the numbers by which releases are compared."""
     return [int(number) for number in re.findall(r"\d+", release)[:3]]
 
 
-def check_options(installed: Mapping[str, Any], wanted: Mapping[str, Any], is_edited: bool, is_moved: bool) -> None:
-    """Raise ValueError if replacing member.yml would lose an edit or the data.
+def check_options(
+    installed: Mapping[str, Any],
+    wanted: Mapping[str, Any],
+    is_edited: bool,
+    is_moved: bool,
+    file: Path = MEMBER_OPTIONS,
+) -> None:
+    """Raise ValueError if replacing the options `file` would lose an edit or the data.
 
     `is_moved` is whether the member is stopped and its data is where `wanted` expects it.
     """
@@ -135,14 +181,17 @@ def check_options(installed: Mapping[str, Any], wanted: Mapping[str, Any], is_ed
     lost = [name for name, value in _settings(installed).items() if _settings(wanted).get(name) != value]
     if is_edited and lost:
         raise ValueError(
-            f"/etc/dualmode/member.yml was edited by hand, and would lose its {', '.join(lost)}. Put the same values "
+            f"{file} was edited by hand, and would lose its {', '.join(lost)}. Put the same values "
             "into cluster.yml and run `dualmode setup build`, or remove them on this machine"
         )
 
 
 def _settings(options: Mapping[str, Any]) -> dict[str, Any]:
     """Return the options as one level, without those that `setup` provides in its own way."""
-    flat = {name: value for name, value in options.items() if name not in (*_TLS_SECTIONS, "cluster-forbid-empty")}
+    own = (*_TLS_SECTIONS, "cluster-forbid-empty", "name")
+    flat = {
+        name: str(one).lower() if name.endswith("-urls") else one for name, one in options.items() if name not in own
+    }
     if isinstance(hosts := flat.get("cluster-hosts"), str | list):
         flat["cluster-hosts"] = sorted(re.findall(r"[^\s,'\[\]]+", str(hosts).lower()))
     for section in _TLS_SECTIONS:
@@ -159,7 +208,7 @@ def hosts_cut_off(file: Manifest, voters: Sequence[str], reached: Mapping[str, R
     for host, response in reached.items():
         if response.is_refused and host not in cut_off:
             raise ValueError(
-                f"with the new certificates, this member and {host} would refuse each other ({response.summary}). "
+                f"with the new certificates, this {file.role} and {host} would refuse each other ({response.summary}). "
                 "Compare the clocks, and check with `dualmode setup status` that the previous job has finished"
             )
     kept = [host for host in voters if host == file.host or (host in reached and host not in cut_off)]
@@ -198,7 +247,9 @@ def wait_before_dropping_ca(
             return Wait(f"{host} to list its clients ({response.summary})", needs_other_file=True)
         connected = [b64decode(one["certificate"]) for one in response.json()["clients"] if one["is_connected"]]
         if not all(bytes.fromhex(file.awaited_key_id) in certificate for certificate in connected):
-            return Wait(f"a client of {host} to restart with its new directory, probably root's", needs_other_file=True)
+            return Wait(
+                f"a client of {host} to restart with a new certificate: a proxy, or one of root", needs_other_file=True
+            )
     return None
 
 

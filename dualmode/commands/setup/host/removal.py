@@ -1,0 +1,128 @@
+"""Take a machine out of service: stop its units, delete its secrets, and on request all else that `setup` has made."""
+
+from __future__ import annotations
+
+import pwd
+import shutil
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Final
+
+from dualmode.commands.setup.host import file_texts, machine, undo
+from dualmode.commands.setup.host.manifest import (
+    APPLIED,
+    BACKUP_UNITS,
+    BUCKET_VARIABLES,
+    CONFIGURATION,
+    DATA,
+    DEFAULT_BACKUPS,
+    MEMBER_OPTIONS,
+    MEMBER_UNIT,
+    NOTES,
+    PAIRS,
+    PASSWORDS,
+    PROXY_DATA,
+    PROXY_OPTIONS,
+    PROXY_PAIRS,
+    TLS,
+    VARIABLES,
+    Manifest,
+)
+
+UNINSTALL: Final = "--uninstall"
+DELETE_DATA: Final = "--delete-data"
+DELETE_BACKUPS: Final = "--delete-backups"
+_TLS_NAMES: Final = (
+    *(f"{name}{end}.pem" for name in (*PAIRS, *PROXY_PAIRS) for end in ("", "-key")),
+    *("ca.pem", "crl.pem", PASSWORDS),
+)
+
+
+def active_units(units: Iterable[str]) -> list[str]:
+    """Return the units that run, or that would start again."""
+    states = {unit: machine.unit_state(unit) for unit in units}
+    return [
+        unit for unit, one in states.items() if one["ActiveState"] != "inactive" or one["UnitFileState"] == "enabled"
+    ]
+
+
+def stop(units: Iterable[str]) -> bool:
+    """Stop and disable units in this order, and return whether any needed it."""
+    for unit in (active := active_units(units)):
+        machine.run("systemctl", "disable", "--now", unit)
+        if machine.unit_state(unit)["ActiveState"] == "failed":
+            machine.run("systemctl", "reset-failed", unit)
+    return bool(active)
+
+
+def secrets() -> list[Path]:
+    """Return the keys, the passwords and the bucket's credentials that host files have written."""
+    if not TLS.is_symlink():
+        return []
+    files = [VARIABLES, BUCKET_VARIABLES, CONFIGURATION / "cluster.yml", PROXY_OPTIONS, undo.RECORD]
+    for directory in CONFIGURATION.glob("tls.????????"):  # An operator may have put the only copy of a key there.
+        own = [file for file in directory.iterdir() if file.name.strip(".").removesuffix(".new") in _TLS_NAMES]
+        files += [directory] if len(own) == len(list(directory.iterdir())) else own
+    return [*filter(Path.exists, files), TLS]
+
+
+def delete(paths: Iterable[Path]) -> None:
+    """Delete files, links and directories."""
+    for path in paths:
+        shutil.rmtree(path) if path.is_dir() and not path.is_symlink() else path.unlink(missing_ok=True)
+
+
+class Removal:
+    """What a machine has stored. Create this before client.env is deleted."""
+
+    def __init__(self, file: Manifest, variables: bytes) -> None:
+        """`variables` are those in the host file, which count if the machine no longer has its own."""
+        applied = Manifest.from_json(content) if (content := machine.read(APPLIED)) else file
+        self._data = list(dict.fromkeys([DATA, *map(Path, (*applied.directories, *file.directories))]))
+        found = file_texts.read_variables((machine.read(VARIABLES) or variables).decode())
+        self._location = found.get("BACKUP_LOCATION", str(DEFAULT_BACKUPS))
+
+    def uninstall(self, deletes_data: bool, deletes_backups: bool, is_dry_run: bool) -> list[str]:
+        """Stop the units, and delete them with the program and the settings. Return the changes."""
+        if not APPLIED.exists() and (machine.UNITS / MEMBER_UNIT).exists():
+            raise ValueError("`setup` has not set up this machine, so remove its units yourself")
+        units = [*reversed(BACKUP_UNITS), MEMBER_UNIT]
+        data = [one for one in _own_entries(self._data) if not Path(self._location).is_relative_to(one)]
+        steps = {
+            "data": data * deletes_data,
+            "backups": _own_entries([DEFAULT_BACKUPS]) * deletes_backups,
+            "keys": secrets(),
+            "program": _installed_files() if APPLIED.exists() else [],
+        }
+        changes = ["stopped the units"] * bool(active_units(units) if is_dry_run else stop(units))
+        if not is_dry_run:
+            for paths in steps.values():
+                delete(paths)
+            machine.run("systemctl", "daemon-reload")
+        return changes + [f"deleted the {name}" for name, paths in steps.items() if paths]
+
+    def remaining(self) -> list[str]:
+        """Return a line for each place that may still have secrets."""
+        places = {f"{one} has the data: all values and password hashes": one for one in self._data}
+        places |= {f"{one} has backups of the data": Path(one) for one in (str(DEFAULT_BACKUPS), self._location)}
+        lines = [text for text, path in places.items() if path.is_dir() and any(path.iterdir())]
+        if "://" in self._location:
+            lines.append(f"{self._location} has backups, and the bucket's credentials stay valid")
+        public = (APPLIED, NOTES, MEMBER_OPTIONS, file_texts.FOUNDED)
+        lines += [f"{one} may have keys" for one in sorted(CONFIGURATION.glob("[!.]*")) if one not in public]
+        return [f"kept: {line}" for line in lines]
+
+
+def _own_entries(directories: Iterable[Path]) -> list[Path]:
+    """Return what the member's user has in these directories, which other programs may share."""
+    owners = [one.pw_uid for one in pwd.getpwall() if one.pw_name == machine.USER]
+    entries = [one for directory in directories if directory.is_dir() for one in directory.iterdir()]
+    return [one for one in entries if one.lstat().st_uid in owners and one.name != "lost+found"]
+
+
+def _installed_files() -> list[Path]:
+    """Return the units, the program and the settings. `APPLIED` is last, since it permits an interrupted removal."""
+    files = [machine.UNITS / unit for unit in (MEMBER_UNIT, *BACKUP_UNITS)]
+    files += [machine.DROP_IN, machine.BUILDS, PROXY_DATA, MEMBER_OPTIONS, NOTES, file_texts.FOUNDED]
+    program = [machine.PROGRAM] * machine.PROGRAM.resolve().is_relative_to(machine.BUILDS.resolve())
+    return [*program, *files, *CONFIGURATION.glob(".restart-*"), APPLIED]
