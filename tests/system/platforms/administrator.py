@@ -4,12 +4,15 @@ import random
 import re
 import secrets
 import shlex
+import shutil
 import time
 from contextlib import contextmanager
 from pathlib import Path
 
 from tests.campaigns.runbooks.page import ROOT, runbooks
+from tests.releases import git_archive
 from tests.system.platforms import machines
+from tests.system.platforms.enclosure import Enclosure
 
 MANUAL = runbooks(["systemd"])
 APPLY = MANUAL["Applying the hosts' files"]
@@ -18,11 +21,23 @@ PREFIX = "/root/own"
 LONGEST_WRITE_SECONDS = 3.0
 
 
-def install(enclosure):
-    """Install the wheels for the administrator."""
-    enclosure.run(f"python3 -m venv {PREFIX}; {PREFIX}/bin/pip install --no-index build/wheels/*.whl")
-    for name in ("lock_holder.py", "kill_at.py"):
-        enclosure.write(f"/root/{name}", Path(__file__).with_name(name).read_text())
+@contextmanager
+def office(directory, releases, programs=()):
+    """Yield an enclosure with the administrator's installation, `programs`, and the releases' wheels in /root."""
+    for commit in releases:
+        (directory / f"{commit}.tar").write_bytes(git_archive(commit))
+    mounts = {f"/mnt/{commit}.tar": directory / f"{commit}.tar" for commit in releases}
+    mounts |= {f"/usr/local/bin/{name}": shutil.which(name) for name in programs}
+    with Enclosure(directory, mounts, cgroup_version=2) as enclosure:
+        machines.prepare(enclosure)
+        enclosure.build_wheels()
+        enclosure.run(f"python3 -m venv {PREFIX}; {PREFIX}/bin/pip install --no-index build/wheels/*.whl")
+        for name in ("lock_holder.py", "kill_at.py"):
+            enclosure.write(f"/root/{name}", Path(__file__).with_name(name).read_text())
+        for commit in releases:
+            enclosure.run(f"mkdir /root/{commit}; tar -xf /mnt/{commit}.tar -C /root/{commit}")
+            enclosure.build_wheels(checkout=f"/root/{commit}")
+        yield enclosure
 
 
 class Administrator:

@@ -3,7 +3,9 @@
 from tests.system.platforms.enclosure import Shell
 
 ADDRESSES = {f"m{number}": f"10.77.0.{number}" for number in (1, 2, 3)}
-SPARE_ADDRESSES = {"m4": "10.77.0.4"}
+SPARE_ADDRESSES = {"m4": "10.77.0.4", "p1": "10.77.0.11", "p2": "10.77.0.12"}
+#: The address of the enclosure itself, as the machines reach it.
+GATEWAY = "10.77.0.254"
 #: Units that would act on the host's kernel, or that have no place in these machines.
 _MASKED = (
     "systemd-binfmt systemd-sysctl systemd-modules-load timers.target console-getty nftables "
@@ -17,9 +19,9 @@ def prepare(enclosure):
         systemctl --root=/ mask {_MASKED}
         find /etc/systemd/system -name 'podman*' -delete -o -name 'netavark*' -delete -o -name 'cni*' -delete
         ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519; cp ~/.ssh/id_ed25519.pub ~/.ssh/authorized_keys
-        echo "m? $(cat /etc/ssh/ssh_host_ed25519_key.pub)" >~/.ssh/known_hosts
+        echo "m?,p? $(cat /etc/ssh/ssh_host_ed25519_key.pub)" >~/.ssh/known_hosts
         ip link add lan up type bridge
-        ip address add 10.77.0.254/24 dev lan
+        ip address add {GATEWAY}/24 dev lan
     """)
     for name, address in (ADDRESSES | SPARE_ADDRESSES).items():
         enclosure.run(f"""

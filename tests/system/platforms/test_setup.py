@@ -5,10 +5,9 @@ from contextlib import closing
 
 import pytest
 
-from tests.releases import LAST_RELEASE, V0_12_0, git_archive
-from tests.system.platforms import administrator, machines, restoring
+from tests.releases import LAST_RELEASE, V0_12_0
+from tests.system.platforms import administrator, restoring
 from tests.system.platforms.administrator import MANUAL, PREFIX, Administrator
-from tests.system.platforms.enclosure import Enclosure
 
 pytestmark = pytest.mark.timeout(3000)
 
@@ -23,17 +22,7 @@ raise SystemExit(dualmode.main.main(["setup", "build", "--renew"], {{}}))'"""
 
 @pytest.fixture(scope="module")
 def enclosure(directory):
-    releases = dict.fromkeys((V0_12_0, LAST_RELEASE))
-    for commit in releases:
-        (directory / f"{commit}.tar").write_bytes(git_archive(commit))
-    mounts = {f"/mnt/{commit}.tar": directory / f"{commit}.tar" for commit in releases}
-    with Enclosure(directory, mounts, cgroup_version=2) as enclosure:
-        machines.prepare(enclosure)
-        enclosure.build_wheels()
-        administrator.install(enclosure)
-        for commit in releases:
-            enclosure.run(f"mkdir /root/{commit}; tar -xf /mnt/{commit}.tar -C /root/{commit}")
-            enclosure.build_wheels(checkout=f"/root/{commit}")
+    with administrator.office(directory, dict.fromkeys((V0_12_0, LAST_RELEASE))) as enclosure:
         yield enclosure
 
 
@@ -130,6 +119,7 @@ def add_and_remove_a_host(admin):
     admin.refused(BUILD, "--remove m4")
     admin.do(f"{BUILD.strip()} --remove m4")
     admin.apply("m1 m2 m3 m4", killed="m1 m2 m3")
+    admin.hosts["m4"].run("! ls /etc/dualmode/tls/ && ! ls /etc/dualmode/client.env && ls /var/lib/dualmode/data")
     assert (
         admin.hosts["m4"].attempt("systemctl is-enabled dualmode; systemctl is-active dualmode").stdout == "disabled\n"
     )
@@ -162,7 +152,7 @@ def roll_back_and_upgrade(admin):
     previous = admin.hosts["m1"].run("readlink /usr/local/bin/dualmode")
     admin.do(f"{BUILD.strip()} --wheels build/wheels")
     assert admin.attempt(STATUS).stdout.count("differs in its program") == 3
-    assert admin.apply("m3 m2 m1").count("up to date") == 3
+    assert admin.apply("m3 m2 m1").count(", up to date") == 3
     assert previous not in admin.hosts["m1"].run("ps -ww -o args -u dualmode")
 
 
@@ -232,7 +222,7 @@ def test_a_total_loss_is_restored_with_one_option(admin):
     admin.boot("m3")
     admin.edit("s/^options:/&\\n  await-restore: true/")
     admin.run(BUILD + "\n".join(admin.on(host, f"python3 {host}.pyz") for host in ("m1", "m2", "m3")))
-    assert "dualmode restore" in admin.attempt(STATUS).stdout
+    assert "dualmode restore" in admin.attempt(f"timeout 120 {STATUS} --wait 10m").stdout
     restoring.restore(restoring.Terminal(m1, ""), restoring.manual("systemd")[0])
     assert "Authentication: on" in admin.run(f"{STATUS} --wait 3m")
     assert admin.run(admin.as_user("deployment/users/root", "get hello")) == "hello\nworld\n"
@@ -244,13 +234,23 @@ def blocks_of_the_old_manual(enclosure, page):
     return {one.partition("\n")[0]: "".join(re.findall(r"(?s)```sh\n(.*?)```|$^", one)) for one in sections}
 
 
+def fail_to_adopt_with_a_revocation(admin):
+    """The options from before `setup` name the former revocation list, which their return must not bring back."""
+    admin.edit("s|^options:|&\\n  listen-metrics-urls: http://127.0.0.1:22|")
+    admin.run("dualmode setup revoke temp")
+    admin.hosts["m1"].run("sed -i /listen-metrics-urls/d /etc/dualmode/member.yml")
+    assert "serves again" in admin.attempt(admin.on("m1", "python3 m1.pyz")).stderr
+    admin.refused(admin.as_user("old-temp", "get billing/"), "may be revoked")
+    admin.edit("/127.0.0.1:22/d")
+
+
 def test_a_cluster_that_was_set_up_by_hand_is_adopted(enclosure, admin):
     old, release = blocks_of_the_old_manual(enclosure, "systemd"), f"cd /root/{V0_12_0}\n"
     m1 = admin.hosts["m1"]
     for machine in admin.hosts.values():
         machine.run(release + old["Installing the program"])
     m1.run(f"""{release}{old["Creating the certificates"]}
-        dualmode certs create --dir tls --client-cn billing --client-cn intern; cd tls
+        dualmode certs create --dir tls --client-cn billing --client-cn intern --client-cn temp; cd tls
         printf '[ca]\\ndefault_ca = own\\n[own]\\ndatabase = revoked.txt\\n' >crl.cnf; touch revoked.txt
         ca="openssl ca -config crl.cnf -cert ca.pem -keyfile ca-key.pem -md sha256"
         $ca -revoke client-intern.pem; $ca -gencrl -crldays 3650 -out crl.pem""")
@@ -265,7 +265,7 @@ def test_a_cluster_that_was_set_up_by_hand_is_adopted(enclosure, admin):
         echo 'cluster-forbid-empty: true' >>/etc/dualmode/member.yml
         dualmode ctl user add billing --no-password; dualmode ctl role add app; dualmode ctl user grant-role billing app
         dualmode ctl role grant-permission app --prefix readwrite billing/""")
-    for user in ("billing", "intern"):
+    for user in ("billing", "intern", "temp"):
         admin.run(f"""rm -rf old-{user}; mkdir old-{user}; cd old-{user}; cp ../tls/ca.pem .
             cp ../tls/client-{user}.pem client.pem; cp ../tls/client-{user}-key.pem client-key.pem
             printf 'ETCDCTL_%s\\n' ENDPOINTS=https://m1:2379 CACERT=ca.pem CERT=client.pem >client.env
@@ -276,6 +276,7 @@ def test_a_cluster_that_was_set_up_by_hand_is_adopted(enclosure, admin):
         admin.do(MANUAL["Adopting a cluster"])
         admin.refused(admin.on("m2", "python3 m2.pyz"), "would lose its snapshot-count")
         admin.edit("s/^options:/&\\n  snapshot-count: 20000/")
+        fail_to_adopt_with_a_revocation(admin)
         admin.run(BUILD)
         assert "Authentication: on" in admin.apply()
         admin.do("dualmode setup revoke root")
