@@ -11,6 +11,7 @@ from time import monotonic
 import pytest
 
 import dualmode
+from dualmode.client.core.cluster import Cluster
 from dualmode.client.core.link import finish
 from dualmode.client.recipes import stm as stm_module
 from dualmode.client.recipes import turns
@@ -333,3 +334,36 @@ def test_an_included_read_is_refused_because_its_size_could_hide_the_commit(is_n
         with pytest.raises((TypeError, TimeoutError)) as raised:
             client.run_transaction(add, timeout=1)
         assert (client.get("a").text, raised.type) == ("1", TypeError)
+
+
+@on_every_driver
+def test_concurrent_first_reads_see_one_revision(run, url: str, monkeypatch) -> None:
+    """Both reads begin before either has chosen the revision, and both keys change between their responses."""
+    first, second = (f"stm/{os.urandom(4).hex()}".encode() for _ in range(2))
+    read, begun, seen = Cluster.read, set(), {}
+
+    async def program(open_client: OpenClient) -> None:
+        async def set_both(value: str) -> None:
+            await client.transact(then=[dualmode.Put(first, value), dualmode.Put(second, value)])
+
+        async def read_in_order(cluster, request, timeout=None):
+            if request.key not in begun:
+                begun.add(request.key)
+                await until(lambda: second in begun if request.key == first else first in seen)
+                if request.key == second:
+                    await set_both("new")
+            return await read(cluster, request, timeout)
+
+        async def read_both(stm: dualmode.AsyncSTM) -> None:
+            async def note(key: bytes) -> None:
+                seen[key] = (await stm.get(key)).text
+
+            await run_concurrently(partial(note, first), partial(note, second))
+
+        async with open_client(url, timeout=60) as client:
+            await set_both("old")
+            monkeypatch.setattr(Cluster, "read", read_in_order)
+            await client.run_transaction(read_both)
+
+    run(program)
+    assert seen == {first: "old", second: "old"}
