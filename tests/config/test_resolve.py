@@ -10,7 +10,7 @@ import pytest
 from dualmode.config.load import load
 from dualmode.config.option import Mode
 from dualmode.config.resolve import retention
-from dualmode.config.settings import DEFAULT_QUOTA_BYTES, MemberSettings, ProxySettings
+from dualmode.config.settings import DEFAULT_QUOTA_BYTES, CoreSettings, MemberSettings, ProxySettings
 
 
 def _member(line: str = "", command: str = "") -> MemberSettings:
@@ -41,6 +41,10 @@ def test_a_member_without_options_has_the_etcd_defaults() -> None:
     assert settings.log.outputs == ("default",)
     assert not settings.serving.tls.cert_file
     assert not settings.cluster.discovery.is_wanted
+
+
+def test_members_that_tests_create_have_the_products_defaults() -> None:
+    assert CoreSettings(Path("default.etcd")) == _member().core
 
 
 def test_zero_values_and_invalid_bcrypt_costs_select_the_default() -> None:
