@@ -73,11 +73,11 @@ def test_the_pages_for_failed_members(reader):
 def restore_all(reader):
     """Rewind to before the deletion, back that up, undo the restore, and then lose everything."""
     before = {
-        "Rewinding a cluster": LAST_REVISION,
+        "Rewinding a cluster": "dualmode ctl put later write; " + LAST_REVISION,
         "Undoing a restore": "dualmode ctl get app/users/ben | grep 2; dualmode backup take backups",
         "After a total loss": '[ -z "$(dualmode ctl get app/users/ben)" ]; lose m1 m2 m3',
     }
-    reader.follow("recover/restoring", before, {"811": "$((deleted - 1))", "812": "$last"})
+    reader.follow("recover/restoring", before, {"811": "$((deleted - 1))", "830": "$last"})
 
 
 @pytest.mark.slow
