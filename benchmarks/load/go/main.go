@@ -34,7 +34,7 @@ const (
 )
 
 var (
-	kind      = flag.String("kind", "put", "the operation: put, get, update, renew or connect")
+	kind      = flag.String("kind", "put", "the operation: put, get, update, renew, connect or cached")
 	endpoints = flag.String("endpoints", "", "comma-separated URLs; each connection uses one of them")
 	clients   = flag.Int("clients", 1, "number of connections")
 	each      = flag.Int("each", 1, "calls in flight on each connection")
@@ -113,12 +113,18 @@ func connect(n int) *etcd.Client {
 	return client
 }
 
-// watch counts the events of all updates in the background.
-func watch(client *etcd.Client) {
+// watchObjects returns a watch of all updates once it has been created.
+func watchObjects(stream context.Context, client *etcd.Client) etcd.WatchChan {
 	options := []etcd.OpOption{etcd.WithPrefix(), etcd.WithPrevKV(), etcd.WithCreatedNotify()}
-	responses := client.Watch(etcd.WithRequireLeader(background), objectPrefix, options...)
+	responses := client.Watch(stream, objectPrefix, options...)
 	created := <-responses
 	check(created.Err())
+	return responses
+}
+
+// watch counts the events of all updates in the background.
+func watch(client *etcd.Client) {
+	responses := watchObjects(etcd.WithRequireLeader(background), client)
 	go func() {
 		for response := range responses {
 			events.Add(int64(len(response.Events)))
@@ -186,6 +192,8 @@ func newOperation(worker int, client *etcd.Client) operation {
 		return renew(client)
 	case "connect":
 		return reconnect(worker)
+	case "cached":
+		return cachedRead(client)
 	}
 	check(fmt.Errorf("unknown -kind %q", *kind))
 	return nil
@@ -249,6 +257,9 @@ func main() {
 	}
 	if *caFile != "" {
 		tlsConfig = loadTLS()
+	}
+	if *kind == "cached" {
+		startWriters(connect(0))
 	}
 	connections := make([]*etcd.Client, *clients)
 	concurrently(*clients, func(n int) { connections[n] = connect(n) })
