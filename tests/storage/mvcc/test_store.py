@@ -318,6 +318,19 @@ def test_a_recent_revision_is_readable_and_later_changes_are_listed(store: Store
     assert list(changed[0].items()) == list(expected.items())
 
 
+def test_changed_since_returns_many_old_values_up_to_exactly_its_byte_limit(store: Store) -> None:
+    """The values differ in size, so the groups in which they are fetched do too."""
+    keys = [b"k%03d" % number for number in range(100)]
+    write_all(store, [(key, bytes(number * 37 % 500)) for number, key in enumerate(keys)])
+    revision, old_kvs = store.revision, store.select(b"k", b"l")
+    write_all(store, [(key, b"new") for key in keys])
+    size_bytes = sum(map(len, old_kvs))
+    changed = store.changed_since(b"k", b"l", revision, 100_000, size_bytes)
+    assert changed is not None
+    assert list(changed[0].items()) == list(zip(keys, old_kvs, strict=True))
+    assert store.changed_since(b"k", b"l", revision, 100_000, size_bytes - 1) is None
+
+
 @pytest.mark.parametrize("newer", [1, 30, 700])
 def test_changed_since_finds_the_old_values_among_many_versions_within_its_row_and_byte_limits(
     store: Store, newer: int
