@@ -29,7 +29,7 @@ from tests.harness.programs import command, is_etcd
 from tests.harness.servers import Server, start_proxy
 
 #: A proxy logs in for its clients, so this user has a password, which is its name.
-_USER: Final = "watch-cache"
+USER: Final = "watch-cache"
 
 
 class Reads(NamedTuple):
@@ -60,20 +60,20 @@ def front(program: str, cluster: Deployment) -> Iterator[Front]:
     """Add the clients' user to a cluster of `program`, and run its proxy."""
     tls = cluster.tls
     with Client(cluster.leader().target, tls.for_user("root")) as client:
-        client.UserAdd(name=_USER, password=_USER)
-        client.RoleAdd(name=_USER)
-        client.UserGrantRole(user=_USER, role=_USER)
+        client.UserAdd(name=USER, password=USER)
+        client.RoleAdd(name=USER)
+        client.UserGrantRole(user=USER, role=USER)
         permission = authpb.Permission(permType=authpb.Permission.READWRITE, key=PREFIX, range_end=PREFIX[:-1] + b"0")
-        client.RoleGrantPermission(name=_USER, perm=permission)
+        client.RoleGrantPermission(name=USER, perm=permission)
     if is_etcd(program):
         yield Front(cluster, None)
         return
     with tempfile.TemporaryDirectory(prefix="bench-") as root:
         (credentials := Path(root, "credentials")).touch(0o600)
-        credentials.write_text(f"{_USER}:{_USER}\n")
+        credentials.write_text(f"{USER}:{USER}\n")
         flags = (
             *tls.without_user().client_flags(),
-            f"--proxy-user={_USER}:{_USER}",
+            f"--proxy-user={USER}:{USER}",
             f"--user-credentials={credentials}",
         )
         flags += ("--endpoints-auto-sync-interval=0",)  # It would otherwise find the leader too.
@@ -90,7 +90,7 @@ def _sample(reads: Reads, front: Front, go_program: str, results: list[Result], 
     def used_seconds() -> float:
         return cluster.cpu_seconds() + (cpu_seconds(proxy.process.pid) if proxy else 0)
 
-    with go_client.connected(go_program, [url], cluster.tls.for_user(_USER), **flags) as load:
+    with go_client.connected(go_program, [url], cluster.tls.for_user(USER), **flags) as load:
 
         def run() -> Result:
             results.append(load.run())

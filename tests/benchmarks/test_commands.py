@@ -11,12 +11,13 @@ from click.testing import CliRunner
 
 from benchmarks import BENCHMARKS, ctl, idle_and_bulk, pauses, publishing, workloads
 from benchmarks.__main__ import main
-from benchmarks.reference import cpu, proxy
+from benchmarks.reference import cached_reads, cpu, proxy
 from benchmarks.tables import parse_table
 from tests.campaigns.comparison.applications.kubernetes import ApiServer
 from tests.campaigns.comparison.memory import own_cgroup
 from tests.campaigns.comparison.programs import missing_programs
-from tests.harness.deployment import deployed
+from tests.harness.deployment import deployed, key
+from tests.harness.grpc_client import Client
 
 
 @pytest.fixture(autouse=True)
@@ -50,6 +51,7 @@ def test_a_benchmark_that_has_a_section_in_the_docs_can_rewrite_it(name: str) ->
         (["--program=plain", "--program=dualmode"], "listed twice"),
         (["--program=plain", "--load=/no/such/generator"], "not an executable file"),
         (["--program=plain", "--only=Put", "--only=nothing"], "no row has 'nothing'"),
+        (["--program=plain", "--load=python", "--only=watch-cache"], "needs the Go generator"),
     ],
 )
 def test_wrong_options_are_refused(arguments: list[str], message: str, tmp_path: Path) -> None:
@@ -69,6 +71,22 @@ def test_every_reference_load_runs(tmp_path: Path) -> None:
             small = replace(load, clients=min(load.clients, 3), watchers=min(load.watchers, 3), per_second=0)
             with small.connected(cluster) as run_for:
                 assert run_for(0).operations == small.clients
+
+
+@pytest.mark.full
+def test_the_user_of_the_watch_cache_reads_at_a_follower_and_through_the_proxy(tmp_path: Path) -> None:
+    with (
+        deployed(["plain"] * 3, tmp_path, ("--election-timeout=3000",)) as cluster,
+        cached_reads.front("plain", cluster) as front,
+    ):
+        for server in (cluster.followers()[0], front.proxy):
+            with Client(server.target, cluster.tls.for_user(cached_reads.USER)) as client:
+                assert client.Range(key=key(0)).count == 1
+
+
+def test_a_reference_run_of_only_watch_cache_reads_has_no_median() -> None:
+    rows = {"A read, p99 ms": {"etcd": 4.0, "Plain": 2.0}}
+    assert parse_table(cpu.render([{"loads": {}, "others": rows}]))[1:] == [["A read, p99 ms", "4.00", "2.00", "2.00"]]
 
 
 @pytest.mark.full
