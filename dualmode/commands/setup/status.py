@@ -57,6 +57,12 @@ class Status:
         self._expected = expected
         self.failures: list[Failure] = []
         self.notes: list[str] = []
+        #: Why each host that has undone its newest file did not start with it.
+        self._undone = {
+            host: notes["failure"]
+            for host, report in reports.items()
+            if (notes := report.loaded.get("notes", {})).get("failure") and notes["built_at"] == expected.built_at
+        }
         self.hosts = {host: self._check_host(host, report) for host, report in reports.items()}
         self.backups = {host: self._check_backups(host, reports[host]) for host in expected.backup_hosts}
         self.authentication = accounts.authentication
@@ -105,13 +111,14 @@ class Status:
             text = "has applied a later file than this directory knows; use the current directory, or copy it again"
             failures.append(Failure(text, host, needs_command=True))
         elif differing := comparison.differences(expected, host, report):
-            failure = notes.get("built_at") == expected.built_at and notes.get("failure")
             remedy = f"apply {host}.pyz"
-            if failure:
-                remedy = f"it has undone {host}.pyz, with which it did not start: {failure}"
+            if host in self._undone:
+                remedy = f"it has undone {host}.pyz, with which it did not start: {self._undone[host]}"
+            elif self._undone:
+                remedy = f"first correct what has kept {min(self._undone)} from starting"
             elif host in expected.proxies and notes.get("built_at") == expected.built_at:
                 remedy += ", and if that changes nothing, run `systemctl restart dualmode` there"
-            failures.append(Failure(f"differs in its {', '.join(differing)}; {remedy}", host, bool(failure)))
+            failures.append(Failure(f"differs in its {', '.join(differing)}; {remedy}", host, bool(self._undone)))
         if host in expected.hosts:
             voters = sorted(one["name"] for one in report.diagnosis["members"] if one["is_voter"])
             if voters != sorted(expected.hosts):

@@ -75,7 +75,9 @@ def test_it_does_not_wait_for_a_restore_or_for_a_file_that_was_undone(cluster, s
     edit("1h", "2h")
     setup("build")
     cluster.notes["m1"] = {"built_at": manifest("m1").built_at, "failure": "a port is in use"}
-    assert "it has undone m1.pyz, with which it did not start: a port is in use" in failure(status, "--wait 5m")
+    printed = failure(status, "--wait 5m")
+    assert "it has undone m1.pyz, with which it did not start: a port is in use" in printed
+    assert "apply m2.pyz" not in printed
 
 
 def test_it_waits_for_a_host_that_may_still_apply_its_file(cluster, status, monkeypatch):

@@ -104,7 +104,7 @@ class Administrator:
 
     def apply_with_ansible(self, hosts="m1 m2 m3"):
         """Apply the files on all hosts at once, with the manual's task. Return how many hosts have changed."""
-        [task] = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/systemd.md").read_text(), re.DOTALL)
+        [task] = re.findall(r"```yaml\n(- ansible.*?)```", (ROOT / "docs/systemd.md").read_text(), re.DOTALL)
         self._enclosure.write(
             "play.yml", "- hosts: all\n  gather_facts: false\n  tasks:\n" + re.sub("(?m)^(?=.)", "  ", task)
         )

@@ -76,7 +76,9 @@ def at(host, admin, directory, words):
 @pytest.mark.parametrize(
     ("option", "wheels", "reason"),
     [
-        pytest.param("listen-metrics-urls: http://127.0.0.1:22", "build/wheels", "127.0.0.1:22", id="a port in use"),
+        pytest.param(
+            "listen-metrics-urls: http://127.0.0.1:22", "build/wheels", "127.0.0.1:22", id="a privileged port"
+        ),
         pytest.param("client-cert-allowed-cn: nobody", "build/wheels", "has not served for", id="root is shut out"),
         pytest.param("snapshot-count: 20000", "broken", "a broken release", id="a broken program"),
     ],
@@ -88,13 +90,14 @@ def test_a_change_that_prevents_a_start_undoes_itself(admin, option, wheels, rea
     set_option(admin, option)
     admin.run(f"{BREAK_PROGRAM}; {BUILD} --wheels {wheels}; dualmode setup revoke intern")
     with admin.application(reason):
+        began_at = time.time()
         result = admin.attempt(APPLY)
         assert (result.returncode, reason in result.stderr, "serves again" in result.stderr) == (1, True, True)
         admin.run(admin.as_user(ROOT_USER, "endpoint health"))
-        stopped_at = (
-            admin.hosts["m1"].run("journalctl -u dualmode -o short-unix -g ^Stopping | cut -d ' ' -f 1").split()
+        stops = admin.hosts["m1"].run(
+            f"journalctl -q -u dualmode -o short-unix --since @{began_at:.0f} | grep Stopping"
         )
-        seconds = time.time() - float(stopped_at[-2 if "served" in reason else -1])
+        seconds = time.time() - float(stops.split()[0])
         print(f"all three members serve {seconds:.0f} s after the first has stopped")
         assert seconds < 120
     assert (admin.hosts["m1"].run(installed), processes(admin)[1:]) == (before, others)
