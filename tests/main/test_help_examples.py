@@ -52,7 +52,7 @@ def parse(example):
         load(mode, words, {}).settings(mode)
 
 
-@pytest.mark.parametrize("command", ["", *Mode, *sorted(TOOLS.keys() - {"version", "setup"})])
+@pytest.mark.parametrize("command", ["", *Mode, *sorted(TOOLS.keys() - {"version"})])
 def test_the_help_begins_with_examples_that_parse(command, capsys):
     assert main([*command.split(), "--help"], {}) == 0
     before, _, after = capsys.readouterr().out.partition("\nExamples:\n")

@@ -40,6 +40,18 @@ def test_a_response_without_a_json_message_is_summarized_by_its_first_line(text)
     assert Response(503, text).summary == Response(503, f"{text}\n" + "more" * bool(text)).summary == text
 
 
+def test_a_host_calls_itself_from_the_address_of_its_name(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    certs.main(["create", "--dir=."])
+    monkeypatch.setattr(socket, "gethostbyname", lambda _: "127.0.1.1")
+    with socket.create_server((HOST, 0)) as server, ThreadPoolExecutor() as pool:
+        port = Port(server.getsockname()[1], "ca.pem", "peer.pem", "peer-key.pem", "localhost")
+        pool.submit(port.request, "localhost", "/version")
+        connection, (source, _) = server.accept()
+        connection.close()
+    assert source == "127.0.1.1"
+
+
 def test_a_closed_connection_is_not_blamed_on_tls(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     certs.main(["create", "--dir=."])

@@ -35,7 +35,7 @@ class Host:
     def __init__(self, root, monkeypatch):
         self.root, self.now, self.steps_left = root, 0.0, float("inf")
         self.running, self.units, self.releases = None, set(), {}
-        self.report = Response(200, '{"hasLeader": false}')
+        self.status, self.report = "waiting to start", Response(200, '{"hasLeader": false}')
         self.clients = self.peers = self
         for module in (applying, file_texts, machine, manifest, removal, undo):
             for name, value in vars(module).copy().items():
@@ -82,7 +82,7 @@ class Host:
         if unit == MEMBER_UNIT and unit in self.units and "exits" in self.running:
             state = "failed"
         enabled = "enabled" * (unit in self.units)
-        status = "backups are up to date"
+        status = self.status if unit == MEMBER_UNIT else "backups are up to date"
         return {"ActiveState": state, "SubState": "", "UnitFileState": enabled, "StatusText": status, "Job": ""}
 
     def request(self, host, path):
@@ -172,10 +172,16 @@ def test_options_that_would_start_a_member_without_its_moved_data_are_not_put_ba
 
 
 @pytest.mark.parametrize(
-    "report", [Response(503), Response(0, is_timed_out=True), Response(200, '{"hasLeader": true}')], ids=repr
+    ("status", "report"),
+    [
+        pytest.param("", Response(0), id="loads its program"),
+        pytest.param("waiting", Response(503), id="opens its data"),
+        pytest.param("waiting", Response(0, is_timed_out=True), id="is busy"),
+        pytest.param("waiting", Response(200, '{"hasLeader": true}'), id="catches up"),
+    ],
 )
-def test_a_member_that_opens_its_data_or_catches_up_is_given_time(host, report):
-    host.report = report
+def test_a_slow_member_is_given_time(host, status, report):
+    host.status, host.report = status, report
     with pytest.raises(applying.UnfinishedError):
         host.apply("stuck")
     assert host.running == ("stuck", "first")

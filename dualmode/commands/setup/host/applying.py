@@ -374,8 +374,9 @@ class Application:
             if time.monotonic() - began_at > _QUORUM_SECONDS:  # The other members may need their new options too.
                 return Wait(f"a quorum ({state['StatusText']})", needs_other_file=True)
         elif not survey.is_ready(file.host):
+            status = "" if state["ActiveState"] == "deactivating" else state["StatusText"]
             health, report = survey.health[file.host], cluster.peers.request(file.host, REPORT_PATH)
-            self._check_progress(rules.is_stuck(report, health), f"{health.summary}; {state['StatusText']}".strip("; "))
+            self._check_progress(rules.is_stuck(status, report, health), f"{health.summary}; {status}")
         removing = cluster.remove_departed(survey)
         if state["ActiveState"] != "active" or state["Job"] or file.host not in survey.voters:
             has_status = state["ActiveState"] != "deactivating" and state["StatusText"]
@@ -391,7 +392,8 @@ class Application:
         if self._is_serving(cluster):
             self._keep_changes()
             return None
-        if machine.unit_state(MEMBER_UNIT)["Job"]:
+        health = cluster.clients.request(self.file.host, PROXY_HEALTH_PATH)
+        if health.is_ok or machine.unit_state(MEMBER_UNIT)["Job"]:
             return Wait("the proxy to start")
         members = cluster.clients.request_all(self.file.hosts, "/readyz")
         if not any(response.is_ok for response in members.values()):
@@ -399,9 +401,8 @@ class Application:
             return Wait(
                 f"a member ({self.file.hosts[0]}: {members[self.file.hosts[0]].summary})", needs_other_file=True
             )
-        reason = cluster.clients.request(self.file.host, PROXY_HEALTH_PATH).summary
-        self._check_progress(is_stuck=True, reason=reason)
-        return Wait(f"the proxy to serve ({reason})")
+        self._check_progress(is_stuck=True, reason=health.summary)
+        return Wait(f"the proxy to serve ({health.summary})")
 
     def _enable_authentication(self, cluster: Cluster) -> Wait | None:
         try:

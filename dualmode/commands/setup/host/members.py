@@ -89,13 +89,10 @@ class Port:
 
     def request(self, host: str, path: str, body: dict[str, Any] | None = None) -> Response:
         """Send a GET request, or a POST request if there is a `body`."""
-        source, address = None, self._tunnels.get(host, (host, self._number))
+        address = self._tunnels.get(host, (host, self._number))
         port = f"port {address[1]}"
-        with suppress(ValueError):  # Either may be a name.
-            if ip_address(host).version == ip_address(self._own_host).version:
-                source = self._own_host, 0
         try:
-            transport = socket.create_connection(address, TIMEOUT_SECONDS, source)
+            transport = socket.create_connection(address, TIMEOUT_SECONDS, self._source(host))
         except OSError as error:
             return Response(0, f"{port}: {error.strerror or error}")
         with transport, closing(http.client.HTTPConnection(host, self._number)) as connection:
@@ -114,6 +111,15 @@ class Port:
                 return Response(0, f"{port}: TLS fails: {error}", is_refused=True)
         # A peer port explains why it does not admit a certificate.
         return Response(response.status, text, response.status == 412 and text.startswith("TLS"), serial)
+
+    def _source(self, host: str) -> tuple[str, int] | None:
+        with suppress(ValueError):  # Either may be a name.
+            if ip_address(host).version == ip_address(self._own_host).version:
+                return self._own_host, 0
+        with suppress(OSError):  # Debian resolves a machine's own name to 127.0.1.1, but calls that from 127.0.0.1.
+            if host == self._own_host and ip_address(address := socket.gethostbyname(host)).is_loopback:
+                return address, 0
+        return None
 
     def request_all(self, hosts: Iterable[str], path: str) -> dict[str, Response]:
         """Send a GET request to all hosts concurrently."""

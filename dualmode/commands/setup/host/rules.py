@@ -132,13 +132,13 @@ def can_open_data(release: str, file: Manifest) -> bool:
     return bool(release) and version(release) >= version(file.oldest_peer)
 
 
-def is_stuck(report: Response, health: Response) -> bool:
+def is_stuck(status: str, report: Response, health: Response) -> bool:
     """Return whether a member that is not ready, in a cluster with a quorum, is not on its way there either.
 
-    `report` is from its peer port, and `health` from its client port. Opening a large store can take long, and so can
-    catching up with a leader.
+    `status` is from systemd, and empty until the program has loaded. `report` is from the member's peer port, and
+    `health` from its client port. Opening a large store can take long, and so can catching up with a leader.
     """
-    if report.status == 503 or report.is_timed_out:
+    if not status or report.status == 503 or report.is_timed_out:
         return False
     return not (report.json().get("hasLeader") and (health.status or health.is_timed_out))
 
