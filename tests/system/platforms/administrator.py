@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tests.campaigns.runbooks.page import ROOT, runbooks
-from tests.releases import git_archive
+from tests.releases import LAST_RELEASE, git_archive
 from tests.system.platforms import machines
 from tests.system.platforms.enclosure import Enclosure
 
@@ -23,7 +23,7 @@ LONGEST_WRITE_SECONDS = 3.0
 
 @contextmanager
 def office(directory, releases, programs=()):
-    """Yield an enclosure with the administrator's installation, `programs`, and the releases' wheels in /root."""
+    """Yield an enclosure with the administrator's installation, `programs`, and the releases in /root/COMMIT."""
     for commit in releases:
         (directory / f"{commit}.tar").write_bytes(git_archive(commit))
     mounts = {f"/mnt/{commit}.tar": directory / f"{commit}.tar" for commit in releases}
@@ -36,7 +36,7 @@ def office(directory, releases, programs=()):
             enclosure.write(f"/root/{name}", Path(__file__).with_name(name).read_text())
         for commit in releases:
             enclosure.run(f"mkdir /root/{commit}; tar -xf /mnt/{commit}.tar -C /root/{commit}")
-            enclosure.build_wheels(checkout=f"/root/{commit}")
+        enclosure.build_wheels(checkout=f"/root/{LAST_RELEASE}")
         yield enclosure
 
 

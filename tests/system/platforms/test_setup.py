@@ -247,7 +247,8 @@ def fail_to_adopt_with_a_revocation(admin):
 def test_a_cluster_that_was_set_up_by_hand_is_adopted(enclosure, admin):
     old, release = blocks_of_the_old_manual(enclosure, "systemd"), f"cd /root/{V0_12_0}\n"
     m1 = admin.hosts["m1"]
-    for machine in admin.hosts.values():
+    for machine in admin.hosts.values():  # Only the last release can be a peer of this one.
+        machine.run(f"{release}ln -s /root/{LAST_RELEASE}/build build")
         machine.run(release + old["Installing the program"])
     m1.run(f"""{release}{old["Creating the certificates"]}
         dualmode certs create --dir tls --client-cn billing --client-cn intern --client-cn temp; cd tls
