@@ -13,10 +13,10 @@ pytestmark = pytest.mark.timeout(3000)
 
 BUILD, STATUS = MANUAL["Changing the cluster"], "dualmode setup status"
 NEW_CA, FINISH_CA = MANUAL["Replacing the CA"].strip().split("\n\n")
-#: Issues certificates for one day, as if it were that many seconds short of a day ago.
-BUILD_YESTERDAY = f"""{PREFIX}/bin/python -P -c 'import datetime, dualmode.main, dualmode.commands.setup.jobs as jobs
-moment = jobs._now() - datetime.timedelta(days=1, seconds=-%d)
-jobs._now = lambda: moment
+#: Issues certificates that last for that many seconds.
+BUILD_BRIEFLY = f"""{PREFIX}/bin/python -P -c 'import datetime, dualmode.main, dualmode.ctl.tls.certificates as tls
+tls._BACKDATED, issue = datetime.timedelta(), tls.issue
+tls.issue = lambda *arguments: issue(*arguments[:-1], %d / 86400)
 raise SystemExit(dualmode.main.main(["setup", "build", "--renew"], {{}}))'"""
 
 
@@ -180,14 +180,12 @@ def end_the_old_ca(admin):
 
 
 def renew_after_an_expiry(admin):
-    admin.run("echo 'certificate-days: 1' >>deployment/cluster.yml")
-    admin.run(BUILD_YESTERDAY % 40)
+    admin.run(BUILD_BRIEFLY % 40)
     admin.run("\n".join(admin.on(host, f"python3 {host}.pyz") for host in ("m1", "m2", "m3")))
     admin.hosts["m1"].wait_for("! openssl x509 -checkend 0 -in /etc/dualmode/tls/peer.pem")
     admin.refused(admin.on("m1", "python3 m1.pyz"), "certificate has expired")
     for host in ("m1", "m2"):  # They cannot connect again, so there is no quorum.
         admin.hosts[host].run("systemctl restart --no-block dualmode")
-    admin.edit("/^certificate-days/d")
     admin.do(BUILD)
     admin.apply("m1 m3 m2", killed="m1")
 
