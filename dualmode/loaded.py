@@ -22,6 +22,8 @@ import trio
 from dualmode.serving import Serving
 from dualmode.version import OLDEST_PEER, __version__
 
+#: Where a member serves the report.
+LOADED_PATH: Final = "/status/loaded"
 NOTES_FILE: Final = "notes.json"
 #: Encoding that many certificates takes about 2 ms.
 _CONNECTIONS_PER_STEP: Final = 200
