@@ -66,7 +66,7 @@ SHORTEST_ATTEMPT_SECONDS: Final = 0.02
 #: Timeouts cause at most one login in this time, because its password hash would add to an overload.
 _REPLACE_TOKEN_SECONDS: Final = 10.0
 
-_SEND_LESS: Final = "Split the data among several requests and keys, or raise --max-request-bytes on every member."
+_SEND_LESS: Final = "Split the data among several requests, or raise --max-request-bytes on every member and proxy."
 #: An error of etcd -> the remedy.
 _BY_ERROR: Final = {
     errors.USER_EMPTY: "Authentication is enabled: pass user= and password= to the client.",

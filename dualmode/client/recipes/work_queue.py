@@ -127,8 +127,10 @@ class AsyncQueue:
         """Return an operation that adds an item as `put` does, for `transact`, `STM.include` or `QueueItem.finish`.
 
         The item's place in the queue, its delay and the 5 minutes of its `id` count from this call, so prepare an item
-        just before you use it. The operation's response is false if it has added nothing, because of `id` or because
-        its item is already in the queue. Without `id`, it adds the item again if it is applied after that is finished.
+        just before you use it.
+
+        The operation's response is false if nothing was added. Applying the operation again adds nothing while its item
+        is in the queue. Once the item is finished, only an `id` prevents a duplicate.
         The cluster refuses a transaction that has two items with the same `id`.
         """
         value, cluster, keys, rank = as_bytes(value), self._get_cluster(), self._keys, _rank(priority)
