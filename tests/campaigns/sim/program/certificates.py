@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 from unittest.mock import patch
 
-from dualmode.config import resolve
+from dualmode.config import load
+from dualmode.config.resolve import proxy_settings
 from dualmode.config.settings import ProxySettings
+from dualmode.config.values import Values
 from dualmode.edge import handshake
 from dualmode.http.routing import PeerIdentity
 from tests.campaigns.sim.program.system.kernel import KERNEL
@@ -33,13 +36,14 @@ def with_certificates(world: World) -> Iterator[None]:
     file = Path(world.scratch, "credentials")
     file.write_text("".join(f"{user}:{PASSWORD}\n" for user in _COMMON_NAMES.values()))
 
-    def settings(**fields: Any) -> ProxySettings:
-        return ProxySettings(**fields | {"credentials_file": file})
+    def settings(values: Values) -> ProxySettings:
+        # The option is refused without TLS, which the simulation does not have.
+        return replace(proxy_settings(values), credentials_file=file)
 
     def identify(address: str, is_tls: bool) -> PeerIdentity:
         host = world.network.hosts.get(address.rpartition(":")[0])
         is_named = host is not None and KERNEL.running.process is world.proxy.process
         return PeerIdentity(address, is_tls, _COMMON_NAMES.get(host.name) if is_named else None)
 
-    with patch.object(resolve, "ProxySettings", settings), patch.object(handshake, "PeerIdentity", identify):
+    with patch.object(load, "proxy_settings", settings), patch.object(handshake, "PeerIdentity", identify):
         yield
