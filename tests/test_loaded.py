@@ -9,8 +9,8 @@ import pytest
 
 from dualmode.backups.recording.status import JobStatus
 from dualmode.backups.recording.status_server import publishing
+from dualmode.commands.certs import command as certs
 from dualmode.commands.setup.host.members import Port
-from dualmode.ctl.tls import certs
 from dualmode.embed.member import wait_until
 from dualmode.urls import parse_url
 from tests.harness.processes import free_port

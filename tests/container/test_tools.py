@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from dualmode.commands.certs.command import CERTS
 from dualmode.container import tools
 from dualmode.ctl.program import commands_of
-from dualmode.ctl.tls.certs import CERTS
 
 USER = (999, 999)
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root to change owners")

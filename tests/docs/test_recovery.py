@@ -17,7 +17,8 @@ from tests.docs.reader import open_reader, shows
 
 #: Certificates of a year with 3 days left. Those that were issued for only 3 days would need no warning yet.
 AGE_CERTIFICATES = """rm certs/{server,peer}*; $PYTHON -c 'import datetime
-from dualmode.ctl.tls import certificates, certs
+from dualmode.commands.certs import certificates
+from dualmode.commands.certs import command as certs
 certificates._BACKDATED = datetime.timedelta(days=362)
 certs.main(["create", "--days=3"])'"""
 #: The alarm of a check in which no majority agrees, which no member repairs by itself.

@@ -6,6 +6,7 @@ import shlex
 import pytest
 
 from dualmode.commands import local_cluster
+from dualmode.commands.certs.command import CERTS
 from dualmode.commands.setup.command import SETUP
 from dualmode.commands.status_page import STATUS_PAGE
 from dualmode.config.help import help_text
@@ -16,7 +17,6 @@ from dualmode.ctl.command_line.commands import Invocation
 from dualmode.ctl.command_line.flags import UsageError
 from dualmode.ctl.etcd_links import LINK_ETCD
 from dualmode.ctl.etcdctl import CTL
-from dualmode.ctl.tls.certs import CERTS
 from dualmode.errors import ConfigError
 from dualmode.main import TOOLS, main, split_command
 

@@ -75,7 +75,7 @@ $(READY_LOWEST): $(READY_DEV) tools/lowest_versions.py
 
 # The selection reaches every dependency. The old versions precede the environment's on the path, also in child processes.
 LOWEST_TESTS := $(addprefix tests/,test_end_to_end.py api backups client/public/test_basics.py \
-  ctl/tls/test_certificates.py ctl/test_go_text.py edge/test_idle_wait.py edge/tls http/test_both_engines.py \
+  commands/certs/test_certificates.py ctl/test_go_text.py edge/test_idle_wait.py edge/tls http/test_both_engines.py \
   http/test_conformance_hpack.py http/test_header_blocks.py http/test_h1.py main/test_main.py member/auth \
   proxy/endpoints/test_member_discovery.py proxy/forwarding/test_http_route.py rpc/gateway rpc/test_decode.py \
   rpc/test_json.py runtime status/test_metrics.py storage/test_backend.py storage/engines \

@@ -11,11 +11,11 @@ from typing import Any, Final
 
 import yaml
 
+from dualmode.commands.certs.certificates import DEFAULT_DAYS, MAX_DAYS
+from dualmode.commands.certs.hosts import parse_host
 from dualmode.commands.setup.host.file_texts import with_checksum
 from dualmode.commands.setup.host.manifest import PASSWORDS, PROXY_DATA, TLS, url
 from dualmode.config.options import BY_YAML_PATH
-from dualmode.ctl.tls.certificates import DEFAULT_DAYS, MAX_DAYS
-from dualmode.ctl.tls.hosts import parse_host
 
 NAME: Final = "cluster.yml"
 #: With fewer, no member could restart without an outage.

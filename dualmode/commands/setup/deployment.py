@@ -13,13 +13,13 @@ from cryptography import x509
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding
 
+from dualmode.commands.certs import certificates
+from dualmode.commands.certs.certificates import CA_EXTRA_DAYS, CLIENT, SERVER, Pair, is_issued_by, load_pair
+from dualmode.commands.certs.hosts import hosts_of
+from dualmode.commands.certs.renewal import MEMBER_NAMES, identity, reason_to_replace
+from dualmode.commands.certs.revocations import read_lists, with_revoked
 from dualmode.commands.setup import cluster_file
 from dualmode.commands.setup.host.manifest import PASSWORDS
-from dualmode.ctl.tls import certificates
-from dualmode.ctl.tls.certificates import CA_EXTRA_DAYS, CLIENT, SERVER, Pair, is_issued_by, load_pair
-from dualmode.ctl.tls.hosts import hosts_of
-from dualmode.ctl.tls.renewal import MEMBER_NAMES, identity, reason_to_replace
-from dualmode.ctl.tls.revocations import read_lists, with_revoked
 from dualmode.edge.tls.certificates import read_certificates
 from dualmode.edge.tls.revocation import normalized_name
 

@@ -12,13 +12,13 @@ from urllib.parse import urlsplit
 
 import yaml
 
+from dualmode.commands.certs.certificates import CA_EXTRA_DAYS, DEFAULT_DAYS, load_pair, make_ca, sign_revocations
+from dualmode.commands.certs.hosts import hosts_of, parse_host
+from dualmode.commands.certs.renewal import MEMBER_NAMES, check_user
+from dualmode.commands.certs.revocations import read_lists
 from dualmode.commands.setup import cluster_file
 from dualmode.commands.setup.deployment import ADMINISTRATOR, REVOCATIONS, STATE, Deployment, pem
 from dualmode.commands.setup.host.manifest import PASSWORDS, TLS
-from dualmode.ctl.tls.certificates import CA_EXTRA_DAYS, DEFAULT_DAYS, load_pair, make_ca, sign_revocations
-from dualmode.ctl.tls.hosts import hosts_of, parse_host
-from dualmode.ctl.tls.renewal import MEMBER_NAMES, check_user
-from dualmode.ctl.tls.revocations import read_lists
 from dualmode.edge.tls.certificates import common_name, read_certificates
 
 

@@ -15,6 +15,8 @@ from typing import Final
 
 from cryptography import x509
 
+from dualmode.commands.certs.hosts import parse_host
+from dualmode.commands.certs.renewal import check_user
 from dualmode.commands.setup import cluster_file, comparison, directory, expected, founding, outputs, validation
 from dualmode.commands.setup.cluster import RunningCluster
 from dualmode.commands.setup.deployment import Deployment, pem
@@ -25,8 +27,6 @@ from dualmode.commands.setup.host.program import archive, unpack
 from dualmode.commands.setup.status import Accounts, Failure, Status
 from dualmode.commands.setup.wheels import Wheels
 from dualmode.ctl.command_line.flags import UsageError
-from dualmode.ctl.tls.hosts import parse_host
-from dualmode.ctl.tls.renewal import check_user
 
 _POLL_SECONDS: Final = 1.0
 _OUT_OF_DATE: Final = "the files are out of date, as after an edit or when a renewal is due; run `dualmode setup build`"

@@ -1,1 +1,1 @@
-"""Creating and inspecting certificates."""
+"""The expiry of certificates, as a command that connects to a cluster sees it."""

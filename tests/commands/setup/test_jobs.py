@@ -10,13 +10,13 @@ from pathlib import Path
 import pytest
 import yaml
 
+from dualmode.commands.certs import command as certs
+from dualmode.commands.certs.hosts import hosts_of
 from dualmode.commands.setup import directory, jobs
 from dualmode.commands.setup.command import SETUP
 from dualmode.commands.setup.host import file_texts, rules
 from dualmode.commands.setup.host.manifest import INTERIM_CAS
 from dualmode.ctl.invocation.local_tools import run_tool
-from dualmode.ctl.tls import certs
-from dualmode.ctl.tls.hosts import hosts_of
 from dualmode.edge.tls.revocation import RevocationList
 from tests.commands.setup.deployments import (
     HOSTS,

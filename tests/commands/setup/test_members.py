@@ -15,9 +15,9 @@ import pytest
 
 import dualmode
 from dualmode import loaded
+from dualmode.commands.certs import command as certs
 from dualmode.commands.setup.host import accounts
 from dualmode.commands.setup.host.members import LOADED_PATH, CallError, Port, Response
-from dualmode.ctl.tls import certs
 from dualmode.embed.member import wait_until
 from tests.harness.processes import free_port
 from tests.harness.servers import DUALMODE

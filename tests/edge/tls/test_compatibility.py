@@ -12,7 +12,7 @@ import trio
 import trio.testing
 from structlog.testing import capture_logs
 
-from dualmode.ctl.tls import certs as certs_command
+from dualmode.commands.certs import command as certs_command
 from dualmode.edge.tls import ClientTls, ClientTlsOptions, ServerTls, TlsOptions
 from dualmode.edge.tls.compatibility import find_problems
 from dualmode.edge.tls.monitor import CertificateMonitor

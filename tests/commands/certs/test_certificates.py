@@ -13,8 +13,8 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.x509.verification import PolicyBuilder, Store
 
-from dualmode.ctl.tls.certificates import CLIENT, SERVER, Pair, describe, issue, load_pair, make_ca
-from dualmode.ctl.tls.hosts import general_name
+from dualmode.commands.certs.certificates import CLIENT, SERVER, Pair, describe, issue, load_pair, make_ca
+from dualmode.commands.certs.hosts import general_name
 
 NOW = datetime.datetime(2026, 11, 24, 6, 0, tzinfo=datetime.UTC)
 

@@ -9,8 +9,8 @@ from typing import Final
 
 from cryptography import x509
 
-from dualmode.ctl.tls.certificates import is_issued_by
-from dualmode.ctl.tls.hosts import hosts_of
+from dualmode.commands.certs.certificates import is_issued_by
+from dualmode.commands.certs.hosts import hosts_of
 from dualmode.edge.tls.peer_chain import CertificateId
 from dualmode.edge.tls.revocation import RevocationList, normalized_name
 

@@ -9,7 +9,7 @@ from typing import Final
 
 from cryptography import x509
 
-from dualmode.ctl.tls.certificates import Pair, sign_revocations
+from dualmode.commands.certs.certificates import Pair, sign_revocations
 from dualmode.edge.tls.revocation import RevocationList
 
 _LIST: Final = re.compile(rb"-----BEGIN X509 CRL-----.*?-----END X509 CRL-----", re.DOTALL)

@@ -10,8 +10,8 @@ from pathlib import Path
 
 from cryptography import x509
 
+from dualmode.commands.certs.certificates import describe, is_issued_by
 from dualmode.ctl.command_line.flags import UsageError
-from dualmode.ctl.tls.certificates import describe, is_issued_by
 from dualmode.edge.tls import file_errors
 from dualmode.edge.tls.bundles import limiting_ca, needed_chain
 from dualmode.edge.tls.certificates import irregularities, read_certificates

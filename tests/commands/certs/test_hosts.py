@@ -2,7 +2,7 @@
 
 import pytest
 
-from dualmode.ctl.tls.hosts import parse_host
+from dualmode.commands.certs.hosts import parse_host
 
 
 @pytest.mark.parametrize(

@@ -16,9 +16,9 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ed25519, padding, rsa
 
-from dualmode.ctl.tls.certificates import load_pair, make_ca
-from dualmode.ctl.tls.certs import main
-from dualmode.ctl.tls.hosts import hosts_of
+from dualmode.commands.certs.certificates import load_pair, make_ca
+from dualmode.commands.certs.command import main
+from dualmode.commands.certs.hosts import hosts_of
 from dualmode.edge.tls import ClientTls, ClientTlsOptions, ServerTls, TlsOptions
 from tests.edge.tls.sessions import exchange
 from tests.edge.tls.shapes import IS_CA, Issued, issue, with_three_letter_country
@@ -303,7 +303,7 @@ def test_hosts_accumulate_within_a_command_and_across_commands(directory):
 @pytest.mark.parametrize(("age_days", "is_renewed"), [(240, False), (246, True), (-1, True)])
 def test_a_certificate_is_renewed_when_it_is_due(directory, monkeypatch, age_days, is_renewed):
     with monkeypatch.context() as patch:
-        patch.setattr("dualmode.ctl.tls.certificates._BACKDATED", datetime.timedelta(age_days))
+        patch.setattr("dualmode.commands.certs.certificates._BACKDATED", datetime.timedelta(age_days))
         _create(directory, "--hosts", "m1", "--client-cn", "anna", "--days", str(max(1, 365 - age_days)))
     before = _contents(directory)
     assert _create(directory) == 0

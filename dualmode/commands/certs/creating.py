@@ -18,8 +18,7 @@ from typing import Final
 
 from cryptography import x509
 
-from dualmode.ctl.command_line.flags import UsageError
-from dualmode.ctl.tls.certificates import (
+from dualmode.commands.certs.certificates import (
     CA_EXTRA_DAYS,
     CLIENT,
     DEFAULT_DAYS,
@@ -31,9 +30,10 @@ from dualmode.ctl.tls.certificates import (
     load_pair,
     make_ca,
 )
-from dualmode.ctl.tls.hosts import hosts_of, parse_host
-from dualmode.ctl.tls.renewal import MEMBER_NAMES, check_user, identity, reason_to_replace
-from dualmode.ctl.tls.revocations import with_revoked
+from dualmode.commands.certs.hosts import hosts_of, parse_host
+from dualmode.commands.certs.renewal import MEMBER_NAMES, check_user, identity, reason_to_replace
+from dualmode.commands.certs.revocations import with_revoked
+from dualmode.ctl.command_line.flags import UsageError
 from dualmode.edge.tls.certificates import common_name, read_certificates
 from dualmode.edge.tls.revocation import RevocationList
 from dualmode.runtime.directories import make_private_directory, write_durably

@@ -6,12 +6,12 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+from dualmode.commands.certs.certificates import DEFAULT_DAYS, MAX_DAYS
+from dualmode.commands.certs.creating import LOCAL_HOSTS, create, revoke
+from dualmode.commands.certs.showing import show
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import Flag, boolean, number, text
 from dualmode.ctl.invocation.local_tools import run_tool
-from dualmode.ctl.tls.certificates import DEFAULT_DAYS, MAX_DAYS
-from dualmode.ctl.tls.creating import LOCAL_HOSTS, create, revoke
-from dualmode.ctl.tls.showing import show
 
 
 def main(arguments: Sequence[str]) -> int:

@@ -1,0 +1,1 @@
+"""`dualmode certs`, and the certificates that it and `setup` create."""
