@@ -1,53 +1,15 @@
-"""Test doubles for the edge: a recording Link, and simple routes and sinks."""
+"""Test doubles for the edge: simple routes and sinks."""
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from typing import Any
 
 from dualmode.edge.mux import MuxBuilder
 from dualmode.http.interface import STREAMED, Fields, Pairs, RequestHead
-from dualmode.http.routing import Link, Mux, PeerIdentity, Sink
+from dualmode.http.routing import Link, Mux, Sink
 
 OK = Fields((b":status", b"200"), (b"content-type", b"text/plain"))
-
-
-class RecordingLink:
-    """A Link that records responses."""
-
-    def __init__(self) -> None:
-        self.peer = PeerIdentity("127.0.0.1:1", is_tls=False)
-        self.responses: list[tuple[int, Fields, bytes]] = []
-
-    def respond(self, stream_id: int, head: Fields, body: bytes, trailers: Fields | None = None) -> None:
-        self.responses.append((stream_id, head, body))
-
-    def start_response(self, stream_id: int, head: Fields) -> None:
-        raise AssertionError
-
-    def send_data(self, stream_id: int, data: bytes, end: bool = False) -> None:
-        raise AssertionError
-
-    def end_stream(self, stream_id: int, trailers: Fields | None = None) -> None:
-        raise AssertionError
-
-    def reset_stream(self, stream_id: int, error_code: int) -> None:
-        raise AssertionError
-
-    def acknowledge(self, stream_id: int, flow_bytes: int) -> None:
-        raise AssertionError
-
-    def unsent_bytes(self, stream_id: int) -> int:
-        return 0
-
-    def attach(self, stream_id: int, sink: Sink) -> None:
-        """Do nothing: the tests that use this link attach no sink."""
-
-    def is_awaited(self, stream_id: int) -> bool:
-        return True
-
-    def spawn(self, function: Callable[..., Awaitable[Any]], *args: Any) -> None:
-        raise AssertionError
 
 
 class BufferedRoute:

@@ -5,10 +5,10 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from dualmode.edge.mux import NOT_FOUND, FixedRoute, MuxBuilder, is_grpc, text_route
-from dualmode.http.interface import Fields, RequestHead
+from dualmode.http.interface import RequestHead
 from dualmode.http.routing import PeerIdentity, Route
 from dualmode.rpc.resolved_paths import resolved
-from tests.edge.fakes import RecordingLink
+from tests.rpc.fake_link import FakeLink
 
 PEER = PeerIdentity("127.0.0.1:1", is_tls=False)
 
@@ -135,21 +135,20 @@ def test_a_duplicate_path_or_invalid_prefix_fails_an_assertion() -> None:
 
 def test_fixed_routes_send_their_status_headers_and_body() -> None:
     """A fixed route always sends the same response, even to an oversized body. HEAD gets only the headers."""
-    link = RecordingLink()
+    link = FakeLink()
     NOT_FOUND.serve(link, 1, head(b"/", method=b"GET"), b"")
     NOT_FOUND.serve(link, 3, head(b"/", method=b"HEAD"), b"")
     FixedRoute(204, b"").refuse_body(link, 5, head(b"/"), b"")
-    (_, fields, body), (_, head_fields, nothing), (_, empty, _) = link.responses
-    assert isinstance(fields, Fields)
-    assert body == b"404 page not found\n"
-    assert dict(fields.pairs) == {
+    got, headed, refused = link.responses.values()
+    assert got.body == b"404 page not found\n"
+    assert dict(got.head.pairs) == {
         b":status": b"404",
         b"content-type": b"text/plain; charset=utf-8",
         b"x-content-type-options": b"nosniff",
         b"content-length": b"19",
     }
-    assert (head_fields, nothing) == (fields, b"")
-    assert empty.pairs == ((b":status", b"204"), (b"content-length", b"0"))
+    assert (headed.head, headed.body) == (got.head, b"")
+    assert refused.head.pairs == ((b":status", b"204"), (b"content-length", b"0"))
 
 
 def test_only_grpc_content_types_count_as_grpc() -> None:

@@ -1,4 +1,4 @@
-"""A fake link, route and clock, and request heads, for the tests of call observers."""
+"""A fake route and clock, and request heads, for the tests of call observers."""
 
 from __future__ import annotations
 
@@ -8,18 +8,6 @@ from dualmode.http.interface import STREAMED, Fields, RequestHead
 from dualmode.http.routing import Link, PeerIdentity, Sink
 
 PEER = PeerIdentity("10.0.0.1:5000", is_tls=True, common_name="somebody")
-
-
-class FakeLink:
-    """A link that records what is sent."""
-
-    peer = PEER
-
-    def __init__(self) -> None:
-        self.calls: list[str] = []
-
-    def __getattr__(self, name: str) -> Any:
-        return lambda *_: self.calls.append(name)
 
 
 class FakeRoute:

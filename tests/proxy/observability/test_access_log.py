@@ -19,7 +19,8 @@ from dualmode.proxy.observability.observed_calls import CLIENT_LEFT, INTERNAL_ER
 from tests.harness.grpc_client import Client
 from tests.harness.servers import Server, start_proxy
 from tests.harness.waiting import eventually
-from tests.proxy.observability.fakes import PEER, Clock, FakeLink, FakeRoute, grpc, http
+from tests.proxy.observability.fakes import PEER, Clock, FakeRoute, grpc, http
+from tests.rpc.fake_link import FakeLink
 
 HEAD = Fields((b":status", b"200"), (b"content-type", b"application/grpc"))
 
@@ -62,7 +63,7 @@ def test_a_forwarded_call_is_logged(lines: list[Any]) -> None:
     """
     sink = ForwardedSink()
     inner = FakeRoute(sink)
-    route, link = logged_route(inner, grpc()), FakeLink()
+    route, link = logged_route(inner, grpc()), FakeLink(peer=PEER)
     assert route.body_limit == STREAMED
     logged = route.serve(link, 1, grpc(), b"")
     assert logged is not None
@@ -76,7 +77,8 @@ def test_a_forwarded_call_is_logged(lines: list[Any]) -> None:
     inner.link.end_stream(1, Fields((b"grpc-status", b"5"), (b"grpc-message", b"SECRET")))
     logged.on_reset(8)
     assert sink.events == ["data", "end", "drained", "reset"]
-    assert link.calls == ["start_response", "send_data", "acknowledge", "end_stream"]
+    sent = link.response()
+    assert (sent.head, sent.body, sent.grpc_status, link.acknowledged_bytes) == (HEAD, b"SECRET 2", (5, "SECRET"), 6)
     assert lines == [
         {
             "event": "call",

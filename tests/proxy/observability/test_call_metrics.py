@@ -9,7 +9,8 @@ from dualmode.proxy.observability.call_metrics import CallMetrics
 from dualmode.proxy.observability.observed_calls import CallObservers
 from dualmode.status.catalogue import FAMILIES
 from dualmode.status.prometheus_text import render
-from tests.proxy.observability.fakes import Clock, FakeLink, FakeRoute, grpc, http
+from tests.proxy.observability.fakes import Clock, FakeRoute, grpc, http
+from tests.rpc.fake_link import FakeLink
 
 
 def record_call(metrics: CallMetrics, head: RequestHead, *fields: tuple[bytes, bytes]) -> None:

@@ -14,7 +14,8 @@ pytestmark = pytest.mark.timeout(3000)
 BUILD, STATUS = MANUAL["Changing the cluster"], "dualmode setup status"
 NEW_CA, FINISH_CA = MANUAL["Replacing the CA"].strip().split("\n\n")
 #: Issues certificates that last for that many seconds.
-BUILD_BRIEFLY = f"""{PREFIX}/bin/python -P -c 'import datetime, dualmode.main, dualmode.commands.certs.certificates as tls
+BUILD_BRIEFLY = f"""{PREFIX}/bin/python -P -c 'import datetime, dualmode.main
+import dualmode.commands.certs.certificates as tls
 tls._BACKDATED, issue = datetime.timedelta(), tls.issue
 tls.issue = lambda *arguments: issue(*arguments[:-1], %d / 86400)
 raise SystemExit(dualmode.main.main(["setup", "build", "--renew"], {{}}))'"""
