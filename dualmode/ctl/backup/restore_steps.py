@@ -30,6 +30,8 @@ _POLL_SECONDS: Final = 0.1
 #: Each question takes some milliseconds from the loading, so the pauses between them grow by this factor, up to 1 s.
 _POLL_GROWTH: Final = 1.2
 _CALL_SECONDS: Final = 20.0
+#: Members start within this time, so only a longer wait is reported with its cause and remedies.
+_USUAL_WAIT_SECONDS: Final = 30.0
 #: A chunk arrives in this time over a link of 40 kbit/s.
 _CHUNK_SECONDS: Final = 120.0
 #: Another chunk is put in flight only while they take less than this. They share the link, so each takes longer then.
@@ -65,7 +67,7 @@ def problems_in(response: Response) -> str:
 
 async def step_patiently(cluster: Cluster, request: Request, wait_seconds: float) -> Response:
     """Repeat a step while a member is absent or busy. Raises CallError, and CommandError if one cannot take part."""
-    began, is_reported = time.monotonic(), False
+    began, is_reported, is_explained = time.monotonic(), False, False
     while True:
         try:
             response = await step(cluster, request)
@@ -79,8 +81,11 @@ async def step_patiently(cluster: Cluster, request: Request, wait_seconds: float
                 raise
             problems = str(error)
         if time.monotonic() - began >= 1 and not is_reported:
-            print_status(f"waiting for up to {wait_seconds:.0f} s: {problems}")
+            print_status(f"waiting for up to {wait_seconds:.0f} s until all members are ready")
             is_reported = True
+        if time.monotonic() - began >= _USUAL_WAIT_SECONDS and not is_explained:
+            print_status(f"still waiting: {problems}")
+            is_explained = True
         if request.action == Request.UPLOAD:
             # The coordinating member passes a chunk on without reading the log. Only for a call without data does it
             # check whether the restore has ended, in which case there is nothing left to wait for.

@@ -112,15 +112,24 @@ def test_a_restore_outlasts_short_failures_of_each_step(monkeypatch, size, failu
     ],
 )
 def test_a_lasting_failure_cancels_the_restore(monkeypatch, capsys, action, failure, text, seconds):
-    """The command waits only where that may help, and then prints the reason once."""
+    """The command waits only where that may help, and prints the reason once the wait has become unusual."""
+    monkeypatch.setattr(restore_steps, "_USUAL_WAIT_SECONDS", 3)
     cluster = Scripted(monkeypatch)
     cluster.failures = {action: [failure] * 1000}
     with pytest.raises(CommandError, match=f"{text}.*{UNCHANGED}"):
         cluster.restore()
     assert (cluster.is_cancelled, cluster.reported) == (action != Request.BEGIN, [])
     assert cluster.now == pytest.approx(seconds, abs=0.5)
-    waits = [line for line in capsys.readouterr().err.splitlines() if line.startswith("waiting for up to 5 s")]
-    assert [text.removeprefix("^") in line for line in waits] == [True] * bool(seconds)
+    waits = [line for line in capsys.readouterr().err.splitlines() if line.startswith(("waiting for up", "still"))]
+    assert [text.removeprefix("^") in line for line in waits] == [False, True] * bool(seconds)
+
+
+def test_a_short_wait_shows_no_error(monkeypatch, capsys):
+    cluster = Scripted(monkeypatch)
+    cluster.failures = {Request.BEGIN: [OUTAGE] * 10 + [ABSENT] * 10}
+    cluster.restore()
+    waits = [line for line in capsys.readouterr().err.splitlines() if "waiting for up" in line or "m2" in line]
+    assert waits == ["waiting for up to 5 s until all members are ready"]
 
 
 @pytest.mark.parametrize("failure", [OUTAGE, UNIMPLEMENTED])
