@@ -241,7 +241,7 @@ class Problem(StrEnum):
         "Unexpected exceptions have kept occurring for 10 s",
     )
     REPLACED_STATE = (
-        "replaced-state", WARNING, "restoring", "a member keeps the state that a restore has replaced",
+        "replaced-state", WARNING, "restoring", "a member keeps its data from before a restore",
         "A member keeps its store from before a restore. A note unless its disk is nearly full",
     )
     WRONG_CLIENT_ADDRESS = (

@@ -74,8 +74,8 @@ def test_the_pages_for_failed_members(reader):
 def restore_all(reader):
     """Rewind to before the deletion, back that up, undo the restore, and then lose everything."""
     before = {
-        "Rewinding a cluster": "dualmode ctl put later write; " + LAST_REVISION,
-        "Undoing a restore": "dualmode ctl get app/users/ben | grep 2; dualmode backup take backups",
+        "Rewinding a cluster": LAST_REVISION,
+        "Undoing a restore": "dualmode ctl get app/users/ben | grep 2",
         "After a total loss": '[ -z "$(dualmode ctl get app/users/ben)" ]; lose m1 m2 m3',
     }
     reader.follow("recover/restoring", before, {"811": "$((deleted - 1))", "830": "$last"})
@@ -84,7 +84,7 @@ def restore_all(reader):
 @pytest.mark.slow
 def test_the_restore_page_brings_back_deleted_keys(reader):
     start_cluster(reader)
-    reader.run(DELETE_KEYS)
+    reader.run(DELETE_KEYS + "dualmode ctl put other 1")  # The page shows its counts in the plural.
     restore_all(reader)
     reader.run("dualmode ctl get app/users/ben", "... app/users/ben 2")
 

@@ -87,7 +87,7 @@ def stranded_notes(histories: Histories) -> list[str]:
                 "after the next backup"
             )
         else:
-            advice = "Their history is superseded. If you no longer need them"
+            advice = "A later history has replaced theirs. If you no longer need them"
         lines.append(f"Not pruned: no backup is known to continue {describe_chain(chain)}. {advice}, delete {files}")
     return lines
 
@@ -122,12 +122,22 @@ def problems_of(histories: Histories, now: float, name: str = "") -> list[str]:
     return problems
 
 
+def describe_histories(histories: Histories) -> list[str]:
+    """Return the lines that explain the histories in `notes_of`, if it names any."""
+    if len(histories.by_name) <= 1:
+        return []
+    lines = ["A history is a series of backups that continue each other. A restore or a wipe begins a new one."]
+    if len(histories.current) < len(histories.by_name):
+        lines.append("The cluster no longer continues a replaced history. You can still restore its backups with --to.")
+    return lines
+
+
 def notes_of(histories: Histories) -> dict[Backup, str]:
     """Return every backup, sorted by time, with a remark that may be empty."""
     numbers = {name: number for number, name in enumerate(histories.by_name, 1)}
     notes, has_encrypted = {}, any(backup.is_encrypted for backup, _ in histories.entries)
     for backup, record in histories.entries:
-        state = "" if histories.by_name[record.history] in histories.current else " (superseded)"
+        state = "" if histories.by_name[record.history] in histories.current else " (replaced)"
         history = f"history {numbers[record.history]}{state}" if len(numbers) > 1 else ""
         origin = "prepared" if record.is_prepared else DOUBTS.get(record.health)
         readable = "not encrypted" if has_encrypted and not backup.is_encrypted else ""

@@ -107,37 +107,50 @@ def warnings_for_time(plan: Plan, state: PastState, time: float) -> list[str]:
     return []
 
 
-def describe_loss(plan: Plan, state: PastState, is_file: bool = False) -> list[str]:
-    """Return the lines that say what a restore of `state` keeps and loses. A file says nothing of other backups."""
+def describe_users(plan: Plan, state: PastState) -> list[str]:
+    """Return the lines that say from which moment the users and roles of `state` are, if that is not its revision."""
     record, lines = state.entry.record, []
-    unsaved = "every write that is not in that file" if is_file else "every write that was not backed up"
-    if record.health in DOUBTS:
-        lines.append(f"Warning: {DOUBTS[record.health]}.")
     if state.revision < record.revision:
         lines.append(f"Users and roles are those of the later revision {record.revision}.")
     history = plan.histories.by_name.get(record.history)
-    # Users change without a revision, so the count of lost revisions below does not cover them.
+    # Users change without a revision, so a count of lost revisions does not cover them.
     backups = history.usable_entries if history else []
     up_to_state = [one for one in backups if one.record.revision <= state.revision]
     if state.entry in up_to_state[:-1]:
         lines.append(f"Users and roles are those of that backup, not of the later {up_to_state[-1].backup.name}.")
     elif state.runs:
         lines.append("Users and roles are those of that backup.")
-    last = plan.last_revision(history) if history else 0
+    return lines
+
+
+def describe_loss(plan: Plan, state: PastState) -> list[str]:
+    """Return the lines that say which writes a restore of `state` loses.
+
+    One location cannot know all of them, so the loss is stated in full, and its own backups serve only as examples.
+    """
+    record = state.entry.record
+    lines = [f"Warning: {DOUBTS[record.health]}."] if record.health in DOUBTS else []
+    from_cluster = [one for one in plan.routes if not one.tip.record.is_prepared]
     if record.is_prepared:
         lines.append("That backup was prepared earlier, so this repeats that choice. Its date is not that of its keys.")
         lines.append("A restore loses every write after the point that was chosen then, even if it was backed up.")
-        from_cluster = [one for one in plan.routes if not one.tip.record.is_prepared]
-        if latest := max(from_cluster, key=lambda one: one.tip.backup.taken_at, default=None):
+        if latest := _latest(from_cluster):
             lines.append(f"The cluster's own backups end at {_describe_end(latest)}.")
-    elif last > state.revision:
-        lost = "1 revision" if last == state.revision + 1 else f"{last - state.revision:,} revisions"
-        lines.append(f"A restore loses the {lost} up to {last}, and {unsaved}.")
-    elif history is None or history in plan.histories.current:
-        lines.append(f"A restore loses {unsaved}.")
-    else:
-        lines.append(f"A restore loses the writes of all later histories, and {unsaved}.")
+        return lines
+    lines.append("A restore loses every write that is not in that state.")
+    history = plan.histories.by_name.get(record.history)
+    last = plan.last_revision(history) if history else state.revision
+    if count := max(0, last - state.revision):
+        lines.append(f"That includes the {count:,} backed-up revision{'s' * (count > 1)} up to {last}.")
+    others = [one for one in from_cluster if one is not history]
+    if latest := _latest([one for one in others if one in plan.histories.current or one.last_revision > last]):
+        source = latest.tip.backup.name + " and its changes" * bool(latest.later_segments)
+        lines.append(f"That includes the writes in other backups, up to revision {latest.last_revision} in {source}.")
     return lines
+
+
+def _latest(histories: list[History]) -> History | None:
+    return max(histories, key=lambda one: one.tip.backup.taken_at, default=None)
 
 
 def describe_earlier_users(plan: Plan, state: PastState) -> list[str]:

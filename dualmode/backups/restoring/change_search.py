@@ -30,6 +30,11 @@ class FoundChange(NamedTuple):
     since: float | None
     until: float | None
 
+    @property
+    def is_gap(self) -> bool:
+        """Whether it is the combined effect of several revisions."""
+        return self.before + 1 < self.revision
+
 
 class ChangeSearch:
     """A search of one history for the changes to the wanted keys after the revision `after`."""
@@ -41,6 +46,8 @@ class ChangeSearch:
         self._after = after
         #: The last revision that has been searched.
         self.reached = 0
+        #: The first and last revision of each range that was compacted before a backup had its single changes.
+        self.gaps: list[tuple[int, int]] = []
         #: A Unix time at which the cluster had not passed that revision, if one is known.
         self._since: float | None = None
         #: The name of the row that each wanted key had at that revision.
@@ -55,7 +62,11 @@ class ChangeSearch:
     def _next_route(self) -> Route | None:
         """Return the preferred route that skips no requested revision, or else the one that skips the fewest."""
         routes = [route for route in self._past.plan.routes[self._history] if route.last > self.reached]
-        return min(routes, key=lambda route: max(route.first, self.reached, self._after), default=None)
+        start = max(self.reached, self._after)
+        if adjoining := [route for route in routes if route.first <= start]:
+            return adjoining[0]
+        # Of several backups with the same revision, the earliest has compacted the least.
+        return min(routes, key=lambda route: (route.first, route.entry.backup.taken_at), default=None)
 
     def _in_backup(self, entry: RecordedBackup) -> Iterator[FoundChange]:
         backup, file = entry.backup, self._past.snapshot(entry.backup)
@@ -64,11 +75,21 @@ class ChangeSearch:
             events = _catch_up(file, oldest, self._is_wanted, self._live)
             if events and self.reached and oldest > self._after:
                 yield FoundChange(self.reached, oldest, events, backup, self._since, until)
+            self._note_gap(entry, oldest)
             self.reached = oldest
         for revision, events in self._revisions(file.items(b"key")):
             yield FoundChange(revision - 1, revision, events, backup, self._since, until)
         self.reached = entry.record.revision
         self._since = max(one.taken_at for one, record in self._history.entries if record.revision == self.reached)
+
+    def _note_gap(self, entry: RecordedBackup, oldest: int) -> None:
+        """Record the requested revisions up to `oldest`, which `entry` has compacted."""
+        is_single_change = self.reached and oldest == self.reached + 1
+        # A recovery skips revisions, so those before it were never written in this history.
+        began = oldest if entry.record.is_prepared else self._history.ancestry_of(entry.record).restored_at
+        first = max(1, began, self.reached, self._after) + 1
+        if first <= oldest and not is_single_change:
+            self.gaps.append((first, oldest))
 
     def _in_runs(self, route: Route) -> Iterator[FoundChange]:
         segments = [segment for segment, _ in route.state_at(route.last).segments() if segment.last > self.reached]

@@ -111,8 +111,8 @@ def check_authentication(choice: Choice, found: Response, keeps_users: bool, wit
         )
     if keeps_users:
         print(
-            f"The cluster keeps its {counted(found.user_count, 'user')}, its roles and its authentication setting. For "
-            "those of that backup, as after a break-in, add --restore-users."
+            f"The cluster keeps its {counted(found.user_count, 'user')}, its roles and its authentication setting.\n"
+            "To replace them with the backup's, add --restore-users. Do that if an intruder may have changed them."
         )
     elif in_state:
         change = "stays" if in_cluster else "will be"

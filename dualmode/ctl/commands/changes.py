@@ -27,6 +27,8 @@ from dualmode.ctl.terminal.termination import clean_up_on_signal
 
 #: The number of revisions searched by default. etcd needs quadratic time to send a long history.
 _RECENT_REVISIONS: Final = 10_000
+#: The most gaps in the backups that a summary names.
+_NAMED_GAPS: Final = 3
 
 
 class Revision(NamedTuple):
@@ -54,13 +56,14 @@ class Revision(NamedTuple):
     def keys(self) -> int:
         return self.created + self.changed + self.deleted
 
-    def describe(self) -> str:
-        """Return a line such as "revision 812 deleted 4,310 keys with prefix /app/"."""
+    def describe(self, subject: str = "") -> str:
+        """Return a line such as "revision 812 deleted 4,310 keys with prefix /app/", or one about another `subject`."""
+        subject = subject or f"revision {self.revision}"
         counts = (("created", self.created), ("changed", self.changed), ("deleted", self.deleted))
         if self.keys == 1:
-            return f"revision {self.revision} {next(verb for verb, count in counts if count)} {key_text(self.prefix)}"
+            return f"{subject} {next(verb for verb, count in counts if count)} {key_text(self.prefix)}"
         actions = ", ".join(f"{verb} {counted(count, 'key')}" for verb, count in counts if count)
-        return f"revision {self.revision} {actions}{f' with prefix {key_text(self.prefix)}' if self.prefix else ''}"
+        return f"{subject} {actions}{f' with prefix {key_text(self.prefix)}' if self.prefix else ''}"
 
 
 @command
@@ -115,7 +118,7 @@ async def changes(
     if after > oldest:
         summary += f". Use --rev {oldest + 1} to search the whole history"
     elif oldest > 1:
-        summary += ". Earlier changes are compacted"
+        summary += ". Earlier changes are compacted. To search the backups, add --backup LOCATION"
     simple = "\n".join([*(found.describe() for found in shown), f"{summary}."])
     lists = {"changes": [found._asdict() for found in shown]}
     form = session.options.form
@@ -137,7 +140,8 @@ def _search_backups(
 ) -> None:
     """List the changes in the backups, each with the flags that name the point before it."""
     shown: deque[tuple[str, Record]] = deque(maxlen=limit or None)
-    matches = 0
+    matches, gap_matches = 0, 0
+    gaps: list[tuple[int, int]] = []
     with (
         clean_up_on_signal(),
         open_past(
@@ -152,14 +156,25 @@ def _search_backups(
                     record = found._asdict() | {"before_revision": change.before, "backup": change.backup.name}
                     shown.append((_describe_change(found, change, has_several), record))
                     matches += 1
+                    gap_matches += change.is_gap
+            gaps += search.gaps
             _report_unsearched(past.plan, history, search.reached)
-    summary = f"Found {counted(matches, 'change')} in the backups"
+    and_gaps = f" and {counted(gap_matches, 'gap')}" * bool(gap_matches)
+    summary = f"Found {counted(matches - gap_matches, 'change')}{and_gaps} in the backups"
     if len(shown) < matches:
         summary += f", of which --limit shows the last {len(shown)}"
+    if gaps:
+        summary += f".\n{_describe_gaps(gaps)}"
     simple, form = "\n".join([*(line for line, _ in shown), f"{summary}."]), session.options.form
     session.write(render_report(form, simple, {"changes": [record for _, record in shown]}, count=matches))
     if form == "table":
         print_status(f"{summary}.")
+
+
+def _describe_gaps(gaps: list[tuple[int, int]]) -> str:
+    ranges = [f"{first} to {last}" for first, last in gaps[-_NAMED_GAPS:]]
+    earlier = f", or of {counted(len(gaps) - len(ranges), 'earlier gap')}" * (len(gaps) > len(ranges))
+    return f"The backups lack the single changes of revisions {', '.join(ranges)}{earlier}. They were compacted first"
 
 
 def _report_unsearched(plan: Plan, history: History, reached: int) -> None:
@@ -176,9 +191,7 @@ def _report_unsearched(plan: Plan, history: History, reached: int) -> None:
 
 
 def _describe_change(found: Revision, change: FoundChange, names_history: bool) -> str:
-    text = found.describe()
-    if change.before + 1 < change.revision:
-        text = f"revisions {change.before + 1} to {text.removeprefix('revision ')}"
+    text = found.describe(f"revisions {change.before + 1} to {change.revision} together" * change.is_gap)
     since, until = (time and format_time(time) for time in (change.since, change.until))
     when = (
         f"between {since} and {until}"
@@ -187,7 +200,8 @@ def _describe_change(found: Revision, change: FoundChange, names_history: bool) 
         if since
         else f"by {until or 'the backup'}"
     )
-    return f"{text}, {when}; before it: --to {change.before}" + f" --candidate {change.backup.name}" * names_history
+    candidate = f" --candidate {change.backup.name}" * names_history
+    return f"{text}, {when}; to go back to before that, use --to {change.before}{candidate}"
 
 
 CHANGES: Final = Command(

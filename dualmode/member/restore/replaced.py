@@ -122,9 +122,10 @@ class ReplacedStores:
         if (kept := self._kept) and kept.revision > FIRST_REVISION and kept.directory.exists():
             yield Condition(
                 Problem.REPLACED_STATE,
-                f"The state that a restore has replaced at revision {kept.revision} takes {kept.size_bytes:,} bytes in "
-                f"{kept.directory}.",
-                f"To return to it, run `dualmode snapshot save --replaced {kept.revision} FILE`, and restore that "
-                "file. To free the space, run `dualmode restore --discard-replaced`, or delete that directory.",
+                f"The data from before the last restore is kept, so that you can undo the restore. It ends at revision "
+                f"{kept.revision}, and takes {kept.size_bytes:,} bytes in {kept.directory}.",
+                "If you need no undo, free the space with `dualmode restore --discard-replaced`, or delete that "
+                f"directory. To undo the restore, run `dualmode snapshot save --replaced {kept.revision} FILE`. Then "
+                "preview the undo with `dualmode restore FILE`. It loses all writes since the restore.",
                 is_harmless=self._has_space(),
             )

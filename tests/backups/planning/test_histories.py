@@ -98,7 +98,7 @@ def test_a_wiped_cluster_replaces_no_backup_until_its_history_is_accepted(tmp_pa
     assert run_backup("check", directory) == 0
     assert names_in(directory)[1:] == [good]
     assert run_backup("list", directory) == 0
-    assert "history 1 (superseded)" in capsys.readouterr().out
+    assert "history 1 (replaced)" in capsys.readouterr().out
     assert run_backup("restore", directory, "--candidate", good, "--data-dir", tmp_path / "stale") == 1
     assert "is not a candidate" in capsys.readouterr().err
 

@@ -73,7 +73,7 @@ def test_each_kind_of_point_is_restored_at_a_higher_revision_and_nothing_is_dele
         assert keys_in(backups, tmp_path / str(number)) == keys
     assert files < set(backups.iterdir())
     output = capsys.readouterr()
-    assert "A restore loses the 7 revisions up to" in output.out
+    assert "That includes the 7 backed-up revisions up to" in output.out
     assert re.findall("warning: ([^,]*)", output.err) == ["the revisions 8 to 10 have no recorded time"]
 
 
@@ -137,7 +137,8 @@ def test_changes_finds_a_compacted_deletion_and_undo_brings_the_keys_back(source
     assert main([*ctl, "undo", *keys], {}) == 0
     assert "changes --backup" in capsys.readouterr().err
     assert main([*ctl, "changes", *keys], {}) == 0
-    assert re.match("revisions 8 to 9 deleted 2 keys with prefix app/, between .* --to 7\n", capsys.readouterr().out)
+    gap = "revisions 8 to 9 together deleted 2 keys with prefix app/, between .* --to 7\n"
+    assert re.match(gap, capsys.readouterr().out)
     assert main([*ctl, "undo", *keys, "--to", "7", "--apply"], {}) == 0
     assert main([*ctl, "get", "--prefix", "app/"], {}) == 0
     assert capsys.readouterr().out.endswith("app/a\n3\napp/b\n2\n")

@@ -86,7 +86,7 @@ def test_a_repeated_prepare_names_its_loss_and_the_way_back(site):
     for _ in range(2):
         printed = site.prepare()
         assert "prepared earlier" in printed
-        assert "not backed up" not in printed
+        assert "even if it was backed up" in printed
     site.prepare(*re.search(f"`dualmode backup prepare {site.directory} (.*)`", printed)[1].split())
     assert site.restored() == "abc"
 

@@ -30,7 +30,7 @@ def test_access_that_was_taken_away_stays_away(site):
     client.RoleRevokePermission(role="reader", key=b"a")
     client.UserChangePassword(name="root", password="new")
     client.log_in("root", "new")
-    assert re.search("keeps its 1 user, .* add --restore-users", site.restore("--apply", "--user=root:new"))
+    assert re.search("keeps its 1 user, .*\n.* add --restore-users", site.restore("--apply", "--user=root:new"))
     assert error_of(client.Range, key=b"a")[0] is grpc.StatusCode.UNAUTHENTICATED
     assert error_of(lambda: client.log_in("root", "old"))[0] is grpc.StatusCode.INVALID_ARGUMENT
     client.log_in("root", "new")
@@ -146,7 +146,7 @@ def test_a_second_rewind_keeps_the_original_state_and_the_printed_command_saves_
     assert "add --discard-replaced" in site.run("restore", second, "--apply", status=1)
     site.run("restore", second, "--discard-replaced")  # A preview deletes nothing.
     assert keys_of(site.client) == GOOD
-    undo = re.search("To undo that, run `dualmode ([^`]*)`", printed)[1]
+    undo = re.search("save that data with `dualmode ([^`]*)`", printed)[1]
     run(*shlex.split(undo.replace("FILE", str(original := tmp_path / "original.db"))))
     site.run("restore", original, "--apply")
     assert keys_of(site.client) == BAD | {"never backed up": "1"}

@@ -45,7 +45,7 @@ pytestmark = pytest.mark.slow
 def test_a_restore_is_previewed_applied_and_undone(site, tmp_path):
     preview = site.restore()
     assert "has 1 key. It replaces the 2 keys" in preview
-    assert "only when the file was written or copied" in preview
+    assert "That time is the date of the file" in preview
     assert preview.endswith("run this again with: --apply\n")
     assert (keys_of(site.client), restore_files(site.data_dir)) == (BAD, [])
     term, watch = (
@@ -63,7 +63,7 @@ def test_a_restore_is_previewed_applied_and_undone(site, tmp_path):
     site.run("ctl", "diagnose")
     assert "ends at revision 4" in site.run("snapshot", "save", "--replaced=3", tmp_path / "bad.db", status=5)
     site.run("snapshot", "save", "--replaced=4", tmp_path / "bad.db")
-    assert "loses every write that is not in that file" in site.run("restore", tmp_path / "bad.db", "--apply")
+    assert "loses every write that is not in that state" in site.run("restore", tmp_path / "bad.db", "--apply")
     assert keys_of(site.client) == BAD
     eventually(lambda: len(list(site.data_dir.glob("member/store*"))) == 2, "only the last replaced store is kept")
     assert "has deleted" in site.run("restore", "--discard-replaced")
@@ -126,7 +126,7 @@ def test_only_root_restores_and_no_token_or_permission_survives(site, tmp_path, 
     monkeypatch.setattr(restore_steps, "step", losing_the_response)
     printed = site.run("restore", secured, *flags, "--user=root:new", "--accept-other-password")
     assert "Restored 2 keys" in printed
-    assert "restore that file with --restore-users" in printed
+    assert "`dualmode restore FILE --restore-users " in printed
     assert ":new" not in printed
     site.run("restore", secured, "--user=root:old")
     assert error_of(site.client.Range, key=b"a")[0] is grpc.StatusCode.UNAUTHENTICATED
