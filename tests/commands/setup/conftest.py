@@ -3,6 +3,7 @@
 import pytest
 
 from tests.commands.setup.deployments import Members, setup, write_wheels
+from tests.commands.setup.hosts import Host
 
 
 @pytest.fixture
@@ -23,3 +24,11 @@ def cluster(members, capsys):
     members.apply()
     capsys.readouterr()
     return members
+
+
+@pytest.fixture
+def host(tmp_path, monkeypatch):
+    """Return a machine whose member serves."""
+    host = Host(tmp_path, monkeypatch)
+    host.apply("good")
+    return host

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from dualmode.backups.recording.status import JobStatus
-from dualmode.commands.setup.host import applying, checking, machine
+from dualmode.commands.setup.host import applying, checking, machine, removal
 from dualmode.commands.setup.host.manifest import BACKUP_UNITS, INTERIM_CAS, TLS, Manifest
 from dualmode.commands.setup.host.members import Response
 from dualmode.commands.setup.host.rules import Wait
@@ -37,6 +37,7 @@ class Host:
         self.written = []
         monkeypatch.setattr(machine, "write", lambda file, content, mode: self.written.append(file.name))
         monkeypatch.setattr(machine, "create_user", lambda: None)
+        monkeypatch.setattr(removal, "RECORD", SimpleNamespace(unlink=lambda missing_ok: None))
         for name in ("run", "link"):
             monkeypatch.setattr(machine, name, lambda *words: pytest.fail(f"the real machine would get {words}"))
         monkeypatch.setattr(machine, "read", lambda _: b"")

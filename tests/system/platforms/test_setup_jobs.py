@@ -229,9 +229,14 @@ def test_a_rehearsal_is_removed_and_etcds_data_moves_in(admin, enclosure):
         ["/var/lib/dualmode/data", "/var/lib/dualmode-backup", "/root/m1.pyz"],
     )
     admin.hosts["m1"].run("ls /var/lib/dualmode/data/member /var/lib/dualmode-backup/*.db && ! pgrep -u dualmode")
-    admin.run("rm -r deployment; " + MANUAL["Setting up"])  # The next rehearsal's files can remove the last one.
+    admin.run("rm -rf earlier; mv deployment earlier; " + MANUAL["Setting up"])
+    wipe = "--uninstall --delete-data --delete-backups"
+    for host, flags in (("m1", ""), ("m1", wipe), ("m2", wipe)):
+        admin.refused(admin.on(host, f"python3 {host}.pyz {flags}"), "another cluster")
+    admin.run(admin.on("m1", f"python3 m1.pyz {wipe} --accept-other-cluster"))
+    admin.run(admin.on("m2", "python3 m2.pyz --uninstall", "earlier/hosts/m2.pyz"))
     for host in MEMBERS:
-        admin.run(admin.on(host, f"python3 {host}.pyz --uninstall --delete-data --delete-backups"))
+        admin.run(admin.on(host, f"python3 {host}.pyz {wipe}", f"earlier/hosts/{host}.pyz"))
         places = "/etc/dualmode /opt/dualmode /var/lib/dualmode* /etc/systemd/system /usr/local/bin"
         assert admin.hosts[host].run(f"find {places} ! -type d -path '*dualmode*'") == ""
 

@@ -96,6 +96,10 @@ class Application:
     def check(self, scratch: Path, trial_build: Path | None) -> None:
         """Install the program beside the running one, or for a dry run in `trial_build`, and check the file with it."""
         if self.file.is_leaving:
+            if not _is_set_up() and (units := removal.active_units([MEMBER_UNIT, *BACKUP_UNITS])):
+                raise ValueError(
+                    f"`setup` has not set up this machine; run `systemctl disable --now {' '.join(units)}`"
+                )
             return
         build = self._build
         if not machine.is_built(build):
@@ -130,11 +134,14 @@ class Application:
 
     def apply(self) -> None:
         """Make the changes, and list them in `changes`."""
+        if self.file.is_leaving and not _is_set_up():  # `APPLIED` would claim any data here for this cluster.
+            return
         if machine.read(APPLIED) != self.file.to_json():
             machine.write(APPLIED, self.file.to_json(), 0o644)  # From now on, older files are refused.
         if self.file.is_leaving:
             self._leave()
             return
+        removal.RECORD.unlink(missing_ok=True)
         self._note(built_at=self.file.built_at, failure="")
         if machine.read(CONFIGURATION / "cluster.yml") != self._contents.get("cluster.yml", b""):
             _store({CONFIGURATION / "cluster.yml": (self._contents.get("cluster.yml", b""), 0o600)})
@@ -447,6 +454,7 @@ class Application:
         self._wait(self._wait_before_leaving)
         stored, secrets = removal.Removal(self.file, b""), removal.secrets()
         self.changes += ["stopped the units"] * removal.stop([*reversed(BACKUP_UNITS), MEMBER_UNIT])
+        stored.remember()
         removal.delete(secrets)
         self.changes += ["deleted the keys"] * bool(secrets)
         for line in stored.remaining():
@@ -464,6 +472,11 @@ class Application:
 
     def _report(self, text: str) -> None:
         print(f"{self.file.host}: {text}", file=sys.stderr, flush=True)
+
+
+def _is_set_up() -> bool:
+    """Return whether the machine has evidence of its cluster, with which `check_cluster` has compared the file."""
+    return APPLIED.exists() or (TLS / "ca.pem").exists()
 
 
 def _differing(files: Files) -> list[str]:

@@ -25,12 +25,37 @@ from dualmode.commands.setup.host.manifest import (
     Manifest,
 )
 from dualmode.commands.setup.host.members import DIAGNOSIS_PATH, LOADED_PATH, Port, Response, for_each
-from dualmode.commands.setup.host.removal import UNINSTALL
+from dualmode.commands.setup.host.removal import ACCEPT_OTHER_CLUSTER, DELETE_BACKUPS, DELETE_DATA, UNINSTALL, Removal
 from dualmode.commands.setup.host.turns import Cluster
 
 _READER: Final = "dualmode/commands/setup/host/read_installed.py"
 #: A member that restarts closes connections too, so a refusal must last.
 _REFUSAL_SECONDS: Final = 3.0
+
+
+def check_cluster(file: Manifest, is_uninstalling: bool) -> None:
+    """Raise ValueError if this machine's installation, or what a removal has kept, is not of the file's cluster.
+
+    The evidence is a CA in common. A directory lists every CA that it has had, and adoption keeps the trusted ones.
+    """
+    stored = Removal(file, b"")
+    installed = _fingerprints(machine.read(TLS / "ca.pem"))
+    known = {*installed, *(stored.owner.authorities if stored.owner else ())}
+    if known & set(file.authorities):
+        return
+    if installed or APPLIED.exists():
+        raise ValueError(
+            f"{rules.OTHER_CLUSTER}. Only if this machine's cluster is no longer needed, first run this file with "
+            f"{UNINSTALL} {ACCEPT_OTHER_CLUSTER}"
+        )
+    places = ", ".join(dict.fromkeys(str(one.parent) for one in (*stored.data, *stored.backups)))
+    if places and (known or is_uninstalling):  # Data without a record may be on the disk of a replaced machine.
+        whose = "another cluster" if known else "a cluster of which it has no record"
+        raise ValueError(
+            f"this machine still has files of {whose} in {places}. Check the machine and the file. If both are right, "
+            f"move those files elsewhere or, to delete them for good, run this file with {UNINSTALL} {DELETE_DATA} "
+            f"{DELETE_BACKUPS} {ACCEPT_OTHER_CLUSTER}"
+        )
 
 
 def check_identity(file: Manifest, accepts_older_copy: bool, is_uninstalling: bool = False) -> None:

@@ -16,7 +16,7 @@ from typing import Final
 
 from dualmode.commands.setup.host import machine, removal
 from dualmode.commands.setup.host.applying import Application, UnfinishedError
-from dualmode.commands.setup.host.checking import check_identity
+from dualmode.commands.setup.host.checking import check_cluster, check_identity
 from dualmode.commands.setup.host.manifest import DEFAULT_BACKUPS, VARIABLES
 
 EXIT_UNFINISHED: Final = 3
@@ -64,6 +64,9 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument(
         removal.DELETE_BACKUPS, action="store_true", help=f"When uninstalling, delete those in {DEFAULT_BACKUPS} too."
     )
+    parser.add_argument(
+        removal.ACCEPT_OTHER_CLUSTER, action="store_true", help="Uninstall even if this machine is of another cluster."
+    )
     parser.add_argument("--in-background", action="store_true", help=argparse.SUPPRESS)
     return parser
 
@@ -74,8 +77,8 @@ def main() -> int:
     try:
         if os.geteuid() or not Path("/run/systemd/system").is_dir():
             raise ValueError("run this as root, on a machine with systemd")
-        if (flags.delete_data or flags.delete_backups) and not flags.uninstall:
-            raise ValueError(f"to delete the data or the backups, also pass {removal.UNINSTALL}")
+        if (flags.delete_data or flags.delete_backups or flags.accept_other_cluster) and not flags.uninstall:
+            raise ValueError(f"these flags are for a removal, so also pass {removal.UNINSTALL}")
         os.umask(0o022)  # The member's user must be able to read the program.
         contents = unpack(Path(sys.argv[0]).read_bytes())
         application = Application(contents, flags.wait, flags.in_background)
@@ -101,6 +104,8 @@ def _run(application: Application, contents: Mapping[str, bytes], flags: argpars
             fcntl.flock(os.open(_RUNTIME, os.O_RDONLY), fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise ValueError("another host file is being applied on this machine; repeat this afterwards") from None
+    if not (flags.uninstall and flags.accept_other_cluster):
+        check_cluster(application.file, flags.uninstall)
     check_identity(application.file, flags.from_older_copy, flags.uninstall)
     if flags.uninstall:
         _uninstall(application, contents, flags)

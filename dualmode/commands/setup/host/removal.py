@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import pwd
 import shutil
 from collections.abc import Iterable
@@ -24,6 +25,7 @@ from dualmode.commands.setup.host.manifest import (
     PROXY_DATA,
     PROXY_OPTIONS,
     PROXY_PAIRS,
+    STATE_DIRECTORY,
     TLS,
     VARIABLES,
     Manifest,
@@ -32,6 +34,9 @@ from dualmode.commands.setup.host.manifest import (
 UNINSTALL: Final = "--uninstall"
 DELETE_DATA: Final = "--delete-data"
 DELETE_BACKUPS: Final = "--delete-backups"
+ACCEPT_OTHER_CLUSTER: Final = "--accept-other-cluster"
+#: Names the cluster whose data or backups a removal has kept. It is beside the data, so that it moves with the disk.
+RECORD: Final = STATE_DIRECTORY / "removed.json"
 _TLS_NAMES: Final = (
     *(f"{name}{end}.pem" for name in (*PAIRS, *PROXY_PAIRS) for end in ("", "-key")),
     *("ca.pem", "crl.pem", PASSWORDS),
@@ -73,44 +78,71 @@ def delete(paths: Iterable[Path]) -> None:
 
 
 class Removal:
-    """What a machine has stored. Create this before client.env is deleted."""
+    """What a machine has stored, and for which cluster. Create this before client.env is deleted."""
 
     def __init__(self, file: Manifest, variables: bytes) -> None:
-        """`variables` are those in the host file, which count if the machine no longer has its own."""
-        applied = Manifest.from_json(content) if (content := machine.read(APPLIED)) else file
-        self._data = list(dict.fromkeys([DATA, *map(Path, (*applied.directories, *file.directories))]))
+        """`variables` are those in the host file, which count if the machine has no record of its own."""
+        record = machine.read(RECORD)
+        # With options but no `APPLIED`, the machine has been set up by hand since that record.
+        content = machine.read(APPLIED) or (b"" if MEMBER_OPTIONS.exists() else record)
+        #: The last file that was applied here, if that is known.
+        self.owner = Manifest.from_json(content) if content else None
+        self._data = list(dict.fromkeys([DATA, *map(Path, (self.owner or file).directories)]))
         found = file_texts.read_variables((machine.read(VARIABLES) or variables).decode())
         self._location = found.get("BACKUP_LOCATION", str(DEFAULT_BACKUPS))
+        if record and not VARIABLES.exists():
+            self._location = json.loads(record)["backup_location"]
+
+    @property
+    def data(self) -> list[Path]:
+        """What `DELETE_DATA` deletes."""
+        return [one for one in _own_entries(self._data) if not Path(self._location).is_relative_to(one)]
+
+    @property
+    def backups(self) -> list[Path]:
+        """What `DELETE_BACKUPS` deletes."""
+        return _own_entries([DEFAULT_BACKUPS])
+
+    def remember(self) -> None:
+        """Record whose data and backups stay, and where they are."""
+        if self.owner:
+            record = json.loads(self.owner.to_json()) | {"backup_location": self._location}
+            machine.write(RECORD, json.dumps(record).encode(), 0o600)
 
     def uninstall(self, deletes_data: bool, deletes_backups: bool, is_dry_run: bool) -> list[str]:
         """Stop the units, and delete them with the program and the settings. Return the changes."""
         if not APPLIED.exists() and (machine.UNITS / MEMBER_UNIT).exists():
             raise ValueError("`setup` has not set up this machine, so remove its units yourself")
         units = [*reversed(BACKUP_UNITS), MEMBER_UNIT]
-        data = [one for one in _own_entries(self._data) if not Path(self._location).is_relative_to(one)]
+        changes = ["stopped the units"] * bool(active_units(units) if is_dry_run else stop(units))
         steps = {
-            "data": data * deletes_data,
-            "backups": _own_entries([DEFAULT_BACKUPS]) * deletes_backups,
+            "data": self.data * deletes_data,
+            "backups": self.backups * deletes_backups,
             "keys": secrets(),
             "program": _installed_files() if APPLIED.exists() else [],
         }
-        changes = ["stopped the units"] * bool(active_units(units) if is_dry_run else stop(units))
         if not is_dry_run:
+            self.remember()
             for paths in steps.values():
                 delete(paths)
             machine.run("systemctl", "daemon-reload")
+            if not self._kept_directories():
+                RECORD.unlink(missing_ok=True)
         return changes + [f"deleted the {name}" for name, paths in steps.items() if paths]
 
     def remaining(self) -> list[str]:
         """Return a line for each place that may still have secrets."""
-        places = {f"{one} has the data: all values and password hashes": one for one in self._data}
-        places |= {f"{one} has backups of the data": Path(one) for one in (str(DEFAULT_BACKUPS), self._location)}
-        lines = [text for text, path in places.items() if path.is_dir() and any(path.iterdir())]
+        lines = self._kept_directories()
         if "://" in self._location:
             lines.append(f"{self._location} has backups, and the bucket's credentials stay valid")
         public = (APPLIED, NOTES, MEMBER_OPTIONS, file_texts.FOUNDED)
         lines += [f"{one} may have keys" for one in sorted(CONFIGURATION.glob("[!.]*")) if one not in public]
         return [f"kept: {line}" for line in lines]
+
+    def _kept_directories(self) -> list[str]:
+        places = {f"{one} has the data: all values and password hashes": one for one in self._data}
+        places |= {f"{one} has backups of the data": Path(one) for one in (str(DEFAULT_BACKUPS), self._location)}
+        return [text for text, path in places.items() if path.is_dir() and set(path.iterdir()) - {RECORD}]
 
 
 def _own_entries(directories: Iterable[Path]) -> list[Path]:

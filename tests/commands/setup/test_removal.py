@@ -1,0 +1,157 @@
+"""What a removal deletes and keeps, and which files may remove or replace a machine's data."""
+
+import itertools
+import json
+import re
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+
+from dualmode.commands.setup.host import (
+    machine,
+    manifest,
+    removal,
+)
+from dualmode.commands.setup.host.manifest import BACKUP_UNITS, Manifest
+from tests.commands.setup.hosts import HOSTS, Host, Killed
+
+WIPE = "--uninstall --delete-data --delete-backups"
+
+
+@pytest.mark.parametrize(("deletes_data", "deletes_backups"), [*itertools.product((False, True), repeat=2)])
+def test_removal_keeps_the_data_and_the_backups_unless_asked(host, deletes_data, deletes_backups):
+    kept = {manifest.DATA / "member": not deletes_data, manifest.DEFAULT_BACKUPS / "a.db": not deletes_backups}
+    kept[manifest.TLS.resolve() / "ca-key.pem"] = True
+    for file in kept:
+        machine.write(file, b"kept", 0o600)
+    before, stored = host.files(), removal.Removal(Manifest("m1", HOSTS), b"")
+    changes = stored.uninstall(deletes_data, deletes_backups, is_dry_run=True)
+    assert (host.files(), len(host.units)) == (before, 2)
+    assert stored.uninstall(deletes_data, deletes_backups, is_dry_run=False) == changes
+    expected = sorted(file for file, is_kept in kept.items() if is_kept)
+    record = set() if deletes_data and deletes_backups else {removal.RECORD}
+    assert ({host.root / name for name in host.files()}, host.units) == ({*expected, *record}, set())
+    assert sorted(Path(line.split()[1]) for line in stored.remaining()) == [file.parent for file in expected]
+    assert stored.uninstall(deletes_data, deletes_backups, is_dry_run=False) == []
+
+
+def test_backups_inside_the_data_directory_are_not_deleted_with_the_data(host):
+    machine.write(manifest.DATA / "backups/a.db", b"kept", 0o600)
+    manifest.VARIABLES.write_text(f"BACKUP_LOCATION={manifest.DATA}/backups\n")
+    removal.Removal(Manifest("m1", HOSTS), b"").uninstall(deletes_data=True, deletes_backups=False, is_dry_run=False)
+    assert {host.root / name for name in host.files()} == {manifest.DATA / "backups/a.db", removal.RECORD}
+
+
+def test_a_removed_host_keeps_no_secret_but_its_data(host, capsys):
+    machine.write(manifest.DATA / "member", b"data", 0o600)
+    assert host.apply("good", removed=["m1"]) == ["stopped the units", "deleted the keys"]
+    assert not any(b"secret" in content for content in host.files().values())
+    assert f"kept: {manifest.DATA} has the data" in capsys.readouterr().err
+
+
+def store_data():
+    for file in (manifest.DATA / "member", manifest.DEFAULT_BACKUPS / "a.db"):
+        machine.write(file, b"kept", 0o600)
+
+
+def as_0_13_0_left_it(host):
+    applied = json.loads(manifest.APPLIED.read_text())
+    manifest.APPLIED.write_text(json.dumps({name: applied[name] for name in ("host", "hosts", "authorities")}))
+    manifest.NOTES.unlink()
+
+
+STATES = {
+    "running": lambda host: None,
+    "set up by 0.13.0": as_0_13_0_left_it,
+    "with a new CA": lambda host: host.apply("good", authorities=["ours", "new"]),
+    "without its certificates yet": lambda host: manifest.TLS.unlink(),
+    "removed": lambda host: host.apply("good", removed=["m1"]),
+    "uninstalled": lambda host: host.run_file("--uninstall"),
+    "with only its data": lambda host: host.run_file("--uninstall --delete-backups"),
+    "with only its backups": lambda host: host.run_file("--uninstall --delete-data"),
+}
+
+
+@pytest.mark.parametrize("state", STATES)
+def test_only_its_own_clusters_file_changes_a_machine(host, state):
+    store_data()
+    STATES[state](host)
+    before = host.files(), set(host.units)
+    for flags, removed in itertools.product((WIPE, "--uninstall", "", "--from-older-copy"), ([], ["m1"])):
+        with pytest.raises(ValueError, match="another cluster"):
+            host.run_file(flags, ["theirs"], removed=removed)
+        assert (host.files(), host.units) == before
+    host.run_file(WIPE, ["ours", "newer"])
+    assert not any(content == b"kept" for content in host.files().values())
+    host.run_file("", ["theirs"])
+
+
+@pytest.mark.parametrize("state", STATES)
+def test_the_remedy_for_another_clusters_remains_works(host, state):
+    store_data()
+    STATES[state](host)
+    for is_installed in [True, False] if manifest.APPLIED.exists() else [False]:
+        with pytest.raises(ValueError, match="another cluster") as raised:
+            host.run_file("", ["theirs"])
+        remedy = re.search(r"--uninstall( --[\w-]+)+", str(raised.value))[0]
+        assert ("--delete" in remedy) != is_installed
+        host.run_file(remedy, ["theirs"])
+    assert not any(content == b"kept" for content in host.files().values())
+    host.run_file("", ["theirs"])
+
+
+def test_kept_data_serves_its_own_cluster_again_and_hinders_no_other_once_it_is_moved(host):
+    store_data()
+    host.run_file("--uninstall")
+    host.run_file()
+    for path in (manifest.DATA, manifest.DEFAULT_BACKUPS):
+        path.rename(host.root / path.name)
+    host.run_file("", ["theirs"])
+    host.apply("good", authorities=["theirs"])
+    store_data()
+    with pytest.raises(ValueError, match="another cluster"):
+        host.run_file(WIPE)
+
+
+def test_data_of_an_unknown_cluster_is_not_deleted_even_after_a_removed_hosts_file(tmp_path, monkeypatch):
+    host = Host(tmp_path, monkeypatch)
+    store_data()
+    before = host.files()
+    assert host.run_file(removed=["m1"]) == []
+    with pytest.raises(ValueError, match="no record"):
+        host.run_file(WIPE)
+    host.units.add(BACKUP_UNITS[0])
+    with pytest.raises(ValueError, match="has not set up this machine"):
+        host.run_file(removed=["m1"])
+    assert (host.files(), host.units) == (before, {BACKUP_UNITS[0]})
+
+
+def test_a_removal_can_be_killed_at_any_step(tmp_path, monkeypatch):
+    for steps in itertools.count():
+        with monkeypatch.context() as patch:
+            host = Host(tmp_path / str(steps), patch)
+            host.apply("good")
+            store_data()
+            host.steps_left = steps
+            with suppress(Killed):
+                host.run_file("--uninstall")
+            was_killed, host.steps_left = host.steps_left < 0, float("inf")
+            with pytest.raises(ValueError, match="another cluster"):
+                host.run_file(WIPE, ["theirs"])
+            host.run_file(WIPE)
+            assert host.files() == {}
+        if not was_killed:
+            break
+    assert steps > 2
+
+
+@pytest.mark.parametrize("first", ["uninstalled", "removed"])
+def test_a_later_removal_still_knows_a_location_that_was_set_by_hand(host, capsys, first):
+    machine.write(backup := manifest.DATA / "backups/a.db", b"kept", 0o600)
+    manifest.VARIABLES.write_text(f"BACKUP_LOCATION={backup.parent}\n")
+    STATES[first](host)
+    for _ in range(2):
+        capsys.readouterr()
+        host.run_file(WIPE)
+        assert (backup.exists(), f"{backup.parent} has backups" in capsys.readouterr().err) == (True, True)
