@@ -65,7 +65,7 @@ class State:
     hosts: list[str] = field(default_factory=list)
     proxies: list[str] = field(default_factory=list)
     removed: list[str] = field(default_factory=list)
-    #: The users whose passwords a revoked user or proxy knows.
+    #: The users whose passwords a revoked user or proxy may know, including any that `setup` has not set.
     exposed_passwords: list[str] = field(default_factory=list)
     #: Where the directory was first built. A copy keeps this, so that it is no different from the original.
     place: str = ""
@@ -199,7 +199,7 @@ class Deployment:
 
     def expose_passwords(self, names: Iterable[str]) -> None:
         """Record that these users' passwords, if they have any, must be replaced."""
-        self.state.exposed_passwords = sorted({*self.state.exposed_passwords, *names} & self.passwords.keys())
+        self.state.exposed_passwords = sorted({*self.state.exposed_passwords, *names})
 
     @property
     def next_step(self) -> str:
@@ -279,7 +279,7 @@ class Deployment:
             if any(self.is_revoked(one) and one.serial_number not in known for one in issued):
                 self.revoke(issued)
                 completed.append(name)
-        self.expose_passwords(self.revoked_users)
+        self.expose_passwords(self.revoked_users & self.passwords.keys())
         return completed
 
     def update_hosts(self, remove: Sequence[str]) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import datetime
 import json
-import secrets
 import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
@@ -91,14 +90,16 @@ class _Job:
 
 
 @contextmanager
-def _job(path: Path, wheels: Path | None = None, remove: Sequence[str] = ()) -> Iterator[_Job]:
+def _job(path: Path, wheels: Path | None = None, remove: Sequence[str] = (), is_strict: bool = True) -> Iterator[_Job]:
+    """Lock and load a directory. Unless `is_strict`, the caller checks its cluster.yml."""
     with directory.locked(path):
         job = _Job(path, Deployment(directory.load(path), _now()), wheels, remove)
         for name in job.deployment.complete_revocations():
             remedy = f"`dualmode setup user {name}` issues a new one"
             print(f"warning: crl.pem revokes {name}, so its later certificates go too; {remedy}", file=sys.stderr)
         job.deployment.update_hosts(remove)
-        validation.check(job.deployment.settings)
+        if is_strict:
+            validation.check(job.deployment.settings)
         yield job
 
 
@@ -186,7 +187,14 @@ def user(
         password = deployment.new_password(name) if with_password or name in deployment.passwords else ""
         job.files()  # Nothing may fail in the directory after the cluster has changed.
         call = job.connect(endpoints).call
-        if not accounts.is_auth_enabled(call):
+        try:
+            is_protected = accounts.is_auth_enabled(call)
+        except CallError as error:
+            raise ValueError(
+                f"cannot set up {name}: {error}. Apply the hosts' files first or, if that is done, see `dualmode setup "
+                "status`"
+            ) from None
+        if not is_protected:
             raise ValueError(
                 "authentication is off, so this certificate would have full access. Apply the hosts' files, or for "
                 "an adopted cluster see `dualmode help authentication`"
@@ -194,9 +202,15 @@ def user(
         steps = accounts.user_steps(call, name, prefixes, password, is_root=kubernetes)
         if not (prefixes or kubernetes) and any(method == "auth/user/add" for _, method, _ in steps):
             raise UsageError(f"the new user {name} needs --read, --readwrite or --kubernetes")
+        if name in deployment.state.exposed_passwords:  # A revocation has reached no member.
+            steps.append(accounts.password_step(name, ""))
+            deployment.set_password(name, "")
+        kept = accounts.other_access(call, name, prefixes, is_root=kubernetes)
         if not dry_run:
             accounts.run_steps(call, steps)
         job.finish(dry_run, [description for description, _, _ in steps])
+        if kept:
+            print(f"{name} keeps: {', '.join(kept)}.")
         if deployment.settings.proxies and name != "root":
             usage = "once they have applied their files" if password else "only if you repeat this with --with-password"
             print(f"{name} can use the proxies {usage}.")
@@ -211,8 +225,10 @@ def user(
 def revoke(words: Sequence[str], dir: Path, dry_run: bool, endpoints: str, host: bool) -> None:  # noqa: A002
     """Revoke all certificates of a user or a host, and the user's password."""
     name = parse_host(_arguments(words, 1)[0]) if host else _arguments(words, 1)[0]
-    with _job(dir) as job:
+    with _job(dir, is_strict=False) as job:
         deployment = job.deployment
+        for mistake in validation.tolerable_mistakes(deployment.settings):  # None may delay a revocation.
+            print(f"warning: {mistake}", file=sys.stderr)
         found = deployment.issued(f"{'hosts' if host else 'users'}/{name}")
         if (host or name == "root") and not deployment.authorities[deployment.hosts_issuer].pair:
             raise ValueError(
@@ -228,19 +244,19 @@ def revoke(words: Sequence[str], dir: Path, dry_run: bool, endpoints: str, host:
         count = deployment.revoke(found)
         if host and deployment.issued(f"hosts/{name}/client"):
             deployment.expose_passwords(deployment.passwords)
-        changed = [] if host or name not in deployment.passwords else _end_password(job, endpoints, name, dry_run)
+        changed = [] if host else _end_password(job, endpoints, name, dry_run)
         job.finish(dry_run, changed)
         print(f"Certificates to revoke: {count}. Each host accepts them until it has applied its file.")
         for exposed, remedy in job.expected.exposed_passwords.items():
-            print(f"The password of {exposed} is still valid; {remedy}.")
-        if not host and name in deployment.passwords:
-            raise ValueError("the files are ready, but no member has changed the password; repeat this command")
+            print(f"The password of {exposed} may still be valid; {remedy}.")
+        if not host and name in deployment.state.exposed_passwords:
+            raise ValueError("the files are ready, but no member has ended the user's password; repeat this command")
 
 
 def _end_password(job: _Job, endpoints: str, name: str, is_dry_run: bool) -> list[str]:
-    """Give a user a password that is stored nowhere, since its own works with any other user's certificate."""
+    """End a user's password, however it was set, since it works with any other user's certificate."""
     job.deployment.expose_passwords([name])
-    step = accounts.password_step(name, secrets.token_hex(24))
+    step = accounts.password_step(name, "")
     try:
         call = job.connect(endpoints).call
         if name in call("auth/user/list").get("users", ()) and not is_dry_run:
@@ -302,12 +318,14 @@ def status(words: Sequence[str], dir: Path, endpoints: str, wait: float, write_o
     if write_out not in ("simple", "json"):
         raise UsageError("--write-out must be simple or json")
     deadline, is_built, passwords = time.monotonic() + wait, True, {}
+    mistakes = []
     if (dir / expected.NAME).exists():
         summary = Expected.from_json((dir / expected.NAME).read_bytes())
         cas, *pair = ((dir / f"{name}.pem").read_bytes() for name in ("ca", "client", "client-key"))
         cluster = RunningCluster(summary, cas, b"".join(pair), _items(endpoints))
     else:
-        with _job(dir) as job:
+        with _job(dir, is_strict=False) as job:
+            mistakes = validation.tolerable_mistakes(job.deployment.settings)
             is_built, passwords = not directory.differing(dir, job.files()), job.deployment.passwords
             summary, cluster = job.expected, job.connect(endpoints)
     awaited = ""
@@ -315,6 +333,7 @@ def status(words: Sequence[str], dir: Path, endpoints: str, wait: float, write_o
         reports = cluster.reports()
         found = _accounts(cluster, passwords) if any(reports[host].diagnosis for host in summary.hosts) else Accounts()
         result = Status(summary, reports, found, _now().timestamp())
+        result.failures += [Failure(str(mistake), needs_command=True) for mistake in mistakes]
         result.failures += [Failure(f"T{_OUT_OF_DATE[1:]}", needs_command=True)] * (not is_built)
         if not result.failures or any(one.needs_command for one in result.failures) or time.monotonic() >= deadline:
             break
@@ -325,6 +344,12 @@ def status(words: Sequence[str], dir: Path, endpoints: str, wait: float, write_o
     print(json.dumps(result.to_json()) if write_out == "json" else result.text())
     if result.failures:
         raise ValueError("the cluster does not match the directory, or has a problem" if is_built else _OUT_OF_DATE)
+    if result.unchecked:
+        hosts = ", ".join(one.host for one in result.unchecked)
+        raise ValueError(
+            f"no problem was found, but the release on {hosts} does not report all that `status` checks. Until you "
+            "upgrade, run `systemctl --failed` there"
+        )
 
 
 def _accounts(cluster: RunningCluster, passwords: Mapping[str, str]) -> Accounts:

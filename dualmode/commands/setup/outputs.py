@@ -124,7 +124,7 @@ def summarize(deployment: Deployment, wheels: Wheels) -> Expected:
         exposed_passwords={
             name: f"run `dualmode setup revoke {name}`"
             if name in deployment.revoked_users
-            else f"run `dualmode setup user {name}`, and apply the proxies' files"
+            else f"run `dualmode setup user {name}`" + ", and apply the proxies' files" * (name in deployment.passwords)
             for name in state.exposed_passwords
         },
         next_step=deployment.next_step,

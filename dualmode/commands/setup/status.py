@@ -56,6 +56,8 @@ class Status:
     def __init__(self, expected: Expected, reports: Mapping[str, Report], accounts: Accounts, now: float) -> None:
         self._expected = expected
         self.failures: list[Failure] = []
+        #: What the hosts' release does not report. That fails `status` too, but must neither begin nor end a wait.
+        self.unchecked: list[Failure] = []
         self.notes: list[str] = []
         #: Why each host that has undone its newest file did not start with it.
         self._undone = {
@@ -84,9 +86,10 @@ class Status:
 
     def to_json(self) -> dict[str, Any]:
         """Return the same for a program."""
+        problems = [*self.failures, *self.unchecked]
         return {
-            "ok": not self.failures,
-            "problems": [{"host": one.host, "text": one.text} for one in self.failures],
+            "ok": not problems,
+            "problems": [{"host": one.host, "text": one.text} for one in problems],
             "hosts": {name: asdict(host) for name, host in self.hosts.items()},
             "backups": self.backups,
             "authentication": self.authentication,
@@ -98,6 +101,8 @@ class Status:
         failures = self._failures_of(host, report)
         self.failures += failures
         unreported = "healthy; its files and clients are not checked, because its release does not report them"
+        if not failures and not report.loaded:
+            self.unchecked.append(Failure(unreported, host))
         summary = "; ".join(one.text for one in failures) or ("up to date" if report.loaded else unreported)
         release = report.diagnosis.get("release") or report.loaded.get("release", "")
         return Host(report.diagnosis.get("state", ""), release, summary, _findings(report, WARNING))
@@ -129,10 +134,12 @@ class Status:
     def _check_backups(self, host: str, report: Report) -> str:
         notes = report.loaded.get("notes", {})
         if "backup_problem" not in notes or notes.get("backup_settings") != self._expected.backup_settings[host]:
-            # The host's own line fails, unless its release has no notes.
-            return NOT_CHECKED + " (see `systemctl --failed` there)" * (
-                bool(report.loaded) and "notes" not in report.loaded
+            if not report.loaded or "notes" in report.loaded:  # The host's own line fails.
+                return NOT_CHECKED
+            self.unchecked.append(
+                Failure("its backups are not checked, because its release does not report them", host)
             )
+            return f"{NOT_CHECKED} (see `systemctl --failed` there)"
         if problem := notes["backup_problem"]:
             remedy = f"See `journalctl -u dualmode-backup` there. Applying {host}.pyz starts a job that is stopped"
             self.failures.append(Failure(f"The backup job on {host}: {problem}. {remedy}"))
@@ -160,7 +167,7 @@ class Status:
             for name in accounts.other_passwords
         ]
         texts += [
-            f"The password of {name} is still valid, and has been on a revoked machine; {remedy}"
+            f"The password of {name} may still be valid after a revocation; {remedy}"
             for name, remedy in expected.exposed_passwords.items()
         ]
         self.failures += [Failure(text, needs_command=True) for text in texts]

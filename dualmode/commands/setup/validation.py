@@ -40,23 +40,36 @@ _Mistakes = Iterator[tuple[str, str]]
 
 def check(settings: ClusterFile) -> None:
     """Raise ValueError for the first mistake."""
-    _check_backup(settings)
+    for mistake in tolerable_mistakes(settings):
+        raise mistake
+
+
+def tolerable_mistakes(settings: ClusterFile) -> list[SettingError]:
+    """Return the mistakes with which the hosts still take their files. Raises SettingError for any other."""
+    found = list(_backup_mistakes(settings))
     for host in (*settings.hosts[:1], *settings.proxies[:1]):
         mode, key = (Mode.PROXY, "proxy-options") if host in settings.proxies else (Mode.MEMBER, "options")
         loaded = _load(settings, host)
         try:
             loaded.settings(mode)
-            errors = [text for text in loaded.notices_for(mode) if re.search(" is ignored| has no effect", text)]
-            errors += ineffective(loaded.values) if mode is Mode.MEMBER else ()
         except ConfigError as error:
-            errors = error.faults
-        for text in errors:
-            names = [*_SOURCE.findall(text), *re.findall(r"--([\w-]+)", text)]
-            lines = (settings.lines.get((key, *name.split("."))) for name in names)
-            own = _SOURCE.sub(r"\1", re.sub(r"\S*(generated\.yml)", r"\1", text))
-            raise SettingError(f"invalid {key}: {own}", next(filter(None, lines), settings.lines.get((key,))))
-        for name, text in _mistakes(settings, loaded.values, mode):
-            raise SettingError(f"{name} {text}", settings.lines.get((key, name)))
+            raise _option_error(settings, key, error.faults[0]) from None
+        texts = [text for text in loaded.notices_for(mode) if re.search(" is ignored| has no effect", text)]
+        texts += ineffective(loaded.values) if mode is Mode.MEMBER else ()
+        found += [_option_error(settings, key, text) for text in dict.fromkeys(texts)]
+        found += [
+            SettingError(f"{name} {text}", settings.lines.get((key, name)))
+            for name, text in _mistakes(settings, loaded.values, mode)
+        ]
+    return found
+
+
+def _option_error(settings: ClusterFile, key: str, text: str) -> SettingError:
+    """Return an error about the generated file as one about the options under `key` in cluster.yml."""
+    names = [*_SOURCE.findall(text), *re.findall(r"--([\w-]+)", text)]
+    lines = (settings.lines.get((key, *name.split("."))) for name in names)
+    own = _SOURCE.sub(r"\1", re.sub(r"\S*(generated\.yml)", r"\1", text))
+    return SettingError(f"invalid {key}: {own}", next(filter(None, lines), settings.lines.get((key,))))
 
 
 def paths(settings: ClusterFile, host: str) -> tuple[list[str], list[str]]:
@@ -109,10 +122,10 @@ def _path_problem(path: str, is_written: bool) -> str:
     return f"must be an absolute path outside {', '.join(forbidden)}"
 
 
-def _check_backup(settings: ClusterFile) -> None:
+def _backup_mistakes(settings: ClusterFile) -> Iterator[SettingError]:
     for name, value in settings.backup.items():
         if problem := _variable_problem(name, value):
-            raise SettingError(f"invalid variables under `backup`: {problem}", settings.lines[("backup", name.lower())])
+            yield SettingError(f"invalid variables under `backup`: {problem}", settings.lines[("backup", name.lower())])
 
 
 def _variable_problem(name: str, value: str) -> str:

@@ -87,3 +87,21 @@ def test_no_user_is_created_again_with_less_access(call, prefixes, is_root):
     assert call("auth/user/get", name="anna")["roles"] == ["anna", "root"]
     with pytest.raises(ValueError, match="would lose the access"):
         accounts.user_steps(call, "anna", prefixes, "secret", is_root)
+
+
+def test_read_takes_away_writing_and_other_access_is_named(call):
+    accounts.run_steps(call, accounts.user_steps(call, "anna", {"a/": "READWRITE", "b/": "READWRITE"}, is_root=True))
+    accounts.run_steps(call, accounts.user_steps(call, "anna", narrower := {"a/": "READ", "b/c/": "READ"}))
+    assert [one.get("permType", "READ") for one in call("auth/role/get", role="anna")["perm"]].count("READ") == 2
+    assert accounts.user_steps(call, "anna", narrower) == []
+    assert accounts.other_access(call, "anna", narrower, is_root=False) == ["readwrite on b/", "the role root"]
+    assert accounts.other_access(call, "anna", narrower | {"b/": "READWRITE"}, is_root=True) == []
+
+
+@pytest.mark.parametrize("password", ["", "by hand"])
+def test_any_user_can_be_left_without_a_password_and_get_one_again(call, password):
+    accounts.run_steps(call, accounts.user_steps(call, "bob", {"b/": "READ"}, password))
+    accounts.run_steps(call, [accounts.password_step("bob", "")])
+    assert all(accounts.login_error(call, "bob", one) for one in ("", "by hand"))
+    accounts.run_steps(call, accounts.user_steps(call, "bob", {"b/": "READ"}, "new"))
+    assert accounts.login_error(call, "bob", "new") == ""

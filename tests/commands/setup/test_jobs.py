@@ -308,7 +308,7 @@ def test_status_names_what_differs_and_what_was_not_checked(cluster, capsys):
         setup(f"build --wheels {wheels}")
         assert "differs in its program" in lines(1)[0]
         cluster.apply()
-        assert "up to date" in lines(0)[0]
+        assert "up to date" in lines(wheels == "previous")[0]
 
 
 def test_a_release_before_the_last_one_is_not_installed(cluster, capsys):
@@ -593,3 +593,48 @@ def test_the_paths_in_the_options_are_checked_on_the_host(cluster):
     edit("options:", "options:\n  log-outputs: stderr,/var/log/a\n  restore-from: /srv\n  restore-identity: /etc/key")
     setup("build")
     assert (manifest("m1").written_paths, manifest("m1").read_paths) == (["/var/log/a"], ["/etc/key"])
+
+
+@pytest.mark.parametrize(("name", "remedy"), [("anna", "revoke"), ("anna", "user"), ("root", "user"), ("anna", "")])
+def test_a_revocation_ends_a_password_that_setup_has_not_set(cluster, capsys, name, remedy):
+    cluster.passwords[name], cluster.is_reachable = "by hand", not remedy
+    assert setup(f"revoke {name}") == bool(remedy)
+    cluster.is_reachable = True
+    cluster.apply()
+    if remedy:
+        assert (setup("build"), setup("status")) == (0, 1)
+        assert f"The password of {name} may still be valid" in capsys.readouterr().out
+        assert setup(f"{remedy} {name}") == 0
+        cluster.apply()
+    assert (cluster.passwords[name], setup("status")) == ("", 0)
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        ("options:", "options:\n  logger: zap"),
+        ("options:", "options:\n  enable-v2: false"),
+        ("options:", "options:\n  cluster-forbid-empty: false"),
+        ("backup:", "backup: {BACKUP_DIR: /srv}"),
+    ],
+)
+def test_a_setting_that_0_13_0_accepted_blocks_neither_a_revocation_nor_status(cluster, capsys, change):
+    old = user_certificate("anna").serial_number
+    edit(*change)
+    assert (setup("revoke anna"), old in revoked()) == (0, True)
+    assert "warning: cluster.yml: line" in capsys.readouterr().err
+    cluster.apply()
+    assert setup("status") == 1
+    printed = capsys.readouterr().out
+    assert ("m1: follower, dualmode 0.14.0, up to date" in printed, "cluster.yml: line" in printed) == (True, True)
+    assert setup("build") == 1
+
+
+def test_a_revocation_writes_no_files_that_the_hosts_would_refuse(cluster, capsys):
+    edit("options:", "options:\n  snapshot-count: many")
+    assert (setup("revoke anna"), "line 9: invalid options" in capsys.readouterr().err) == (1, True)
+
+
+def test_a_user_before_the_hosts_files_gets_a_hint(cluster, capsys):
+    cluster.is_reachable = False
+    assert (setup("user bob --read b/"), "Apply the hosts' files" in capsys.readouterr().err) == (1, True)

@@ -69,7 +69,7 @@ def test_a_proxy_that_reports_nothing_is_not_called_up_to_date(proxied, capsys):
     setup("build --wheels previous")
     proxied.apply()
     code, printed = status(capsys)
-    assert (code, "p1: proxy, healthy; its files and clients are not checked" in printed) == (0, True)
+    assert (code, "p1: proxy, healthy; its files and clients are not checked" in printed) == (1, True)
     setup("build --wheels wheels")
     assert "p1: proxy, differs in its program" in status(capsys)[1]
 

@@ -51,8 +51,17 @@ def test_backups_are_not_called_up_to_date_by_a_release_that_does_not_report_the
     write_wheels("previous", "0.13.0")
     setup("build --wheels previous")
     cluster.apply()
-    code, printed = status("-w json")
-    assert (code, {one.partition(" (")[0] for one in json.loads(printed)["backups"].values()}) == (0, {"not checked"})
+    found = json.loads(failure(status, "-w json --wait 5m"))
+    assert (found["ok"], {one.partition(" (")[0] for one in found["backups"].values()}) == (False, {"not checked"})
+    assert [one["host"] for one in found["problems"]] == HOSTS
+
+
+def test_it_still_waits_for_the_last_host_of_a_rollback(cluster, status, monkeypatch):
+    write_wheels("previous", "0.13.0")
+    setup("build --wheels previous")
+    cluster.apply("m1", "m2")
+    monkeypatch.setattr(jobs.time, "sleep", lambda _: cluster.apply())
+    assert "m3: follower, dualmode 0.13.0, up to date" in failure(status, "--wait 5m")
 
 
 def test_an_application_must_take_its_renewed_certificate_in_time(cluster, status, monkeypatch):

@@ -89,17 +89,18 @@ class Administrator:
         self.attempt(f"{PREFIX}/bin/python /root/kill_at.py {self._random.randint(1, 6)} {PREFIX}/bin/{command}")
         return self.run(command + rest)
 
-    def apply(self, hosts="m1 m2 m3", killed=None):
-        """Apply the files by the manual, in this order, after an attempt on each `killed` host, by default on all."""
+    def apply(self, hosts="m1 m2 m3", killed=None, is_reported=True):
+        """Apply the files by the manual, in this order, after an attempt on each `killed` host, by default on all.
+
+        `is_reported` is whether the files' release reports all that `status` checks.
+        """
         loop = APPLY.replace("m1 m2 m3", hosts).replace("--wait 5m", "--wait 3m")
         for host in (hosts if killed is None else killed).split():
             step = self._random.randint(1, 18)
             self.attempt(self.on(host, f"python3 /root/kill_at.py {step} {host}.pyz --wait 20s"))
         result = self.attempt(loop)
-        assert (result.returncode, re.findall("^(?:Error|Unfinished|Traceback)", result.stderr, re.MULTILINE)) == (
-            0,
-            [],
-        )
+        errors = re.findall("^(?:Error|Unfinished|Traceback)[^,\n]*", result.stderr, re.MULTILINE)
+        assert (result.returncode, errors) == ((0, []) if is_reported else (1, ["Error: no problem was found"]))
         return result.stdout
 
     def apply_with_ansible(self, hosts="m1 m2 m3"):

@@ -149,7 +149,7 @@ def renew(admin):
 
 def roll_back_and_upgrade(admin):
     admin.do(f"{BUILD.strip()} --wheels /root/{LAST_RELEASE}/build/wheels")
-    admin.apply()
+    admin.apply(is_reported=False)
     previous = admin.hosts["m1"].run("readlink /usr/local/bin/dualmode")
     admin.do(f"{BUILD.strip()} --wheels build/wheels")
     assert admin.attempt(STATUS).stdout.count("differs in its program") == 3

@@ -156,7 +156,7 @@ def test_applications_behind_proxies_survive_a_renewal_and_an_upgrade(admin, enc
     admin.do(MANUAL["Adding proxies"])
     printed = admin.run(f"{MANUAL['Adding kube-apiserver'].strip()} --with-password")
     assert "--etcd-servers=https://p1:2379,https://p2:2379\n" in printed
-    admin.apply(everywhere, killed="p1 p2")
+    admin.apply(everywhere, killed="p1 p2", is_reported=False)
     assert not re.search("peer|root|client.env|cluster.yml", admin.hosts["p1"].run("ls -R /etc/dualmode"))
     for directory in ("deployment/users/billing", ROOT_USER):  # They get no identity from the proxy.
         admin.refused(at("p1", admin, directory, "get billing/"), "no credentials")
@@ -165,7 +165,7 @@ def test_applications_behind_proxies_survive_a_renewal_and_an_upgrade(admin, enc
         before = applications.check()
         for flags in ("--renew", "--wheels build/wheels"):
             admin.run(f"{BUILD} {flags}")
-            shown = admin.apply(everywhere, killed="")
+            shown = admin.apply(everywhere, killed="", is_reported=flags != "--renew")
             assert applications.check() == before
         assert (shown.count(", up to date"), "patroni has connected with an earlier" in shown) == (5, True)
         enclosure.wait_for(f"PATH={PREFIX}/bin:$PATH; {admin.as_user(ROOT_USER, 'get compact_rev_key')} | grep rev")
@@ -250,3 +250,13 @@ def test_a_rehearsal_is_removed_and_etcds_data_moves_in(admin, enclosure):
     assert admin.run(admin.as_user(ROOT_USER, "get '' --prefix")) == "billing/from\netcd\n"
     assert admin.run(admin.as_user("deployment/users/billing", "get billing/from")) == "billing/from\netcd\n"
     assert "Authentication: on" in admin.run(f"{STATUS} --wait 3m")
+
+
+def test_a_revocation_ends_a_password_that_was_set_by_hand(admin):
+    admin.run("dualmode setup user temp --read billing/ --with-password; dualmode setup revoke temp")
+    admin.run("dualmode setup user temp")
+    admin.run("echo by-hand | " + admin.as_user(ROOT_USER, "user passwd temp --interactive=false"))
+    login = admin.as_user("deployment/users/billing", "--user temp:by-hand get billing/")
+    admin.run(login)
+    admin.run("dualmode setup revoke temp")
+    admin.refused(login, "authentication failed")

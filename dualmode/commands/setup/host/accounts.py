@@ -31,7 +31,7 @@ def login_error(call: Call, name: str, password: str) -> str:
 
 
 def password_step(name: str, password: str) -> Step:
-    """Return the step that changes a user's password."""
+    """Return the step that changes a user's password. After an empty one, no password logs in."""
     return f"password of {name}", "auth/user/changepw", {"name": name, "password": password}
 
 
@@ -41,8 +41,8 @@ def user_steps(
     """Return what is missing for a user whose role of the same name has access to `prefixes`.
 
     The values of `prefixes` are READ or READWRITE. With `is_root`, the user gets the role root too. An existing user
-    keeps its roles and permissions. Raises ValueError if a role of that name would give this user or another more than
-    `prefixes`.
+    keeps its roles, and its permissions for other ranges. Raises ValueError if a role of that name would give this user
+    more than `prefixes`, or if another user's access would change.
     """
     steps: list[Step] = []
     users = list(call("auth/user/list").get("users", ()))
@@ -76,17 +76,27 @@ def user_steps(
             )
         steps.append((f"roles of {name}", "auth/user/grant", {"user": name, "role": name}))
     for prefix, access in prefixes.items():
-        permission = _permission(prefix, access)
-        if any(one == permission | {"permType": "WRITE"} for one in granted):  # A grant replaces the one for its range.
-            permission["permType"] = "READWRITE"
-        if permission not in granted and permission | {"permType": "READWRITE"} not in granted:
+        if (permission := _permission(prefix, access)) not in granted:  # A grant replaces the one for its range.
             if others := [user for user in holders if user != name]:
                 raise ValueError(
-                    f"{others[0]} has the role {name} too, and would get access to {prefix}; choose another name or, "
-                    "if that is intended, use `dualmode ctl role grant-permission`"
+                    f"{others[0]} has the role {name} too, so its access to {prefix} would change; choose another "
+                    "name or, if that is intended, use `dualmode ctl role grant-permission`"
                 )
             steps.append((f"{access.lower()} on {prefix}", "auth/role/grant", {"name": name, "perm": permission}))
     return steps
+
+
+def other_access(call: Call, name: str, prefixes: Mapping[str, str], is_root: bool) -> list[str]:
+    """Return the permissions and roles that a user keeps besides those that `user_steps` gives it."""
+    if name == "root" or name not in call("auth/user/list").get("users", ()):
+        return []
+    roles = call("auth/user/get", name=name).get("roles", ())
+    kept = []
+    for one in _granted(call, name) if name in roles else ():
+        if not any(one == _permission(prefix, one["permType"]) for prefix in prefixes):
+            key = base64.b64decode(one.get("key", "")).decode(errors="replace")
+            kept.append(f"{one['permType'].lower()} on {key if key.isprintable() else repr(key)}")
+    return kept + [f"the role {role}" for role in roles if role != name and not (is_root and role == "root")]
 
 
 def run_steps(call: Call, steps: list[Step]) -> None:
