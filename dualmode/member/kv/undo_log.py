@@ -17,8 +17,8 @@ from dualmode.storage.mvcc.changes import Commit
 
 #: CPython's memory overhead for each recorded change.
 _CHANGE_OVERHEAD_BYTES: Final = 250
-#: Above this number of new keys, sorting the whole index is cheaper than inserting each.
-_SORTED_TOGETHER: Final = 64
+#: Above this number of new keys, copying the index once is cheaper than inserting each.
+_MERGED_TOGETHER: Final = 64
 #: An idle log keeps a quarter of its budget, which still lets the first read of a recent revision avoid the history.
 _IDLE_DIVISOR: Final = 4
 #: How much a log that has become idle shrinks per apply batch, because removing indexed changes is slow.
@@ -103,15 +103,29 @@ class UndoLog:
                     newest[place] = revision
         self._sorted.extend(self._fresh)
         self._fresh = []
-        if len(new) > _SORTED_TOGETHER:
-            keys += new
-            keys.sort()
-            self._newest = array("q", [by_key[key][-1][0] for key in keys])
+        if len(new) > _MERGED_TOGETHER:
+            self._merge(sorted(new))
         else:
             for key in new:
                 place = bisect_left(keys, key)
                 keys.insert(place, key)
                 newest.insert(place, by_key[key][-1][0])
+
+    def _merge(self, new: list[bytes]) -> None:
+        """Add sorted keys to the index. The keys between them are copied in slices, without looking at each."""
+        keys: list[bytes] = []
+        newest, start = array("q"), 0
+        for key in new:
+            end = bisect_left(self._keys, key, start)
+            if end > start:
+                keys += self._keys[start:end]
+                newest += self._newest[start:end]
+                start = end
+            keys.append(key)
+            newest.append(self._by_key[key][-1][0])
+        keys += self._keys[start:]
+        newest += self._newest[start:]
+        self._keys, self._newest = keys, newest
 
     def _evict(self, limit_bytes: int) -> None:
         """Discard the oldest changes: a quarter of them if none are indexed, and otherwise just the excess."""

@@ -7,6 +7,7 @@ import pytest
 
 from dualmode.member.kv.undo_log import UndoLog
 from dualmode.storage.mvcc.changes import Change, Commit
+from tests.harness.steps import count_steps
 
 KEYS = [b"%03d" % number for number in range(400)]
 
@@ -53,3 +54,16 @@ def test_a_value_is_freed_when_its_change_leaves_the_log():
         )
         log.between(b"", None, revision)
     assert sys.getrefcount(value) == references
+
+
+def test_indexing_new_keys_takes_no_step_for_each_earlier_key():
+    """A client that deletes each page of its list has the next page wait for this."""
+
+    def steps(earlier_count):
+        log = UndoLog(0, 10**9)
+        log.on_change([Commit(1, [Change(b"a%d" % number, b"", True, b"old") for number in range(earlier_count)])])
+        log.between(b"b", None, 0)
+        log.on_change([Commit(2, [Change(key, b"", True, b"old") for key in KEYS])])
+        return count_steps(lambda: log.between(b"b", None, 0))
+
+    assert steps(1000) == steps(100)
