@@ -99,7 +99,7 @@ def test_accounts_are_created_once_and_only_root_reads_what_is_loaded(tmp_path, 
             accounts.run_steps(call, steps[:1])  # It is interrupted, and then runs on two hosts at once.
             accounts.run_steps(call, 2 * accounts.user_steps(call, name, prefixes))
             assert accounts.user_steps(call, name, prefixes) == accounts.user_steps(call, name, {}) == []
-        assert accounts.user_steps(call, "anna", {"é/": "READ"}) == []
+        assert [step[0] for step in accounts.user_steps(call, "anna", {"é/": "READ"})] == ["read on é/"]
         assert not accounts.is_auth_enabled(call)
         call("auth/enable")
         with client("anna") as application:
