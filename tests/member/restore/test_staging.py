@@ -1,9 +1,14 @@
 """One member's checks before a restore, and what it reports during the upload."""
 
+import errno
 import json
+import os
+import shutil
 import time
+from contextlib import closing
 from dataclasses import replace
 from types import SimpleNamespace
+from unittest.mock import Mock, patch
 
 import pytest
 import trio
@@ -11,9 +16,12 @@ import trio
 from dualmode import datadir
 from dualmode.api import etcdserverpb
 from dualmode.config.option import Mode
+from dualmode.errors import NO_LEADER, NoSpaceError
 from dualmode.member.directory import store_directories
 from dualmode.member.restore import staging
 from dualmode.member.state import restores
+from dualmode.storage.backend import Backend
+from dualmode.storage.mvcc.store import Store
 from tests.harness.waiting import until
 from tests.member.auth.client import FAST_BCRYPT, Client, set_up_users
 from tests.member.harness import QUICK_DISK, FakeFreeSpace, running_member, submit
@@ -133,3 +141,64 @@ async def test_a_check_that_follows_a_switch_immediately_knows_the_replaced_stat
         monkeypatch.setattr(store_directories, "replaced", slowly)
         await submit(member, switch)
         assert (await member.restoring.staging.step(Request())).replaced_revision == revision
+
+
+async def test_a_member_that_cannot_discard_its_replaced_state_says_why(tmp_path):
+    async with running_member(tmp_path) as member:
+        await submit(member, await stage(member))
+        failure = OSError(errno.EROFS, os.strerror(errno.EROFS))
+        with patch.object(store_directories, "release_replaced", side_effect=failure):
+            progress = await member.restoring.staging.step(Request(action=Request.DISCARD_REPLACED))
+        assert progress.error == f"cannot write to {tmp_path / 'member'}: {failure.strerror}"
+
+
+async def test_a_member_is_not_staged_until_its_marker_bars_earlier_releases(tmp_path):
+    async with running_member(tmp_path) as member:
+        restore, step = await begin(member, data := database_with_a()), member.restoring.staging.step
+        upload = Request(action=Request.UPLOAD, data=data, **restore)
+        with patch.object(datadir, "update_marker", side_effect=NoSpaceError("cannot write the marker")) as update:
+            await step(upload)
+            await until(lambda: update.called)  # The loading has ended, and the member survives this failure.
+            progress = await step(upload)
+        assert (progress.is_staged, progress.error) == (False, "cannot write the marker")
+        assert (await step(upload)).is_staged
+
+
+async def test_the_marker_is_reset_after_a_cancellation_once_the_disk_allows_it(tmp_path):
+    marker = tmp_path / "member" / datadir.MARKER
+    async with running_member(tmp_path) as member:
+        datadir.claim(tmp_path, Mode.MEMBER)
+        usual, switch = json.loads(marker.read_text())["format"], await stage(member)
+        with patch.object(datadir, "update_marker", side_effect=NoSpaceError("cannot write the marker")) as update:
+            await submit(member, Request(action=Request.CANCEL, id=switch.id))
+            await until(lambda: update.call_count > 1)
+        await until(lambda: json.loads(marker.read_text())["format"] == usual)
+
+
+async def test_a_failed_cancellation_of_an_abandoned_restore_is_repeated(tmp_path, monkeypatch):
+    async with running_member(tmp_path) as member:
+        await stage(member)
+        with monkeypatch.context() as patched:
+            propose = Mock(side_effect=lambda data, request, reply, caller: reply.fail(NO_LEADER()))
+            patched.setattr(type(member.replica.pending), "propose", propose)
+            monkeypatch.setattr(staging, "ABANDONED_SECONDS", 0)
+            await until(lambda: propose.called)
+        await until(lambda: not store_directories.restore_ids(tmp_path / "member"))
+
+
+async def test_the_remedy_for_a_lack_of_space_names_the_replaced_state_only_if_there_is_one(tmp_path):
+    async with running_member(tmp_path) as member:
+        step, too_large = member.restoring.staging.step, Request(size=10**18)
+        assert "--discard-replaced" not in (await step(too_large)).error
+        await submit(member, await stage(member))
+        assert "--discard-replaced" in (await step(too_large)).error
+
+
+async def test_the_store_is_flushed_before_the_switch_holds_up_writes(tmp_path):
+    async with running_member(tmp_path) as member:
+        switch = await stage(member)
+        await submit(member, etcdserverpb.PutRequest(key=b"last"))
+        assert (await member.restoring.staging.step(switch)).is_staged
+        shutil.copytree(tmp_path / "member" / "store", tmp_path / "after a kill")
+    with closing(Backend.open(tmp_path / "after a kill")) as backend:
+        assert Store(backend).get(b"last")

@@ -5,19 +5,22 @@ import io
 import re
 import shutil
 from contextlib import asynccontextmanager, closing
-from unittest.mock import patch
+from dataclasses import replace
+from unittest.mock import AsyncMock, patch
 
 import pytest
 import trio
 
 from dualmode.api import dualmodepb, etcdserverpb
 from dualmode.backups.format.folded_snapshots import row_name
-from dualmode.errors import StorageError
+from dualmode.errors import NoSpaceError, StorageError
 from dualmode.member.directory import store_directories
 from dualmode.member.directory.log_snapshot import LogSnapshot
 from dualmode.member.directory.store_switch import StoreSwitch
+from dualmode.member.replica.replica import Replica
 from dualmode.member.restore import staging
 from dualmode.member.restore.upload import Upload
+from dualmode.member.snapshots import receiver
 from dualmode.member.state import restores
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.member.state.doubts import Doubts
@@ -229,3 +232,83 @@ async def test_a_leader_that_cannot_switch_hands_over_and_leases_are_renewed(tmp
             successor = next(one for one in others if one.lessor.is_primary)
             assert await successor.services.lease.renew_as_leader([7]) == [600]
         await group.assert_converged()
+
+
+async def test_a_switch_on_a_full_disk_waits_for_space(tmp_path, monkeypatch):
+    flush, failures = Backend.flush, [NoSpaceError("cannot flush the store")] * 2
+
+    def flush_once_there_is_space(backend):
+        if failures:
+            raise failures.pop()
+        flush(backend)
+
+    monkeypatch.setattr(receiver, "SNAPSHOT_FULL_RETRY_SECONDS", 0)
+    async with staged_member(tmp_path) as (member, switch):
+        monkeypatch.setattr(Backend, "flush", flush_once_there_is_space)
+        await submit(member, switch)
+        assert (failures, member.store.keys(b"\0", b"\0")) == ([], [b"a"])
+
+
+async def test_a_switch_with_leases_leaves_neither_its_notes_nor_an_open_view(tmp_path):
+    async with running_member(tmp_path) as member:
+        await submit(member, etcdserverpb.LeaseGrantRequest(ID=7, TTL=600))
+        await submit(member, etcdserverpb.PutRequest(key=b"lock", lease=7))
+        await submit(member, await stage(member, keeps_leases=True))
+        assert not member.store.bucket_rows(b"displaced")
+        await member.restoring.replaced.discard()
+        assert not (tmp_path / "member" / "store").exists()
+
+
+async def test_a_log_snapshot_that_is_recorded_during_the_switch_reaches_the_new_store(tmp_path, monkeypatch):
+    """The log is released up to that snapshot, so a start would not find an earlier one."""
+    run = StoreSwitch.run
+    async with staged_member(tmp_path) as (member, switch):
+        later = replace(LogSnapshot.read(member.store), index=member.store.applied_index, term=2)
+
+        def record_and_run(store_switch):
+            trio.from_thread.run_sync(member.replica.applying.in_batch, later.write)
+            return run(store_switch)
+
+        monkeypatch.setattr(StoreSwitch, "run", record_and_run)
+        await submit(member, switch)
+        assert LogSnapshot.read(member.store) == later
+
+
+@pytest.mark.parametrize("holder", ["a flush", "the installation of a snapshot"])
+async def test_a_switch_waits_for_other_work_on_the_store(tmp_path, holder):
+    async with staged_member(tmp_path) as (member, switch):
+        lock = member.resources.store_guard if holder == "a flush" else member.snapshots.receiver.replacing
+        async with trio.open_nursery() as nursery, lock:
+            nursery.start_soon(submit, member, switch)
+            await until(lambda: lock.statistics().tasks_waiting or restores.completed(member.store).id)
+            assert not member.store.get(b"a")
+        assert member.store.get(b"a")
+
+
+@pytest.mark.slow
+async def test_a_member_does_not_switch_again_after_a_snapshot_that_includes_the_switch(tmp_path):
+    async with running_group(tmp_path, snapshot_count=10, snapshot_catch_up_entries=2) as group:
+        leader, slow = await group.leader(), await group.follower()
+        switch = await stage(leader, *(one for one in group.members.values() if one is not leader))
+        async with slow.restoring.staging.switching(switch):  # This holds up its switch, but not a snapshot.
+            await submit(leader, switch)
+            await until(lambda: slow.replica.applying.due_switch)
+            group.isolate(slow)
+            for number in range(40):
+                await submit(leader, etcdserverpb.PutRequest(key=b"later%d" % number))
+            await until(lambda: leader.opened.raft_storage.first_index() > slow.replica.node.last_index + 1)
+            group.heal()
+            await until(lambda: slow.store.get(b"later0"), timeout_seconds=30)
+        async with slow.restoring.staging.switching(switch):  # The lock is fair, so its switch has had its turn.
+            assert slow.store.get(b"later0")
+        await submit(slow, etcdserverpb.PutRequest(key=b"last"))
+        await group.assert_converged()
+
+
+async def test_a_later_leader_raises_the_term_if_the_one_at_the_switch_has_not(tmp_path):
+    with patch.object(Replica, "raise_term", AsyncMock()):
+        async with staged_member(tmp_path) as (member, switch):
+            switch.least_term = 50
+            await submit(member, switch)
+    async with running_member(tmp_path) as member:
+        await until(lambda: member.replica.node.term >= 50)

@@ -200,3 +200,43 @@ def test_the_space_for_raising_the_revision_is_reserved_before_the_forcing(tmp_p
 def test_the_members_to_ask_include_those_that_only_the_log_lists(tmp_path):
     crash_with(tmp_path, 3)
     assert len(inspect_data(settings_of(tmp_path, FORCE), empty_report(0)).voter_ids) == 3
+
+
+@pytest.mark.parametrize("engine", ["auto", "sqlite"])
+@pytest.mark.parametrize("moment", ["the log records its snapshot", "the raise is no longer due"])
+async def test_a_kill_during_the_raise_loses_neither_a_write_nor_the_raise(tmp_path, monkeypatch, engine, moment):
+    crash_with(data_dir := tmp_path / "data", 3, engine=engine)
+    complete = revision_raising.complete
+
+    def copy():
+        shutil.copytree(data_dir, tmp_path / "killed")
+
+    def complete_and_copy(settings, opened):
+        if moment == "the log records its snapshot":
+            save_snapshot = type(opened.wal).save_snapshot
+            patched.setattr(type(opened.wal), "save_snapshot", lambda *arguments: (save_snapshot(*arguments), copy()))
+        complete(settings, opened)
+        if moment == "the raise is no longer due":
+            copy()
+
+    with monkeypatch.context() as patched:
+        patched.setattr(revision_raising, "complete", complete_and_copy)
+        with await start(data_dir, FORCE):
+            pass
+    with closing(open_directly(tmp_path / "killed")) as killed:
+        assert killed.store.keys(b"a", b"z") == [b"a", b"b"]
+        assert killed.store.revision > RAISED or revision_raising.is_due(tmp_path / "killed" / "member")
+
+
+async def test_the_reserved_space_is_free_for_the_flushes_of_the_raise(tmp_path, monkeypatch):
+    crash_with(tmp_path, 3)
+    reservation, flush = tmp_path / "member" / revision_raising.NAME, Backend.flush
+
+    def flush_on_a_disk_that_the_reservation_fills(backend):
+        if reservation.exists() and reservation.stat().st_size:
+            raise NoSpaceError("cannot flush the store")
+        flush(backend)
+
+    monkeypatch.setattr(Backend, "flush", flush_on_a_disk_that_the_reservation_fills)
+    with await start(tmp_path, FORCE) as forced:
+        assert forced.store.revision > RAISED

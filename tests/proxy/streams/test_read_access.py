@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import gc
+import weakref
 from urllib.parse import quote
 
 import pytest
@@ -326,3 +328,49 @@ async def test_a_watch_from_the_empty_key_is_checked_as_one_from_the_lowest_key(
     member.refused[b"\0"] = errors.PERMISSION_DENIED
     await trio.sleep(5)
     assert list(member.ended_at) == ["reader"]
+
+
+async def test_a_connection_without_streams_is_forgotten(nursery, autojump_clock):
+    access, members = ReadAccess(), [Member()]
+    members[0].add("reader", "a.1", b"key")
+    access.sources.add(lambda: [(one, one.readers.copy) for one in members])
+    nursery.start_soon(access.run, Member().auth_revision)
+    await trio.sleep(3.01)
+    assert members[0].paths
+    members[0], find_closed = Member(), weakref.ref(members[0])
+    await trio.sleep(3)
+    gc.collect()
+    assert find_closed() is None
+
+
+async def test_a_stream_that_fails_to_end_spares_no_other(nursery, autojump_clock):
+    member = Member().check_in(nursery)
+    for name in ("faulty", "other"):
+        member.add(name, "a.1", b"key")
+    member.readers["faulty"] = member.readers["faulty"]._replace(end=lambda error: 1 / 0)
+    member.refused[b"key"] = errors.PERMISSION_DENIED
+    await trio.sleep(5)
+    assert list(member.ended_at) == ["other"]
+
+
+async def test_a_login_that_hangs_does_not_stop_the_checks(nursery, autojump_clock):
+    member = Member().check_in(nursery)
+    member.add("reader", "a.1", b"key", renew=trio.sleep_forever)
+    member.refused[b"key"] = errors.PERMISSION_DENIED
+    await trio.sleep(15)
+    assert list(member.ended_at) == ["reader"]
+
+
+async def test_requests_for_the_revision_that_hang_do_not_pile_up(nursery, autojump_clock):
+    async def hang(target):
+        waiting.append(target)
+        try:
+            await trio.sleep_forever()
+        finally:
+            waiting.pop()
+
+    member, waiting = Member(), []
+    member.auth_revision = hang
+    member.check_in(nursery).add("reader", "a.1", b"key")
+    await trio.sleep(60.1)
+    assert len(waiting) == 1
