@@ -15,8 +15,10 @@ from dualmode.client.transactions import Condition, Delete, Get, Key, Operation,
 
 State = Literal["ready", "delayed", "failed"]
 
+#: Entries are small, and etcd visits all remaining ones for each page, to count them.
+_PAGE_KEYS: Final = 1024
 #: One transaction removes this many items.
-_PAGE_KEYS: Final = 64
+_BATCH_ITEMS: Final = 64
 
 
 class QueueEntry(NamedTuple):
@@ -96,9 +98,10 @@ async def purge_items(cluster: Cluster, keys: QueueKeys, state: State, timeout: 
     """Remove the items in a state, and return their number."""
     count = 0
     async for page in _pages(cluster, keys, state, timeout):
-        removals: list[Operation] = [removal(keys, state, kv.key) for kv in page]
-        response = await cluster.transact(request_of((), removals, []), timeout)
-        count += sum(one.response_txn.succeeded for one in response.responses)
+        for start in range(0, len(page), _BATCH_ITEMS):
+            removals: list[Operation] = [removal(keys, state, kv.key) for kv in page[start : start + _BATCH_ITEMS]]
+            response = await cluster.transact(request_of((), removals, []), timeout)
+            count += sum(one.response_txn.succeeded for one in response.responses)
     return count
 
 

@@ -267,6 +267,17 @@ def test_each_state_is_listed_and_purged_alone(client, monkeypatch) -> None:
     assert (drain(queue), remaining_keys(client)) == ([], set())
 
 
+def test_a_purge_reads_one_page_for_many_transactions(client, requests) -> None:
+    """etcd visits all remaining keys for each page, to count them."""
+    for start in range(0, 200, 50):
+        names = [f"jobs/queue/{kind}/{start + number}" for number in range(50) for kind in ("failed", "values")]
+        client.transact(then=[Put(name, "1") for name in names])
+    requests.clear()
+    assert client.queue("jobs").purge("failed") == 200
+    assert len(requests) == 1 + 4
+    assert remaining_keys(client) == set()
+
+
 def test_a_delayed_item_can_be_made_ready(client) -> None:
     queue = client.queue("jobs")
     queue.put("1", delay=HOUR)
