@@ -2,6 +2,8 @@
 
 `DUALMODE_COMPILED=1` builds for this machine with the compiler that built Python, and with `CFLAGS`. `x86_64` and
 `aarch64` cross-compile a wheel for any Linux on that architecture, using zig's compiler and the symbols of glibc 2.17.
+`profiled` builds for this machine with GCC twice: the second time with link-time optimisation, and guided by a profile
+of `hatch_training.py`, which needs loopback ports.
 
 mypyc generates one C file for each module listed in `pyproject.toml`. These are combined into a few translation units,
 compiled in parallel and linked into one library. Each module also gets a small shim through which Python imports it.
@@ -13,6 +15,7 @@ from __future__ import annotations
 import os
 import runpy
 import shlex
+import shutil
 import subprocess
 import sys
 import sysconfig
@@ -34,6 +37,9 @@ UNITS_FOR_EACH_CORE = 4
 GLIBC = "2.17"
 PLATFORM = "manylinux_2_17_{machine}.manylinux2014_{machine}"
 MACHINES = ("x86_64", "aarch64")
+PROFILED = "profiled"
+#: Several threads update the counters, so a profile can be slightly inconsistent.
+PROFILE_USE_FLAGS = ("-fprofile-use", "-fprofile-correction", "-flto=auto")
 TOOLS = ("mypy[mypyc]", "setuptools", "types-protobuf", "types-psutil", "types-PyYAML")
 
 
@@ -73,7 +79,7 @@ class CompiledHotPath(BuildHookInterface):
         toolchain = Portable(self.wanted) if self.wanted in MACHINES else Toolchain()
         self._work = tempfile.TemporaryDirectory()
         sources = modules(Path(self.root), self.config)
-        libraries = build(Path(self.root), sources, Path(self._work.name).resolve(), toolchain)
+        libraries = build(Path(self.root), sources, Path(self._work.name).resolve(), toolchain, self.wanted == PROFILED)
         build_data["force_include"].update({str(path): name for path, name in libraries})
         build_data["pure_python"] = False
         if toolchain.tag:
@@ -130,16 +136,21 @@ def modules(root: Path, config: dict[str, Any]) -> list[str]:
     return [str(path.relative_to(root)) for path in found if path not in excluded]
 
 
-def build(root: Path, sources: list[str], work: Path, toolchain: Toolchain) -> list[tuple[Path, str]]:
+def build(
+    root: Path, sources: list[str], work: Path, toolchain: Toolchain, is_profiled: bool = False
+) -> list[tuple[Path, str]]:
     """Compile `sources` and return each resulting file with its path in the wheel."""
     library, *shims = translate(root, sources, work)
     options = [*library.extra_compile_args, *(f"-I{path}" for path in library.include_dirs)]
     jobs = os.cpu_count() or 1
+    units = together(library.sources, jobs * UNITS_FOR_EACH_CORE, work)
     with ThreadPoolExecutor(jobs) as pool:
-        units = together(library.sources, jobs * UNITS_FOR_EACH_CORE, work)
-        objects = list(pool.map(lambda unit: compile_unit(unit, options, toolchain), units))
-        made = [(work / f"{library.name}{toolchain.suffix}", f"{library.name}{toolchain.suffix}")]
-        link(objects, made[0][0], toolchain)
+
+        def make_library(*flags: str) -> tuple[Path, str]:
+            objects = list(pool.map(lambda unit: compile_unit(unit, [*options, *flags], toolchain), units))
+            name = f"{library.name}{toolchain.suffix}"
+            link(objects, work / name, toolchain, flags)
+            return work / name, name
 
         def make_shim(shim: Any) -> tuple[Path, str]:
             unit = Path(shim.sources[0])
@@ -147,7 +158,24 @@ def build(root: Path, sources: list[str], work: Path, toolchain: Toolchain) -> l
             link([compile_unit(unit, ["-O0"], toolchain)], path, toolchain)
             return path, shim.name.replace(".", "/") + toolchain.suffix
 
-        return made + list(pool.map(make_shim, shims))
+        made = list(pool.map(make_shim, shims))
+        if is_profiled:
+            record_profile(root, [make_library("-fprofile-generate"), *made], work)
+        return [make_library(*PROFILE_USE_FLAGS if is_profiled else ()), *made]
+
+
+def record_profile(root: Path, libraries: list[tuple[Path, str]], work: Path) -> None:
+    """Run the training load on the instrumented `libraries`. Raises `RuntimeError` if that leaves no profile."""
+    tree = work / "training"
+    shutil.copytree(root / "dualmode", tree / "dualmode")
+    for path, name in libraries:
+        shutil.copy(path, tree / name)
+    # The members must not take their options from the builder's environment.
+    variables = {name: text for name, text in os.environ.items() if not name.startswith(("ETCD_", "DUALMODE_"))}
+    variables["PYTHONPATH"] = os.pathsep.join(filter(None, [str(tree), variables.get("PYTHONPATH")]))
+    run([sys.executable, "-P", str(root / "hatch_training.py")], variables)
+    if not any(work.glob("*.gcda")):
+        raise RuntimeError(f"DUALMODE_COMPILED={PROFILED} has recorded no profile; use GCC, or DUALMODE_COMPILED=1")
 
 
 def translate(root: Path, sources: list[str], work: Path) -> list[Any]:
@@ -191,14 +219,14 @@ def compile_unit(unit: Path, options: list[str], toolchain: Toolchain) -> Path:
     return made
 
 
-def link(objects: list[Path], into: Path, toolchain: Toolchain) -> None:
+def link(objects: list[Path], into: Path, toolchain: Toolchain, flags: Iterable[str] = ()) -> None:
     """Link object files into an extension module."""
-    run([*toolchain.linker, *map(str, objects), "-o", str(into)])
+    run([*toolchain.linker, *flags, *map(str, objects), "-o", str(into)])
 
 
-def run(command: list[str]) -> None:
-    """Run a compiler command. Raises `RuntimeError` with its output if it fails."""
-    # The command is a compiler.
-    done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)  # noqa: S603
+def run(command: list[str], variables: dict[str, str] | None = None) -> None:
+    """Run a command of the build. Raises `RuntimeError` with its output if it fails."""
+    # The command is a compiler, or the training load.
+    done = subprocess.run(command, env=variables, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)  # noqa: S603
     if done.returncode:
         raise RuntimeError(f"{' '.join(command)}\n{done.stdout[-4000:]}")
