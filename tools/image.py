@@ -122,8 +122,8 @@ def main() -> None:
         if arguments.stand_ins:
             create_stand_ins(buildah, needs_compiler=not arguments.plain)
         options = [*pip_volumes(directory), *(["--pull-never"] if arguments.stand_ins else [])]
+        options += ["--build-arg=CFLAGS=-O0", "--build-arg=COMPILED=1"] if arguments.unoptimised else []
         options += ["--build-arg=COMPILED=0"] if arguments.plain else []
-        options += ["--build-arg=CFLAGS=-O0"] if arguments.unoptimised else []
         # With --layers, the second target reuses what the first has compiled and installed.
         options += ["--layers", "--format=docker", f"--file={CONTAINERFILE}"]
         buildah.show("build", *options, "--tag=dualmode", ROOT)
