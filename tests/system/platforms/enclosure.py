@@ -19,7 +19,8 @@ _COMPILE_TIMEOUT_SECONDS = 1500
 #: The copy of the checkout, which is the working directory of all commands.
 CHECKOUT = "/root/checkout"
 _CHECKOUT_FILES = (
-    "conf docs dualmode requirements hatch_build.py hatch_readme.py pyproject.toml README.md LICENSE NOTICE"
+    "conf docs dualmode requirements hatch_build.py hatch_readme.py hatch_training.py pyproject.toml README.md "
+    "LICENSE NOTICE"
 )
 _NAMESPACES = ("--cgroup", "--mount", "--net", "--pid", "--uts", "--ipc")
 _ENVIRONMENT = {"PATH": debian.PATH, "HOME": "/root", "LC_ALL": "C.UTF-8", "PODMAN_IGNORE_CGROUPSV1_WARNING": "1"}
@@ -104,7 +105,7 @@ class Enclosure(Shell):
         """Build a checkout as the manual does, but from the downloaded wheels and with this process's CFLAGS."""
         build = runbooks(["systemd"])["Compiling the program"]
         if not is_compiled:
-            build = build.replace("DUALMODE_COMPILED=1", "")
+            build = build.replace("DUALMODE_COMPILED=profiled", "")
         variables = f"PIP_NO_INDEX=1 PIP_FIND_LINKS=/mnt/wheels CFLAGS={shlex.quote(os.environ.get('CFLAGS', ''))}"
         self.run(f"cd {checkout}; export {variables}\n{build}", timeout_seconds=_COMPILE_TIMEOUT_SECONDS)
 
