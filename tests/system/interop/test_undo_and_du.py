@@ -327,7 +327,7 @@ def test_a_missing_permission_or_wrong_password_prints_a_one_line_error(tmp_path
             ("reader:secret", "du", 1, "permission denied; choose a narrower range, or grant"),
             ("reader:secret", "changes", 1, "roles read permission"),
             ("reader:secret", "undo app/a --rev 2 --apply", 1, "roles readwrite permission"),
-            ("reader:secret", f"backup take {tmp_path}", 1, "permission denied; use a user that has the role root"),
+            ("reader:secret", f"backup take {tmp_path}", 1, "DENIED); use a user that has the role root"),
             ("reader:wrong", "du", 2, "invalid user ID or password; check --user"),
         ):
             assert main(["ctl", "--endpoints", member.url, "--user", user, *command.split()], {}) == status
