@@ -11,7 +11,8 @@ plans again without those that fail. Pruning reads nothing, and so keeps whateve
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from bisect import bisect_right
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
 from dualmode.backups.errors import AmbiguousBackupsError, DamagedBackupError, NoBackupsError
@@ -39,6 +40,17 @@ class Interval(NamedTuple):
     until: float
 
 
+def _spans_of(routes: Iterable[Route]) -> list[tuple[int, int]]:
+    """Return the first and the last revision of each span that the routes cover without a gap, in order."""
+    spans: list[tuple[int, int]] = []
+    for first, last in sorted((route.first, route.last) for route in routes):
+        if spans and first <= spans[-1][1] + 1:
+            spans[-1] = spans[-1][0], max(spans[-1][1], last)
+        else:
+            spans.append((first, last))
+    return spans
+
+
 class Plan:
     """The routes in one listing of a location."""
 
@@ -64,7 +76,7 @@ class Plan:
 
     def _find_routes(self, history: History) -> list[Route]:
         entries = (entry for entry in history.usable_entries if self.start in (None, entry))
-        intact = [entry for entry in entries if entry.backup.name not in self.unusable]
+        intact = dict.fromkeys(entry for entry in entries if entry.backup.name not in self.unusable)
         routes, loose = [Route(entry) for entry in intact], []
         for run in self._runs:
             if run.chain.base and run.is_first and run.chain.base in intact:
@@ -129,11 +141,10 @@ class Plan:
         """Return the chains that have a revision which no route reaches, each with the last revision before it."""
         reached = {chain: chain.start for chain in self.histories.chains}
         for history, routes in self.routes.items():
-            spans = sorted((route.first, route.last) for route in routes)
+            spans = _spans_of(routes)
             for chain in self.chains_of(history):
-                for first, last in spans:
-                    if first <= reached[chain] + 1 <= last:
-                        reached[chain] = last
+                if begun_count := bisect_right(spans, reached[chain] + 1, key=lambda span: span[0]):
+                    reached[chain] = max(reached[chain], spans[begun_count - 1][1])
         return {chain: revision for chain, revision in reached.items() if revision < chain.last}
 
     def chains_of(self, history: History) -> list[Chain]:
@@ -251,7 +262,7 @@ class Plan:
 
     def _check_for_later_writes(self, history: History, time: float) -> None:
         """Raise if a cluster that `history` has replaced was still written to after the Unix time `time`."""
-        joined = self.chains_of(history)
+        joined = set(self.chains_of(history))
         for other in filter(self._is_replaced_unasked, self.routes):
             for chain in self.chains_of(other):
                 if chain not in joined and chain.written_at > time + MAX_DATE_SHIFT_SECONDS:
