@@ -5,8 +5,10 @@ from __future__ import annotations
 import datetime
 import json
 import secrets
+from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field
+from pathlib import PurePosixPath
 from typing import Final
 
 from cryptography import x509
@@ -86,14 +88,17 @@ class Deployment:
     def __init__(self, files: dict[str, bytes], now: datetime.datetime) -> None:
         self.files, self.now = files, now
         self.settings = cluster_file.parse(files[cluster_file.NAME])
-        self._stored: dict[str, Stored] = {}
+        #: For each directory, the files at any depth below it.
+        self._stored: defaultdict[str, dict[str, Stored]] = defaultdict(dict)
+        #: The names of the users with a certificate, by their lowercase form.
+        self._spellings: defaultdict[str, set[str]] = defaultdict(set)
         name = STATE
         try:
             self.state = State(**json.loads(files[name]))
             lists = read_lists(files[name := REVOCATIONS])
             for name in sorted(files):
                 if name.startswith(("authorities/", "issued/", "revoked/")):
-                    self._stored[name] = Stored(files[name])
+                    self._read(name)
             lines = files.get(name := PASSWORDS, b"").decode("utf-8-sig").split()
             #: The passwords that the cluster has from `setup`, by user.
             self.passwords = dict(line.split(":", 1) for line in lines)
@@ -105,15 +110,23 @@ class Deployment:
             ) from error
         self.revoked = {(normalized_name(one.issuer), entry.serial_number) for one in lists for entry in one}
 
+    def _read(self, name: str) -> Stored:
+        stored, path = Stored(self.files[name]), PurePosixPath(name)
+        for directory in path.parents:
+            self._stored[str(directory)][name] = stored
+        if name.startswith("issued/users/"):
+            self._spellings[path.parts[2].lower()].add(path.parts[2])
+        return stored
+
     def _under(self, directory: str) -> list[Stored]:
-        return [one for name, one in self._stored.items() if name.startswith(f"{directory}/")]
+        return list(self._stored[directory].values())
 
     def store(self, directory: str, content: bytes) -> Stored:
         """Add a file after the others in `directory`."""
-        numbers = [int(name[-9:-4]) for name in self._stored if name.startswith(f"{directory}/")]
+        numbers = [int(name[-9:-4]) for name in self._stored[directory]]
         name = f"{directory}/{max(numbers, default=0) + 1:05}.pem"
-        self.files[name], self._stored[name] = content, Stored(content)
-        return self._stored[name]
+        self.files[name] = content
+        return self._read(name)
 
     def save_state(self) -> None:
         """Update `state.json`."""
@@ -173,7 +186,7 @@ class Deployment:
 
     def owners(self, kind: str, with_revoked: bool = False) -> list[str]:
         """Return the `hosts` or the `users` that have a certificate that is not revoked."""
-        names = sorted({name.split("/")[2] for name in self._stored if name.startswith(f"issued/{kind}/")})
+        names = sorted({name.split("/")[2] for name in self._stored[f"issued/{kind}"]})
         return [one for one in names if with_revoked or not all(map(self.is_revoked, self.issued(f"{kind}/{one}")))]
 
     @property
@@ -243,8 +256,8 @@ class Deployment:
 
     def user_certificate(self, name: str, renew: bool = False) -> Stored:
         """Return a user's current certificate."""
-        if clash := [one for one in self.owners("users", True) if one != name and one.lower() == name.lower()]:
-            raise ValueError(f"there is a user {clash[0]}, and some file systems cannot tell {name} from it")
+        if clash := self._spellings[name.lower()] - {name}:
+            raise ValueError(f"there is a user {min(clash)}, and some file systems cannot tell {name} from it")
         found = self._current(f"users/{name}", self.newest, name, (), renew)
         assert found is not None, "a CA without a key always has a successor"
         return found

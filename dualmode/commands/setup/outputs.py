@@ -51,7 +51,8 @@ def host_contents(deployment: Deployment, host: str) -> dict[str, bytes]:
     """Return the options and the TLS files of a host. A proxy gets neither root's key nor a bucket's."""
     settings = deployment.settings
     if host in settings.proxies:
-        admitted = {name: one for name, one in deployment.passwords.items() if name not in deployment.revoked_users}
+        revoked_users = deployment.revoked_users
+        admitted = {name: one for name, one in deployment.passwords.items() if name not in revoked_users}
         contents = {
             PROXY_OPTIONS.name: settings.options_text(host),
             f"tls/{PASSWORDS}": b"# Written by `dualmode setup`.\n" + passwords_text(admitted),
@@ -104,6 +105,7 @@ def summarize(deployment: Deployment, wheels: Wheels) -> Expected:
     deployment.administrator()
     contents = {host: host_contents(deployment, host) for host in settings.machines}
     own = {one.serial_number for owner in ("hosts", ADMINISTRATOR) for one in deployment.issued(owner)}
+    revoked_users = deployment.revoked_users
     return Expected(
         state.built_at,
         wheels.digest,
@@ -123,7 +125,7 @@ def summarize(deployment: Deployment, wheels: Wheels) -> Expected:
         is_adopted=state.is_adopted,
         exposed_passwords={
             name: f"run `dualmode setup revoke {name}`"
-            if name in deployment.revoked_users
+            if name in revoked_users
             else f"run `dualmode setup user {name}`" + ", and apply the proxies' files" * (name in deployment.passwords)
             for name in state.exposed_passwords
         },
