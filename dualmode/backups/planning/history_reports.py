@@ -128,7 +128,7 @@ def describe_histories(histories: Histories) -> list[str]:
         return []
     lines = ["A history is a series of backups that continue each other. A restore or a wipe begins a new one."]
     if len(histories.current) < len(histories.by_name):
-        lines.append("The cluster no longer continues a replaced history. You can still restore its backups with --to.")
+        lines.append("A restore uses a replaced history only if you name one of its points with --to.")
     return lines
 
 

@@ -72,22 +72,21 @@ class ChangeSearch:
         backup, file = entry.backup, self._past.snapshot(entry.backup)
         until = backup.taken_at or None
         if (oldest := compacted_revision(file)) > self.reached:
-            events = _catch_up(file, oldest, self._is_wanted, self._live)
+            events, restored_at = _catch_up(file, oldest, self._is_wanted, self._live)
             if events and self.reached and oldest > self._after:
                 yield FoundChange(self.reached, oldest, events, backup, self._since, until)
-            self._note_gap(entry, oldest)
+            self._note_gap(oldest if entry.record.is_prepared else restored_at, oldest)
             self.reached = oldest
         for revision, events in self._revisions(file.items(b"key")):
             yield FoundChange(revision - 1, revision, events, backup, self._since, until)
         self.reached = entry.record.revision
         self._since = max(one.taken_at for one, record in self._history.entries if record.revision == self.reached)
 
-    def _note_gap(self, entry: RecordedBackup, oldest: int) -> None:
-        """Record the requested revisions up to `oldest`, which `entry` has compacted."""
+    def _note_gap(self, restored_at: int, oldest: int) -> None:
+        """Record the requested revisions up to `oldest`, which a backup has compacted."""
         is_single_change = self.reached and oldest == self.reached + 1
         # A recovery skips revisions, so those before it were never written in this history.
-        began = oldest if entry.record.is_prepared else self._history.ancestry_of(entry.record).restored_at
-        first = max(1, began, self.reached, self._after) + 1
+        first = max(1, restored_at, self.reached, self._after) + 1
         if first <= oldest and not is_single_change:
             self.gaps.append((first, oldest))
 
@@ -111,18 +110,21 @@ class ChangeSearch:
 
 def _catch_up(
     file: BboltFile, revision: int, is_wanted: Callable[[bytes], bool], live: dict[bytes, bytes]
-) -> list[mvccpb.Event]:
-    """Bring `live` to `revision`, and return one event for each key that differs."""
-    earlier = live.copy()
+) -> tuple[list[mvccpb.Event], int]:
+    """Bring `live` to `revision`. Return one event for each key that differs, and the last recovery's revision or 0."""
+    earlier, restored_at = live.copy(), 0
     live.clear()
     for name, value in file.items(b"key"):
         if revision_in(name) > revision:
             break
-        if is_wanted(key_of(value)):
+        if not (key := key_of(value)):  # A recovery leaves a record without a key.
+            restored_at = revision_in(name)
+        elif is_wanted(key):
             _apply(name, value, live)
     events = [mvccpb.Event(type="DELETE", kv=mvccpb.KeyValue(key=key)) for key in earlier if key not in live]
     changed = (key for key, name in live.items() if earlier.get(key) != name)
-    return events + [mvccpb.Event(kv=mvccpb.KeyValue(key=key, version=1 + (key in earlier))) for key in changed]
+    events += [mvccpb.Event(kv=mvccpb.KeyValue(key=key, version=1 + (key in earlier))) for key in changed]
+    return events, restored_at
 
 
 def _apply(name: bytes, value: bytes, live: dict[bytes, bytes]) -> mvccpb.Event:

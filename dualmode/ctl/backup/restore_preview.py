@@ -145,7 +145,8 @@ def describe_leases(kept: Kept, keys: KeyCounts, survey: StateSurvey) -> list[st
     lines = []
     if kept.leases:
         differing = f", including {survey.differing_keys} that the state lacks or has in another version"
-        held = f" with their {counted(survey.kept_keys, 'key')}{differing}" if survey.kept_keys else ""
+        held = f" with their {counted(survey.kept_keys, 'key')}" if survey.kept_keys else ""
+        held += differing if survey.differing_keys else ""
         lines.append(f"The running leases continue{held}. To end them instead, add --restore-leases.")
     else:
         lines.append("Warning: every running lease ends, so a lock can get a second holder before the first notices.")

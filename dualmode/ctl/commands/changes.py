@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import groupby, takewhile
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from dualmode.api import mvccpb
+from dualmode.backups.format.listing import RecordedBackup
 from dualmode.backups.planning.histories import History
 from dualmode.backups.planning.plan import Plan
 from dualmode.backups.planning.points import format_time
@@ -140,7 +141,7 @@ def _search_backups(
 ) -> None:
     """List the changes in the backups, each with the flags that name the point before it."""
     shown: deque[tuple[str, Record]] = deque(maxlen=limit or None)
-    matches, gap_matches = 0, 0
+    matches = gap_matches = reached = 0
     gaps: list[tuple[int, int]] = []
     with (
         clean_up_on_signal(),
@@ -158,23 +159,29 @@ def _search_backups(
                     matches += 1
                     gap_matches += change.is_gap
             gaps += search.gaps
+            reached = max(reached, search.reached)
             _report_unsearched(past.plan, history, search.reached)
     and_gaps = f" and {counted(gap_matches, 'gap')}" * bool(gap_matches)
-    summary = f"Found {counted(matches - gap_matches, 'change')}{and_gaps} in the backups"
+    summary = (
+        f"Found {counted(matches - gap_matches, 'change')}{and_gaps} in the backups, which end at revision {reached}."
+    )
     if len(shown) < matches:
-        summary += f", of which --limit shows the last {len(shown)}"
-    if gaps:
-        summary += f".\n{_describe_gaps(gaps)}"
-    simple, form = "\n".join([*(line for line, _ in shown), f"{summary}."]), session.options.form
+        summary += f" Because of --limit, only the last {len(shown)} are shown."
+    summary = "\n".join([summary, *_describe_gaps(gaps, past.histories.entries)])
+    simple, form = "\n".join([*(line for line, _ in shown), summary]), session.options.form
     session.write(render_report(form, simple, {"changes": [record for _, record in shown]}, count=matches))
     if form == "table":
-        print_status(f"{summary}.")
+        print_status(summary)
 
 
-def _describe_gaps(gaps: list[tuple[int, int]]) -> str:
-    ranges = [f"{first} to {last}" for first, last in gaps[-_NAMED_GAPS:]]
-    earlier = f", or of {counted(len(gaps) - len(ranges), 'earlier gap')}" * (len(gaps) > len(ranges))
-    return f"The backups lack the single changes of revisions {', '.join(ranges)}{earlier}. They were compacted first"
+def _describe_gaps(gaps: list[tuple[int, int]], entries: Sequence[RecordedBackup]) -> Iterator[str]:
+    """Yield a line for each of the last gaps, with the backup before it, which a restore may have replaced since."""
+    if (count := len(gaps) - _NAMED_GAPS) > 0:
+        yield f"There {'is' if count == 1 else 'are'} {counted(count, 'earlier gap')}."
+    for first, last in gaps[-_NAMED_GAPS:]:
+        earlier = [one.backup.name for one in entries if one.record.revision < first]
+        advice = f" To go back to before them, use --to {earlier[-1]}" if earlier else ""
+        yield f"Revisions {first} to {last} were compacted before a backup saved them.{advice}"
 
 
 def _report_unsearched(plan: Plan, history: History, reached: int) -> None:

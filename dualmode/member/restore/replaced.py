@@ -126,6 +126,7 @@ class ReplacedStores:
                 f"{kept.revision}, and takes {kept.size_bytes:,} bytes in {kept.directory}.",
                 "If you need no undo, free the space with `dualmode restore --discard-replaced`, or delete that "
                 f"directory. To undo the restore, run `dualmode snapshot save --replaced {kept.revision} FILE`. Then "
-                "preview the undo with `dualmode restore FILE`. It loses all writes since the restore.",
+                "preview the undo with `dualmode restore FILE`, and add --restore-users if the restore had that flag. "
+                "An undo loses all writes since the restore.",
                 is_harmless=self._has_space(),
             )

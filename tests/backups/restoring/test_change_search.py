@@ -35,20 +35,38 @@ def test_a_backup_after_a_compaction_hides_no_change_of_an_earlier_one(follow, f
 def test_a_gap_is_not_counted_as_one_change(follow):
     printed = follow("put a 1; take; put b 1; del a; put c 1; compaction 5; put d 1; take")
     assert re.search("^revisions 3 to 5 together created 2 keys, deleted 1 key, .* --to 2$", printed, re.MULTILINE)
-    assert "Found 2 changes and 1 gap in the backups." in printed
-    assert "The backups lack the single changes of revisions 3 to 5" in printed
+    assert "Found 2 changes and 1 gap in the backups, which end at revision 6." in printed
+    assert "Revisions 3 to 5 were compacted" in printed
 
 
 def test_a_gap_is_named_even_if_its_changes_cancel_out(follow):
     printed = follow("put a 1; take; put b 1; del b; put c 1; compaction 5; take", "--only-deleted")
-    assert "Found 0 changes in the backups." in printed
-    assert "The backups lack the single changes of revisions 3 to 5" in printed
-    assert "lack" not in follow("put d 1; take", "--rev", 6)
+    assert "Found 0 changes in the backups, which end at revision 5." in printed
+    assert "Revisions 3 to 5 were compacted" in printed
+    assert "compacted" not in follow("put d 1; take", "--rev", 6)
 
 
 def test_the_changes_before_the_oldest_backup_are_a_gap_too(follow):
     printed = follow("put a 1; del a; put b 1; compaction 4; take", "--only-deleted")
-    assert "The backups lack the single changes of revisions 2 to 4" in printed
+    assert "Revisions 2 to 4 were compacted before a backup saved them.\n" in printed
+
+
+def test_the_revisions_that_a_restore_skips_are_no_gap_and_a_later_gap_names_the_backup_before_it(tmp_path):
+    """A single file states as little of its past as a backup of an earlier release."""
+    backups, file = tmp_path / "backups", tmp_path / "snapshot.db"
+    with dualmode.Member() as member, member.client() as etcd:
+        endpoints = "--endpoints", member.url
+        etcd.put("a", "1")
+        before = run("backup", "take", backups, *endpoints).partition(":")[0]
+        run("restore", backups, "--apply", *endpoints)
+        etcd.delete("a")
+        run("snapshot", "save", file, *endpoints)
+        assert "compacted" not in run("ctl", "changes", "--backup", file)
+        etcd.compact(last := etcd.put("b", "1").revision)
+        run("backup", "take", backups, *endpoints)
+    printed = run("ctl", "changes", "--backup", backups, "--only-deleted")
+    assert f"Revisions {last - 1} to {last} were compacted before a backup saved them. " in printed
+    assert f"To go back to before them, use --to {before}\n" in printed
 
 
 def test_a_search_of_a_compacted_cluster_suggests_the_backups():

@@ -29,7 +29,7 @@ def test_the_preview_of_an_undo_counts_the_writes_since_the_restore(site, tmp_pa
     site.run("snapshot", "save", "--replaced=4", file := tmp_path / "replaced.db")
     assert "written since" not in site.run("restore", file)
     site.put({"later": "1", "last": "1"})
-    assert "loses the 2 revisions written since" in site.run("restore", file)
+    assert "includes the 2 revisions written since" in site.run("restore", file)
 
 
 def test_the_users_of_the_backup_are_described_only_if_they_are_restored(site, tmp_path):
