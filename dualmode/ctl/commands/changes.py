@@ -161,10 +161,8 @@ def _search_backups(
             gaps += search.gaps
             reached = max(reached, search.reached)
             _report_unsearched(past.plan, history, search.reached)
-    and_gaps = f" and {counted(gap_matches, 'gap')}" * bool(gap_matches)
-    summary = (
-        f"Found {counted(matches - gap_matches, 'change')}{and_gaps} in the backups, which end at revision {reached}."
-    )
+    counts = counted(matches - gap_matches, "change") + f" and {counted(gap_matches, 'gap')}" * bool(gap_matches)
+    summary = f"Found {counts} in the backups, which end at revision {reached}."
     if len(shown) < matches:
         summary += f" Because of --limit, only the last {len(shown)} are shown."
     summary = "\n".join([summary, *_describe_gaps(gaps, past.histories.entries)])
@@ -175,12 +173,12 @@ def _search_backups(
 
 
 def _describe_gaps(gaps: list[tuple[int, int]], entries: Sequence[RecordedBackup]) -> Iterator[str]:
-    """Yield a line for each of the last gaps, with the backup before it, which a restore may have replaced since."""
+    """Yield a line for each of the last gaps, with the last backup before it, which may be of another history."""
     if (count := len(gaps) - _NAMED_GAPS) > 0:
         yield f"There {'is' if count == 1 else 'are'} {counted(count, 'earlier gap')}."
     for first, last in gaps[-_NAMED_GAPS:]:
         earlier = [one.backup.name for one in entries if one.record.revision < first]
-        advice = f" To go back to before them, use --to {earlier[-1]}" if earlier else ""
+        advice = f" The last backup before them is {earlier[-1]}" if earlier else ""
         yield f"Revisions {first} to {last} were compacted before a backup saved them.{advice}"
 
 

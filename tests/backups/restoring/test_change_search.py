@@ -66,7 +66,7 @@ def test_the_revisions_that_a_restore_skips_are_no_gap_and_a_later_gap_names_the
         run("backup", "take", backups, *endpoints)
     printed = run("ctl", "changes", "--backup", backups, "--only-deleted")
     assert f"Revisions {last - 1} to {last} were compacted before a backup saved them. " in printed
-    assert f"To go back to before them, use --to {before}\n" in printed
+    assert f"The last backup before them is {before}\n" in printed
 
 
 def test_a_search_of_a_compacted_cluster_suggests_the_backups():
