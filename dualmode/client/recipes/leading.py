@@ -222,12 +222,13 @@ class AsyncLeaderLoop(AsyncKept[_Campaigner]):
     """A candidate that runs a function whenever it leads during a `with` block, created by `lead()`.
 
     The function runs in a background thread or task, and receives a Hold. It is told to stop when the leadership is
-    lost, when only a fifth of the TTL is left, and at the end of the block: `is_held` turns False, `wait_lost` returns
-    True, and a coroutine is cancelled. Once the function has ended, also by returning, the loop resigns and campaigns
-    again. The end of the block waits for it.
+    lost, when renewals have failed for four fifths of the TTL, and at the end of the block. Then `is_held` turns False,
+    `wait_lost` returns True, and a coroutine is cancelled. Once the function has ended, also by returning, the loop
+    resigns and campaigns again. The end of the block waits for it.
 
-    An EtcdError that an outage or the loss explains is retried, even if the function raised it. Any other error stops
-    the loop. It is logged, and raised by `is_leading`, by `wait` and at the end of the block.
+    The loop also campaigns again after an EtcdError that an outage or the lost leadership has caused, even in the
+    function. Any other error stops the loop. It is logged, and raised by `is_leading`, by `wait` and at the end of the
+    block.
     """
 
     def __init__(

@@ -173,7 +173,7 @@ class AsyncQueue:
 
         Return False if it is no longer in that state. Raises ValueError for an entry that is already ready.
         """
-        state, _, _, key = entry
+        state, key = entry.state, entry.key
         if state == "ready":
             raise ValueError("only a failed or delayed item can be requeued, and this one is ready")
         moving: list[Operation] = [Delete(key), Put(self._keys.items + id_of(self._keys, state, key), b"")]
@@ -189,6 +189,7 @@ class AsyncQueue:
         """Delete the items that are "ready", "delayed" or "failed" now, and return their number.
 
         It works in batches, to each of which `timeout` applies. After any error, some items may have been deleted.
+        The members' `--max-txn-ops` must be at least 66.
         """
         return await purge_items(self._get_cluster(), self._keys, checked_state(state), timeout)
 
