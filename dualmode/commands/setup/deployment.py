@@ -69,6 +69,8 @@ class State:
     removed: list[str] = field(default_factory=list)
     #: The users whose passwords a revoked user or proxy may know, including any that `setup` has not set.
     exposed_passwords: list[str] = field(default_factory=list)
+    #: By user, the passwords that have been ended or replaced. A restore of the users can bring them back.
+    ended_passwords: dict[str, list[str]] = field(default_factory=dict)
     #: Where the directory was first built. A copy keeps this, so that it is no different from the original.
     place: str = ""
     #: An adopted cluster keeps authentication as it is, and its first CA may have issued unknown certificates.
@@ -206,6 +208,8 @@ class Deployment:
 
     def set_password(self, name: str, password: str) -> None:
         """Record a user's password, or with "" that it has none that anybody knows."""
+        if name in self.passwords:
+            self.state.ended_passwords.setdefault(name, []).append(self.passwords[name])
         self.passwords = {user: one for user, one in (self.passwords | {name: password}).items() if one}
         self.files[PASSWORDS] = passwords_text(self.passwords)
         self.state.exposed_passwords = [one for one in self.state.exposed_passwords if one != name]

@@ -18,6 +18,7 @@ from dualmode.commands.certs.hosts import parse_host
 from dualmode.commands.certs.renewal import check_user
 from dualmode.commands.setup import cluster_file, comparison, directory, expected, founding, outputs, validation
 from dualmode.commands.setup.cluster import RunningCluster
+from dualmode.commands.setup.comparison import Report
 from dualmode.commands.setup.deployment import Deployment, pem
 from dualmode.commands.setup.expected import Expected
 from dualmode.commands.setup.host import accounts
@@ -54,6 +55,12 @@ class _Job:
     @property
     def expected(self) -> Expected:
         return outputs.summarize(self.deployment, self.wheels)
+
+    @property
+    def has_edited_settings(self) -> bool:
+        """Whether cluster.yml differs from the one in the hosts' files."""
+        built = (unpack(file.read_bytes()).get(cluster_file.NAME) for file in self.path.glob("hosts/*.pyz"))
+        return self.deployment.files[cluster_file.NAME] not in built
 
     def connect(self, endpoints: str) -> RunningCluster:
         """Return the cluster, with the certificate of `setup` itself."""
@@ -186,7 +193,9 @@ def user(
         deployment.user_certificate(name)
         password = deployment.new_password(name) if with_password or name in deployment.passwords else ""
         job.files()  # Nothing may fail in the directory after the cluster has changed.
-        call = job.connect(endpoints).call
+        cluster = job.connect(endpoints)
+        _check_knows_revocations(deployment, name, cluster.reports())
+        call = cluster.call
         try:
             is_protected = accounts.is_auth_enabled(call)
         except CallError as error:
@@ -222,12 +231,26 @@ def user(
             )
 
 
+def _check_knows_revocations(deployment: Deployment, name: str, reports: Mapping[str, Report]) -> None:
+    """Raise ValueError if the directory is a copy from before a user's revocation, which has the revoked password."""
+    valid = {one.serial_number for one in deployment.issued(f"users/{name}") if not deployment.is_revoked(one)}
+    for host, report in reports.items():
+        if valid.intersection(report.loaded.get("revoked_serials", ())):
+            raise ValueError(
+                f"{host} has revoked {name}, which this copy of the directory does not know. Use the current one. If "
+                f"that is lost, first run `dualmode setup revoke {name}` with this one"
+            )
+
+
 def revoke(words: Sequence[str], dir: Path, dry_run: bool, endpoints: str, host: bool) -> None:  # noqa: A002
     """Revoke all certificates of a user or a host, and the user's password."""
     name = parse_host(_arguments(words, 1)[0]) if host else _arguments(words, 1)[0]
     with _job(dir, is_strict=False) as job:
         deployment = job.deployment
-        for mistake in validation.tolerable_mistakes(deployment.settings):  # None may delay a revocation.
+        for mistake in validation.tolerable_mistakes(deployment.settings):
+            # One that the hosts' files already have must not delay a revocation, but no new one may reach them with it.
+            if job.has_edited_settings:
+                raise mistake
             print(f"warning: {mistake}", file=sys.stderr)
         found = deployment.issued(f"{'hosts' if host else 'users'}/{name}")
         if (host or name == "root") and not deployment.authorities[deployment.hosts_issuer].pair:
@@ -246,7 +269,8 @@ def revoke(words: Sequence[str], dir: Path, dry_run: bool, endpoints: str, host:
             deployment.expose_passwords(deployment.passwords)
         changed = [] if host else _end_password(job, endpoints, name, dry_run)
         job.finish(dry_run, changed)
-        print(f"Certificates to revoke: {count}. Each host accepts them until it has applied its file.")
+        revoked = f"Certificates to revoke: {count}." if count else "The certificates were already revoked."
+        print(f"{revoked} Each host accepts them until it has applied its file.")
         for exposed, remedy in job.expected.exposed_passwords.items():
             print(f"The password of {exposed} may still be valid; {remedy}.")
         if not host and name in deployment.state.exposed_passwords:
@@ -317,7 +341,7 @@ def status(words: Sequence[str], dir: Path, endpoints: str, wait: float, write_o
     _arguments(words, 0)
     if write_out not in ("simple", "json"):
         raise UsageError("--write-out must be simple or json")
-    deadline, is_built, passwords = time.monotonic() + wait, True, {}
+    deadline, is_built, deployment = time.monotonic() + wait, True, None
     mistakes = []
     if (dir / expected.NAME).exists():
         summary = Expected.from_json((dir / expected.NAME).read_bytes())
@@ -326,12 +350,12 @@ def status(words: Sequence[str], dir: Path, endpoints: str, wait: float, write_o
     else:
         with _job(dir, is_strict=False) as job:
             mistakes = validation.tolerable_mistakes(job.deployment.settings)
-            is_built, passwords = not directory.differing(dir, job.files()), job.deployment.passwords
+            is_built, deployment = not directory.differing(dir, job.files()), job.deployment
             summary, cluster = job.expected, job.connect(endpoints)
     awaited = ""
     while True:
         reports = cluster.reports()
-        found = _accounts(cluster, passwords) if any(reports[host].diagnosis for host in summary.hosts) else Accounts()
+        found = _accounts(cluster, deployment) if any(reports[host].diagnosis for host in summary.hosts) else Accounts()
         result = Status(summary, reports, found, _now().timestamp())
         result.failures += [Failure(str(mistake), needs_command=True) for mistake in mistakes]
         result.failures += [Failure(f"T{_OUT_OF_DATE[1:]}", needs_command=True)] * (not is_built)
@@ -352,11 +376,19 @@ def status(words: Sequence[str], dir: Path, endpoints: str, wait: float, write_o
         )
 
 
-def _accounts(cluster: RunningCluster, passwords: Mapping[str, str]) -> Accounts:
+def _accounts(cluster: RunningCluster, deployment: Deployment | None) -> Accounts:
+    """Return the cluster's users. Their passwords are tried only if there is a whole directory."""
+    passwords, ended = (deployment.passwords, deployment.state.ended_passwords) if deployment else ({}, {})
     with suppress(CallError):
         if not accounts.is_auth_enabled(cluster.call):
             return Accounts("off")
         users = cluster.call("auth/user/list").get("users", ())
         known = [name for name in passwords if name in users]
-        return Accounts("on", users, [one for one in known if accounts.login_error(cluster.call, one, passwords[one])])
+        differing = [name for name in known if accounts.login_error(cluster.call, name, passwords[name])]
+        revived = [
+            name
+            for name in sorted(ended.keys() & set(users) - passwords.keys())
+            if not all(accounts.login_error(cluster.call, name, one) for one in ended[name])
+        ]
+        return Accounts("on", users, differing, revived)
     return Accounts()

@@ -26,6 +26,8 @@ class Accounts:
     users: Collection[str] = ()
     #: The users that the cluster has, but with another password than the directory.
     other_passwords: Collection[str] = ()
+    #: The users that should have no password, but with which one from before a revocation logs in.
+    revived_passwords: Collection[str] = ()
 
 
 @dataclass(frozen=True)
@@ -141,7 +143,7 @@ class Status:
             )
             return f"{NOT_CHECKED} (see `systemctl --failed` there)"
         if problem := notes["backup_problem"]:
-            remedy = f"See `journalctl -u dualmode-backup` there. Applying {host}.pyz starts a job that is stopped"
+            remedy = "See `journalctl -u dualmode-backup` there, and after a repair `systemctl restart dualmode-backup`"
             self.failures.append(Failure(f"The backup job on {host}: {problem}. {remedy}"))
         return "failing" if problem else "up to date"
 
@@ -165,6 +167,10 @@ class Status:
         texts += [
             f"The cluster has another password for {name}, as after a restore; run `dualmode setup user {name}`"
             for name in accounts.other_passwords
+        ]
+        texts += [
+            f"A revoked password of {name} is valid again, as after a restore; run `dualmode setup revoke {name}`"
+            for name in accounts.revived_passwords
         ]
         texts += [
             f"The password of {name} may still be valid after a revocation; {remedy}"

@@ -93,6 +93,7 @@ class Members:
         diagnosis = {"state": "follower", "release": f"dualmode {applied.release}", "members": members}
         digests = {f"/etc/dualmode/{name}": hashlib.sha256(content).hexdigest() for name, content in file.items()}
         loaded = {"files": digests, "prefix": f"/opt/{applied.program}-python3.13", "clients": self.clients}
+        loaded["revoked_serials"] = applied.revoked_serials
         notes = {"built_at": applied.built_at, "backup_settings": applied.backup_settings}
         notes |= {"backup_problem": ""} if applied.has_backup_job else {}
         loaded |= {} if applied.release == "0.13.0" else {"notes": notes | self.notes.get(applied.host, {})}

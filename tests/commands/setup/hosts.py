@@ -113,9 +113,9 @@ class Host:
         application.apply()
         return application.changes
 
-    def run_file(self, flags="", authorities=("ours",), **fields):
+    def run_file(self, flags="", authorities=("ours",), host="m1", **fields):
         """Run a file's command line, and return the changes. An installation ends after its identity checks."""
-        contents = {"manifest.json": Manifest("m1", HOSTS, authorities=list(authorities), **fields).to_json()}
+        contents = {"manifest.json": Manifest(host, HOSTS, authorities=list(authorities), **fields).to_json()}
         application = applying.Application(contents, 600, is_in_background=False)
         if not application.file.is_leaving:
             application.check = application.apply = lambda *_: None

@@ -12,7 +12,7 @@ import yaml
 
 from dualmode.commands.certs import command as certs
 from dualmode.commands.certs.hosts import hosts_of
-from dualmode.commands.setup import directory, jobs
+from dualmode.commands.setup import directory, jobs, validation
 from dualmode.commands.setup.command import SETUP
 from dualmode.commands.setup.host import file_texts, rules
 from dualmode.commands.setup.host.manifest import INTERIM_CAS
@@ -618,9 +618,12 @@ def test_a_revocation_ends_a_password_that_setup_has_not_set(cluster, capsys, na
         ("backup:", "backup: {BACKUP_DIR: /srv}"),
     ],
 )
-def test_a_setting_that_0_13_0_accepted_blocks_neither_a_revocation_nor_status(cluster, capsys, change):
+def test_a_setting_that_0_13_0_has_built_blocks_neither_a_revocation_nor_status(cluster, capsys, monkeypatch, change):
     old = user_certificate("anna").serial_number
     edit(*change)
+    with monkeypatch.context() as as_in_0_13_0:
+        as_in_0_13_0.setattr(validation, "check", lambda settings: None)
+        assert setup("build") == 0
     assert (setup("revoke anna"), old in revoked()) == (0, True)
     assert "warning: cluster.yml: line" in capsys.readouterr().err
     cluster.apply()
@@ -630,9 +633,11 @@ def test_a_setting_that_0_13_0_accepted_blocks_neither_a_revocation_nor_status(c
     assert setup("build") == 1
 
 
-def test_a_revocation_writes_no_files_that_the_hosts_would_refuse(cluster, capsys):
-    edit("options:", "options:\n  snapshot-count: many")
-    assert (setup("revoke anna"), "line 9: invalid options" in capsys.readouterr().err) == (1, True)
+@pytest.mark.parametrize("option", ["snapshot-count: many", "quota-backend-bytes: 8"])
+def test_a_revocation_gives_the_hosts_no_edit_that_a_build_would_refuse(cluster, capsys, option):
+    edit("options:", f"options:\n  {option}")
+    before = contents()
+    assert (setup("revoke anna"), "line 9: " in capsys.readouterr().err, contents()) == (1, True, before)
 
 
 def test_a_user_before_the_hosts_files_gets_a_hint(cluster, capsys):

@@ -87,6 +87,30 @@ def test_a_revocation_ends_the_password_too(proxied, capsys, is_reachable):
     assert (proxied.passwords["bob"] == leaked, status(capsys)[0]) == (False, 0)
 
 
+def test_an_older_copy_of_the_directory_does_not_bring_back_a_revoked_password(proxied, capsys):
+    shutil.copytree("deployment", "older")
+    setup("revoke bob")
+    proxied.apply()
+    assert (setup("user bob --dir older"), proxied.passwords["bob"]) == (1, "")
+    assert "has revoked bob" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("is_admitted_again", [False, True])
+def test_status_fails_if_a_restore_has_brought_back_a_revoked_password(proxied, capsys, is_admitted_again):
+    backup = dict(proxied.passwords)
+    setup("revoke bob")
+    if is_admitted_again:
+        setup("user bob")
+    proxied.apply()
+    assert status(capsys)[0] == 0
+    proxied.passwords = backup
+    code, printed = status(capsys)
+    assert (code, "run `dualmode setup revoke bob`" in printed) == (1, True)
+    setup("revoke bob")
+    proxied.apply()
+    assert (proxied.passwords["bob"], status(capsys)[0]) == ("", 0)
+
+
 def test_the_passwords_of_a_revoked_proxy_must_be_replaced(proxied, capsys):
     leaked, old = password(), certificate(host_file("p1")["tls/client.pem"]).serial_number
     assert (setup("revoke --host p1"), old in manifest("m1").revoked_serials) == (0, True)

@@ -3,6 +3,7 @@
 import itertools
 import json
 import re
+import shutil
 from contextlib import suppress
 from pathlib import Path
 
@@ -61,7 +62,14 @@ def as_0_13_0_left_it(host):
     manifest.NOTES.unlink()
 
 
+def remove_by_hand(host):
+    host.units.clear()
+    shutil.rmtree(manifest.CONFIGURATION)
+    shutil.rmtree(machine.UNITS)
+
+
 STATES = {
+    "removed by hand": remove_by_hand,
     "running": lambda host: None,
     "set up by 0.13.0": as_0_13_0_left_it,
     "with a new CA": lambda host: host.apply("good", authorities=["ours", "new"]),
@@ -99,6 +107,19 @@ def test_the_remedy_for_another_clusters_remains_works(host, state):
         host.run_file(remedy, ["theirs"])
     assert not any(content == b"kept" for content in host.files().values())
     host.run_file("", ["theirs"])
+
+
+def test_the_remedy_works_if_the_new_cluster_has_another_name_for_the_machine(host):
+    host.run_file("--uninstall --accept-other-cluster", ["theirs"], host="10.0.0.1")
+    assert not host.units
+    host.run_file("", ["theirs"], host="10.0.0.1")
+
+
+def test_another_machines_file_removes_nothing_even_for_another_cluster(host, monkeypatch):
+    monkeypatch.setattr(machine, "has_address", lambda name: name == "m1")
+    with pytest.raises(ValueError, match="no address of this machine"):
+        host.run_file("--uninstall --accept-other-cluster", host="m2")
+    assert host.units
 
 
 def test_kept_data_serves_its_own_cluster_again_and_hinders_no_other_once_it_is_moved(host):

@@ -50,7 +50,7 @@ def user_steps(
     error = login_error(call, name, password) if password and name in users else ""
     if "no password user" in error:  # As in etcd, such a user can never get one.
         _check_repeatable(call, name, roles, prefixes, is_root)
-        steps.append((f"earlier user {name}", "auth/user/delete", {"name": name}))
+        steps.append((f"deleted the user {name} that had no password", "auth/user/delete", {"name": name}))
         users.remove(name)
         roles = ()
     elif error:

@@ -141,7 +141,6 @@ class Application:
         if self.file.is_leaving:
             self._leave()
             return
-        removal.RECORD.unlink(missing_ok=True)
         self._note(built_at=self.file.built_at, failure="")
         if machine.read(CONFIGURATION / "cluster.yml") != self._contents.get("cluster.yml", b""):
             _store({CONFIGURATION / "cluster.yml": (self._contents.get("cluster.yml", b""), 0o600)})
@@ -158,6 +157,8 @@ class Application:
         except _StartError as error:
             raise ValueError(self._undo(cluster, str(error))) from None
         self._apply_backup_job(had_backups)
+        if not self.file.is_proxy:
+            removal.Removal(self.file, b"").remember()
         if self._has_old_ca():
             self._drop_old_ca()
         if self.file.has_backup_job and not self._awaits_restore:

@@ -45,8 +45,9 @@ def check_cluster(file: Manifest, is_uninstalling: bool) -> None:
         return
     if installed or APPLIED.exists():
         raise ValueError(
-            f"{rules.OTHER_CLUSTER}. Only if this machine's cluster is no longer needed, first run this file with "
-            f"{UNINSTALL} {ACCEPT_OTHER_CLUSTER}"
+            "this file is for another cluster, because it knows none of this machine's CAs. To take charge of this "
+            "machine's cluster from a new directory, use `dualmode setup init --adopt`. Only if that cluster is no "
+            f"longer needed, first run this file with {UNINSTALL} {ACCEPT_OTHER_CLUSTER}"
         )
     places = ", ".join(dict.fromkeys(str(one.parent) for one in (*stored.data, *stored.backups)))
     if places and (known or is_uninstalling):  # Data without a record may be on the disk of a replaced machine.
@@ -68,7 +69,13 @@ def check_identity(file: Manifest, accepts_older_copy: bool, is_uninstalling: bo
             rules.check_ports(file, applied)
         if not accepts_older_copy:
             rules.check_history(file, applied)
-    if (not applied or applied.host != file.host) and not machine.has_address(file.host):
+    if not applied or applied.host != file.host:
+        check_address(file)
+
+
+def check_address(file: Manifest) -> None:
+    """Raise ValueError if the file's host is another machine."""
+    if not machine.has_address(file.host):
         raise ValueError(f"this file is for {file.host}, which resolves to no address of this machine")
 
 

@@ -16,7 +16,7 @@ from typing import Final
 
 from dualmode.commands.setup.host import machine, removal
 from dualmode.commands.setup.host.applying import Application, UnfinishedError
-from dualmode.commands.setup.host.checking import check_cluster, check_identity
+from dualmode.commands.setup.host.checking import check_address, check_cluster, check_identity
 from dualmode.commands.setup.host.manifest import DEFAULT_BACKUPS, VARIABLES
 
 EXIT_UNFINISHED: Final = 3
@@ -104,9 +104,11 @@ def _run(application: Application, contents: Mapping[str, bytes], flags: argpars
             fcntl.flock(os.open(_RUNTIME, os.O_RDONLY), fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise ValueError("another host file is being applied on this machine; repeat this afterwards") from None
-    if not (flags.uninstall and flags.accept_other_cluster):
+    if flags.uninstall and flags.accept_other_cluster:
+        check_address(application.file)  # The other cluster may have another name for this machine.
+    else:
         check_cluster(application.file, flags.uninstall)
-    check_identity(application.file, flags.from_older_copy, flags.uninstall)
+        check_identity(application.file, flags.from_older_copy, flags.uninstall)
     if flags.uninstall:
         _uninstall(application, contents, flags)
         return

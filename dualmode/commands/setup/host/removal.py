@@ -35,8 +35,8 @@ UNINSTALL: Final = "--uninstall"
 DELETE_DATA: Final = "--delete-data"
 DELETE_BACKUPS: Final = "--delete-backups"
 ACCEPT_OTHER_CLUSTER: Final = "--accept-other-cluster"
-#: Names the cluster whose data or backups a removal has kept. It is beside the data, so that it moves with the disk.
-RECORD: Final = STATE_DIRECTORY / "removed.json"
+#: Names the cluster of the data and the backups. It is beside the data, so that it outlasts the installation.
+RECORD: Final = STATE_DIRECTORY / "owner.json"
 _TLS_NAMES: Final = (
     *(f"{name}{end}.pem" for name in (*PAIRS, *PROXY_PAIRS) for end in ("", "-key")),
     *("ca.pem", "crl.pem", PASSWORDS),
@@ -104,10 +104,11 @@ class Removal:
         return _own_entries([DEFAULT_BACKUPS])
 
     def remember(self) -> None:
-        """Record whose data and backups stay, and where they are."""
+        """Record whose data and backups are here, and where they are."""
         if self.owner:
-            record = json.loads(self.owner.to_json()) | {"backup_location": self._location}
-            machine.write(RECORD, json.dumps(record).encode(), 0o600)
+            record = json.dumps(json.loads(self.owner.to_json()) | {"backup_location": self._location}).encode()
+            if record != machine.read(RECORD):
+                machine.write(RECORD, record, 0o600)
 
     def uninstall(self, deletes_data: bool, deletes_backups: bool, is_dry_run: bool) -> list[str]:
         """Stop the units, and delete them with the program and the settings. Return the changes."""
@@ -117,7 +118,7 @@ class Removal:
         changes = ["stopped the units"] * bool(active_units(units) if is_dry_run else stop(units))
         steps = {
             "data": self.data * deletes_data,
-            "backups": self.backups * deletes_backups,
+            f"backups in {DEFAULT_BACKUPS}": self.backups * deletes_backups,
             "keys": secrets(),
             "program": _installed_files() if APPLIED.exists() else [],
         }
