@@ -36,6 +36,17 @@ class FoundChange(NamedTuple):
         return self.before + 1 < self.revision
 
 
+class Gap(NamedTuple):
+    """Revisions that were compacted before a backup had their single changes."""
+
+    first: int
+    last: int
+    #: The last revision of the same history before them that can be restored, or 0.
+    before: int
+    #: Whether a restore or a forcing preceded them.
+    follows_recovery: bool
+
+
 class ChangeSearch:
     """A search of one history for the changes to the wanted keys after the revision `after`."""
 
@@ -46,8 +57,7 @@ class ChangeSearch:
         self._after = after
         #: The last revision that has been searched.
         self.reached = 0
-        #: The first and last revision of each range that was compacted before a backup had its single changes.
-        self.gaps: list[tuple[int, int]] = []
+        self.gaps: list[Gap] = []
         #: A Unix time at which the cluster had not passed that revision, if one is known.
         self._since: float | None = None
         #: The name of the row that each wanted key had at that revision.
@@ -88,7 +98,7 @@ class ChangeSearch:
         # A recovery skips revisions, so those before it were never written in this history.
         first = max(1, restored_at, self.reached, self._after) + 1
         if first <= oldest and not is_single_change:
-            self.gaps.append((first, oldest))
+            self.gaps.append(Gap(first, oldest, self.reached, restored_at > 0))
 
     def _in_runs(self, route: Route) -> Iterator[FoundChange]:
         segments = [segment for segment, _ in route.state_at(route.last).segments() if segment.last > self.reached]

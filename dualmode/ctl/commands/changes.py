@@ -3,18 +3,17 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator
 from itertools import groupby, takewhile
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from dualmode.api import mvccpb
-from dualmode.backups.format.listing import RecordedBackup
 from dualmode.backups.planning.histories import History
 from dualmode.backups.planning.plan import Plan
 from dualmode.backups.planning.points import format_time
 from dualmode.backups.planning.selection import searched_histories
-from dualmode.backups.restoring.change_search import ChangeSearch, FoundChange
+from dualmode.backups.restoring.change_search import ChangeSearch, FoundChange, Gap
 from dualmode.ctl.backup.source import CANDIDATE, IDENTITY, SKIP_HASH_CHECK, in_range, open_past, print_warnings
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import boolean, number, text
@@ -142,7 +141,7 @@ def _search_backups(
     """List the changes in the backups, each with the flags that name the point before it."""
     shown: deque[tuple[str, Record]] = deque(maxlen=limit or None)
     matches = gap_matches = reached = 0
-    gaps: list[tuple[int, int]] = []
+    gaps: list[Gap] = []
     with (
         clean_up_on_signal(),
         open_past(
@@ -165,21 +164,24 @@ def _search_backups(
     summary = f"Found {counts} in the backups, which end at revision {reached}."
     if len(shown) < matches:
         summary += f" Because of --limit, only the last {len(shown)} are shown."
-    summary = "\n".join([summary, *_describe_gaps(gaps, past.histories.entries)])
+    summary = "\n".join([summary, *_describe_gaps(gaps)])
     simple, form = "\n".join([*(line for line, _ in shown), summary]), session.options.form
     session.write(render_report(form, simple, {"changes": [record for _, record in shown]}, count=matches))
     if form == "table":
         print_status(summary)
 
 
-def _describe_gaps(gaps: list[tuple[int, int]], entries: Sequence[RecordedBackup]) -> Iterator[str]:
-    """Yield a line for each of the last gaps, with the last backup before it, which may be of another history."""
+def _describe_gaps(gaps: list[Gap]) -> Iterator[str]:
+    """Yield a line for each of the last gaps. No backup of another history is suggested, since it may be discarded."""
     if (count := len(gaps) - _NAMED_GAPS) > 0:
         yield f"There {'is' if count == 1 else 'are'} {counted(count, 'earlier gap')}."
-    for first, last in gaps[-_NAMED_GAPS:]:
-        earlier = [one.backup.name for one in entries if one.record.revision < first]
-        advice = f" The last backup before them is {earlier[-1]}" if earlier else ""
-        yield f"Revisions {first} to {last} were compacted before a backup saved them.{advice}"
+    for gap in gaps[-_NAMED_GAPS:]:
+        line = f"Revisions {gap.first} to {gap.last} were compacted before a backup saved them."
+        if gap.before:
+            line += f" To go back to before them, use --to {gap.before}"
+        elif gap.follows_recovery:
+            line += " They follow a recovery, so go back to the point that was restored then."
+        yield line
 
 
 def _report_unsearched(plan: Plan, history: History, reached: int) -> None:

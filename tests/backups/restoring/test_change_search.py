@@ -43,6 +43,7 @@ def test_a_gap_is_named_even_if_its_changes_cancel_out(follow):
     printed = follow("put a 1; take; put b 1; del b; put c 1; compaction 5; take", "--only-deleted")
     assert "Found 0 changes in the backups, which end at revision 5." in printed
     assert "Revisions 3 to 5 were compacted" in printed
+    assert "To go back to before them, use --to 2\n" in printed
     assert "compacted" not in follow("put d 1; take", "--rev", 6)
 
 
@@ -51,13 +52,13 @@ def test_the_changes_before_the_oldest_backup_are_a_gap_too(follow):
     assert "Revisions 2 to 4 were compacted before a backup saved them.\n" in printed
 
 
-def test_the_revisions_that_a_restore_skips_are_no_gap_and_a_later_gap_names_the_backup_before_it(tmp_path):
+def test_the_revisions_that_a_restore_skips_are_no_gap_and_a_later_gap_points_to_the_restored_state(tmp_path):
     """A single file states as little of its past as a backup of an earlier release."""
     backups, file = tmp_path / "backups", tmp_path / "snapshot.db"
     with dualmode.Member() as member, member.client() as etcd:
         endpoints = "--endpoints", member.url
         etcd.put("a", "1")
-        before = run("backup", "take", backups, *endpoints).partition(":")[0]
+        run("backup", "take", backups, *endpoints)
         run("restore", backups, "--apply", *endpoints)
         etcd.delete("a")
         run("snapshot", "save", file, *endpoints)
@@ -66,7 +67,7 @@ def test_the_revisions_that_a_restore_skips_are_no_gap_and_a_later_gap_names_the
         run("backup", "take", backups, *endpoints)
     printed = run("ctl", "changes", "--backup", backups, "--only-deleted")
     assert f"Revisions {last - 1} to {last} were compacted before a backup saved them. " in printed
-    assert f"The last backup before them is {before}\n" in printed
+    assert "They follow a recovery, so go back to the point that was restored then.\n" in printed
 
 
 def test_a_search_of_a_compacted_cluster_suggests_the_backups():
