@@ -200,6 +200,11 @@ class Deployment:
     def revoked_users(self) -> set[str]:
         return set(self.owners("users", with_revoked=True)) - set(self.users)
 
+    @property
+    def ended_passwords(self) -> dict[str, list[str]]:
+        """The earlier passwords of the users that have none now."""
+        return {name: ended for name, ended in self.state.ended_passwords.items() if name not in self.passwords}
+
     def new_password(self, name: str) -> str:
         """Return a user's password, after creating one if it has none that is still secret."""
         if name not in self.passwords or name in self.state.exposed_passwords:
@@ -287,7 +292,8 @@ class Deployment:
     def complete_revocations(self) -> list[str]:
         """Revoke all certificates of each user of which a list from elsewhere has revoked one. Return those users.
 
-        An older copy of the directory may have renewed such a user's certificate before it was given that list.
+        An older copy of the directory may have renewed such a user's certificate before it was given that list. It also
+        has the passwords that a revoked user or proxy knows, so those are exposed.
         """
         self.revoke(one.certificate for one in self._under("revoked"))
         known, completed = set(self.state.revoked_serials), []
@@ -297,6 +303,9 @@ class Deployment:
                 self.revoke(issued)
                 completed.append(name)
         self.expose_passwords(self.revoked_users & self.passwords.keys())
+        of_proxies = (one for proxy in self.state.proxies for one in self.issued(f"hosts/{proxy}/client"))
+        if any(self.is_revoked(one) and one.serial_number not in known for one in of_proxies):
+            self.expose_passwords(self.passwords)
         return completed
 
     def update_hosts(self, remove: Sequence[str]) -> None:

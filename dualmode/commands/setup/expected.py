@@ -45,6 +45,8 @@ class Expected:
     is_adopted: bool
     #: The users whose passwords are known to a revoked holder, and how to replace each.
     exposed_passwords: dict[str, str]
+    #: The earlier passwords of the users that have none now. They must not log in.
+    ended_passwords: dict[str, list[str]]
     #: What an unfinished new CA needs next.
     next_step: str
 

@@ -58,9 +58,11 @@ class _Job:
 
     @property
     def has_edited_settings(self) -> bool:
-        """Whether cluster.yml differs from the one in the hosts' files."""
+        """Whether cluster.yml may differ from the one in the hosts' files."""
         built = (unpack(file.read_bytes()).get(cluster_file.NAME) for file in self.path.glob("hosts/*.pyz"))
-        return self.deployment.files[cluster_file.NAME] not in built
+        with suppress(ValueError):
+            return self.deployment.files[cluster_file.NAME] not in built
+        return True
 
     def connect(self, endpoints: str) -> RunningCluster:
         """Return the cluster, with the certificate of `setup` itself."""
@@ -194,7 +196,7 @@ def user(
         password = deployment.new_password(name) if with_password or name in deployment.passwords else ""
         job.files()  # Nothing may fail in the directory after the cluster has changed.
         cluster = job.connect(endpoints)
-        _check_knows_revocations(deployment, name, cluster.reports())
+        _check_knows_revocations(deployment, cluster.reports())
         call = cluster.call
         try:
             is_protected = accounts.is_auth_enabled(call)
@@ -211,7 +213,8 @@ def user(
         steps = accounts.user_steps(call, name, prefixes, password, is_root=kubernetes)
         if not (prefixes or kubernetes) and any(method == "auth/user/add" for _, method, _ in steps):
             raise UsageError(f"the new user {name} needs --read, --readwrite or --kubernetes")
-        if name in deployment.state.exposed_passwords:  # A revocation has reached no member.
+        # A revocation may have reached no member, or a restore may have undone it.
+        if name in deployment.state.exposed_passwords or _logs_in(call, name, deployment.ended_passwords.get(name, ())):
             steps.append(accounts.password_step(name, ""))
             deployment.set_password(name, "")
         kept = accounts.other_access(call, name, prefixes, is_root=kubernetes)
@@ -231,14 +234,14 @@ def user(
             )
 
 
-def _check_knows_revocations(deployment: Deployment, name: str, reports: Mapping[str, Report]) -> None:
-    """Raise ValueError if the directory is a copy from before a user's revocation, which has the revoked password."""
-    valid = {one.serial_number for one in deployment.issued(f"users/{name}") if not deployment.is_revoked(one)}
+def _check_knows_revocations(deployment: Deployment, reports: Mapping[str, Report]) -> None:
+    """Raise ValueError if the directory is a copy from before a revocation, whose passwords may have leaked."""
+    known = {serial for _, serial in deployment.revoked}
     for host, report in reports.items():
-        if valid.intersection(report.loaded.get("revoked_serials", ())):
+        if not known.issuperset(report.loaded.get("revoked_serials", ())):
             raise ValueError(
-                f"{host} has revoked {name}, which this copy of the directory does not know. Use the current one. If "
-                f"that is lost, first run `dualmode setup revoke {name}` with this one"
+                f"{host} has a revocation that this copy of the directory lacks. Use the current one. If that is "
+                "lost, first append that host's /etc/dualmode/tls/crl.pem to this one's crl.pem"
             )
 
 
@@ -250,7 +253,7 @@ def revoke(words: Sequence[str], dir: Path, dry_run: bool, endpoints: str, host:
         for mistake in validation.tolerable_mistakes(deployment.settings):
             # One that the hosts' files already have must not delay a revocation, but no new one may reach them with it.
             if job.has_edited_settings:
-                raise mistake
+                raise ValueError(f"{mistake}. Nothing was revoked; correct or delete that line, and repeat this")
             print(f"warning: {mistake}", file=sys.stderr)
         found = deployment.issued(f"{'hosts' if host else 'users'}/{name}")
         if (host or name == "root") and not deployment.authorities[deployment.hosts_issuer].pair:
@@ -341,7 +344,7 @@ def status(words: Sequence[str], dir: Path, endpoints: str, wait: float, write_o
     _arguments(words, 0)
     if write_out not in ("simple", "json"):
         raise UsageError("--write-out must be simple or json")
-    deadline, is_built, deployment = time.monotonic() + wait, True, None
+    deadline, is_built, passwords = time.monotonic() + wait, True, {}
     mistakes = []
     if (dir / expected.NAME).exists():
         summary = Expected.from_json((dir / expected.NAME).read_bytes())
@@ -350,12 +353,13 @@ def status(words: Sequence[str], dir: Path, endpoints: str, wait: float, write_o
     else:
         with _job(dir, is_strict=False) as job:
             mistakes = validation.tolerable_mistakes(job.deployment.settings)
-            is_built, deployment = not directory.differing(dir, job.files()), job.deployment
+            is_built, passwords = not directory.differing(dir, job.files()), job.deployment.passwords
             summary, cluster = job.expected, job.connect(endpoints)
     awaited = ""
     while True:
         reports = cluster.reports()
-        found = _accounts(cluster, deployment) if any(reports[host].diagnosis for host in summary.hosts) else Accounts()
+        is_serving = any(reports[host].diagnosis for host in summary.hosts)
+        found = _accounts(cluster, passwords, summary.ended_passwords) if is_serving else Accounts()
         result = Status(summary, reports, found, _now().timestamp())
         result.failures += [Failure(str(mistake), needs_command=True) for mistake in mistakes]
         result.failures += [Failure(f"T{_OUT_OF_DATE[1:]}", needs_command=True)] * (not is_built)
@@ -376,19 +380,17 @@ def status(words: Sequence[str], dir: Path, endpoints: str, wait: float, write_o
         )
 
 
-def _accounts(cluster: RunningCluster, deployment: Deployment | None) -> Accounts:
-    """Return the cluster's users. Their passwords are tried only if there is a whole directory."""
-    passwords, ended = (deployment.passwords, deployment.state.ended_passwords) if deployment else ({}, {})
+def _accounts(cluster: RunningCluster, passwords: Mapping[str, str], ended: Mapping[str, Sequence[str]]) -> Accounts:
     with suppress(CallError):
         if not accounts.is_auth_enabled(cluster.call):
             return Accounts("off")
         users = cluster.call("auth/user/list").get("users", ())
-        known = [name for name in passwords if name in users]
-        differing = [name for name in known if accounts.login_error(cluster.call, name, passwords[name])]
-        revived = [
-            name
-            for name in sorted(ended.keys() & set(users) - passwords.keys())
-            if not all(accounts.login_error(cluster.call, name, one) for one in ended[name])
-        ]
+        differing = [one for one in users if one in passwords and not _logs_in(cluster.call, one, [passwords[one]])]
+        revived = [one for one in users if _logs_in(cluster.call, one, ended.get(one, ()))]
         return Accounts("on", users, differing, revived)
     return Accounts()
+
+
+def _logs_in(call: accounts.Call, name: str, passwords: Sequence[str]) -> bool:
+    """Return whether any of the passwords is valid for a user. Raises CallError."""
+    return not all(accounts.login_error(call, name, password) for password in passwords)

@@ -169,7 +169,8 @@ class Status:
             for name in accounts.other_passwords
         ]
         texts += [
-            f"A revoked password of {name} is valid again, as after a restore; run `dualmode setup revoke {name}`"
+            f"A revoked password of {name} is valid again, as after a restore; run "
+            + (f"`dualmode setup user {name}`" if name in expected.users else f"`dualmode setup revoke {name}`")
             for name in accounts.revived_passwords
         ]
         texts += [

@@ -37,6 +37,7 @@ class Host:
         self.written = []
         monkeypatch.setattr(machine, "write", lambda file, content, mode: self.written.append(file.name))
         monkeypatch.setattr(machine, "create_user", lambda: None)
+        monkeypatch.setattr(removal, "RECORD", SimpleNamespace(exists=lambda: False))
         monkeypatch.setattr(removal.Removal, "remember", lambda _: None)
         for name in ("run", "link"):
             monkeypatch.setattr(machine, name, lambda *words: pytest.fail(f"the real machine would get {words}"))

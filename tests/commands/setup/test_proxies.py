@@ -87,12 +87,17 @@ def test_a_revocation_ends_the_password_too(proxied, capsys, is_reachable):
     assert (proxied.passwords["bob"] == leaked, status(capsys)[0]) == (False, 0)
 
 
-def test_an_older_copy_of_the_directory_does_not_bring_back_a_revoked_password(proxied, capsys):
+@pytest.mark.parametrize("jobs", [["revoke bob"], ["revoke --host p1", "user bob"]])
+def test_an_older_copy_of_the_directory_does_not_bring_back_a_leaked_password(proxied, capsys, jobs):
     shutil.copytree("deployment", "older")
-    setup("revoke bob")
+    leaked = password()
+    assert not any(map(setup, jobs))
     proxied.apply()
-    assert (setup("user bob --dir older"), proxied.passwords["bob"]) == (1, "")
-    assert "has revoked bob" in capsys.readouterr().err
+    assert (setup("user bob --dir older"), proxied.passwords["bob"] == leaked) == (1, False)
+    assert "append that host's /etc/dualmode/tls/crl.pem" in capsys.readouterr().err
+    with Path("older/crl.pem").open("ab") as file:
+        file.write(host_file("m1")["tls/crl.pem"])
+    assert (setup("user bob --dir older"), proxied.passwords["bob"] == leaked) == (0, False)
 
 
 @pytest.mark.parametrize("is_admitted_again", [False, True])
@@ -105,9 +110,10 @@ def test_status_fails_if_a_restore_has_brought_back_a_revoked_password(proxied, 
     assert status(capsys)[0] == 0
     proxied.passwords = backup
     code, printed = status(capsys)
-    assert (code, "run `dualmode setup revoke bob`" in printed) == (1, True)
-    setup("revoke bob")
-    proxied.apply()
+    remedy = "user bob" if is_admitted_again else "revoke bob"
+    assert (code, f"run `dualmode setup {remedy}`" in printed) == (1, True)
+    assert setup("status --dir deployment/users/root") == 1
+    setup(remedy)
     assert (proxied.passwords["bob"], status(capsys)[0]) == ("", 0)
 
 

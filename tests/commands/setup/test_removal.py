@@ -122,6 +122,24 @@ def test_another_machines_file_removes_nothing_even_for_another_cluster(host, mo
     assert host.units
 
 
+def test_another_clusters_disk_in_an_installed_machine_is_neither_used_nor_deleted(host):
+    store_data()
+    removal.RECORD.write_text(removal.RECORD.read_text().replace("ours", "theirs"))
+    before = host.files()
+    for flags in ("", WIPE):
+        with pytest.raises(ValueError, match="files of another cluster"):
+            host.run_file(flags)
+    assert host.files() == before
+
+
+def test_the_record_of_an_earlier_cluster_does_not_claim_the_data_of_a_first_start_that_failed(host):
+    remove_by_hand(host)
+    with pytest.raises(ValueError, match="cannot listen"):
+        host.apply("exits", authorities=["theirs"])
+    store_data()
+    host.run_file("", ["theirs"])
+
+
 def test_kept_data_serves_its_own_cluster_again_and_hinders_no_other_once_it_is_moved(host):
     store_data()
     host.run_file("--uninstall")

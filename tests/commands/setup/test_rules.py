@@ -48,6 +48,7 @@ def outcome(wait):
         (replace(FILE, built_at=11), ["old"], "older than"),
         (None, ["new", "newer"], "older than"),
         (replace(FILE, built_at=11), ["newer"], "older than"),
+        (None, ["other"], "another cluster"),
         (replace(FILE, host="m2"), ["old"], "this machine is m2"),
         (replace(FILE, host="m9", removed=["m9"]), ["old"], ""),
     ],

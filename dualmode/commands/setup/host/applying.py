@@ -141,6 +141,8 @@ class Application:
         if self.file.is_leaving:
             self._leave()
             return
+        if removal.RECORD.exists():  # It may name an earlier cluster, whose data is gone.
+            removal.Removal(self.file, b"").remember()
         self._note(built_at=self.file.built_at, failure="")
         if machine.read(CONFIGURATION / "cluster.yml") != self._contents.get("cluster.yml", b""):
             _store({CONFIGURATION / "cluster.yml": (self._contents.get("cluster.yml", b""), 0o600)})

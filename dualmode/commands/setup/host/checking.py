@@ -40,18 +40,22 @@ def check_cluster(file: Manifest, is_uninstalling: bool) -> None:
     """
     stored = Removal(file, b"")
     installed = _fingerprints(machine.read(TLS / "ca.pem"))
-    known = {*installed, *(stored.owner.authorities if stored.owner else ())}
-    if known & set(file.authorities):
-        return
-    if installed or APPLIED.exists():
+    is_installed = bool(installed) or APPLIED.exists()
+    if is_installed and {*installed, *(stored.owner.authorities if stored.owner else ())}.isdisjoint(file.authorities):
         raise ValueError(
-            "this file is for another cluster, because it knows none of this machine's CAs. To take charge of this "
-            "machine's cluster from a new directory, use `dualmode setup init --adopt`. Only if that cluster is no "
-            f"longer needed, first run this file with {UNINSTALL} {ACCEPT_OTHER_CLUSTER}"
+            f"{rules.OTHER_CLUSTER}. Only if this machine's cluster is no longer needed, first run this file with "
+            f"{UNINSTALL} {ACCEPT_OTHER_CLUSTER}"
         )
+    # The record on the disk outweighs the installation, because the disk may come from another machine. Data without a
+    # record may be a replaced machine's own, so it may be used but not deleted.
+    recorded = stored.recorded_owner
+    if recorded:
+        is_refused = set(recorded.authorities).isdisjoint(file.authorities)
+    else:
+        is_refused = is_uninstalling and not is_installed
     places = ", ".join(dict.fromkeys(str(one.parent) for one in (*stored.data, *stored.backups)))
-    if places and (known or is_uninstalling):  # Data without a record may be on the disk of a replaced machine.
-        whose = "another cluster" if known else "a cluster of which it has no record"
+    if places and is_refused:
+        whose = "another cluster" if recorded else "a cluster of which it has no record"
         raise ValueError(
             f"this machine still has files of {whose} in {places}. Check the machine and the file. If both are right, "
             f"move those files elsewhere or, to delete them for good, run this file with {UNINSTALL} {DELETE_DATA} "

@@ -82,11 +82,12 @@ class Removal:
 
     def __init__(self, file: Manifest, variables: bytes) -> None:
         """`variables` are those in the host file, which count if the machine has no record of its own."""
-        record = machine.read(RECORD)
-        # With options but no `APPLIED`, the machine has been set up by hand since that record.
-        content = machine.read(APPLIED) or (b"" if MEMBER_OPTIONS.exists() else record)
+        record, applied = machine.read(RECORD), machine.read(APPLIED)
+        is_set_up_by_hand_since = MEMBER_OPTIONS.exists() and not applied
+        #: The file that the disk names as the owner of its data, if that is known.
+        self.recorded_owner = Manifest.from_json(record) if record and not is_set_up_by_hand_since else None
         #: The last file that was applied here, if that is known.
-        self.owner = Manifest.from_json(content) if content else None
+        self.owner = Manifest.from_json(applied) if applied else self.recorded_owner
         self._data = list(dict.fromkeys([DATA, *map(Path, (self.owner or file).directories)]))
         found = file_texts.read_variables((machine.read(VARIABLES) or variables).decode())
         self._location = found.get("BACKUP_LOCATION", str(DEFAULT_BACKUPS))

@@ -15,6 +15,10 @@ from dualmode.commands.setup.host.manifest import MEMBER_OPTIONS, Manifest
 from dualmode.commands.setup.host.members import Response
 
 USE_NEWEST: Final = "Use the newest file from `dualmode setup build`"
+OTHER_CLUSTER: Final = (
+    "this file is for another cluster, because it knows none of this machine's CAs. To take charge of this machine's "
+    "cluster from a new directory, use `dualmode setup init --adopt`"
+)
 _TLS_SECTIONS: Final = ("client-transport-security", "peer-transport-security")
 
 
@@ -72,8 +76,12 @@ def check_host(file: Manifest, applied: Manifest | None) -> None:
 
 
 def check_file(file: Manifest, applied: Manifest | None, trusted: Collection[str]) -> None:
-    """Raise ValueError for the file of another host, or an outdated one. The host trusts those CAs now."""
+    """Raise ValueError for the file of another host or cluster, or an outdated one. The host trusts those CAs now."""
     check_host(file, applied)
+    # `applied` lists every CA that the cluster has had, so it recognises a file from before a new CA.
+    known = {*trusted, *(applied.authorities if applied else ())}
+    if trusted and known.isdisjoint(file.authorities):
+        raise ValueError(OTHER_CLUSTER)
     if (applied and file.built_at < applied.built_at) or not set(trusted) <= set(file.authorities):
         raise ValueError(f"this file is older than what this machine has applied. {USE_NEWEST}")
 
