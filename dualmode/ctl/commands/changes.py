@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from itertools import groupby, takewhile
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -141,7 +141,7 @@ def _search_backups(
     """List the changes in the backups, each with the flags that name the point before it."""
     shown: deque[tuple[str, Record]] = deque(maxlen=limit or None)
     matches = gap_matches = reached = 0
-    gaps: list[Gap] = []
+    gaps: list[str] = []
     with (
         clean_up_on_signal(),
         open_past(
@@ -157,31 +157,29 @@ def _search_backups(
                     shown.append((_describe_change(found, change, has_several), record))
                     matches += 1
                     gap_matches += change.is_gap
-            gaps += search.gaps
+            gaps += [_describe_gap(gap, history.tip.backup.name * has_several) for gap in search.gaps]
             reached = max(reached, search.reached)
             _report_unsearched(past.plan, history, search.reached)
     counts = counted(matches - gap_matches, "change") + f" and {counted(gap_matches, 'gap')}" * bool(gap_matches)
     summary = f"Found {counts} in the backups, which end at revision {reached}."
     if len(shown) < matches:
         summary += f" Because of --limit, only the last {len(shown)} are shown."
-    summary = "\n".join([summary, *_describe_gaps(gaps)])
+    if len(gaps) > _NAMED_GAPS:
+        summary += f"\nThese are the last {_NAMED_GAPS} of {len(gaps)} gaps:"
+    summary = "\n".join([summary, *gaps[-_NAMED_GAPS:]])
     simple, form = "\n".join([*(line for line, _ in shown), summary]), session.options.form
     session.write(render_report(form, simple, {"changes": [record for _, record in shown]}, count=matches))
     if form == "table":
         print_status(summary)
 
 
-def _describe_gaps(gaps: list[Gap]) -> Iterator[str]:
-    """Yield a line for each of the last gaps. No backup of another history is suggested, since it may be discarded."""
-    if (count := len(gaps) - _NAMED_GAPS) > 0:
-        yield f"There {'is' if count == 1 else 'are'} {counted(count, 'earlier gap')}."
-    for gap in gaps[-_NAMED_GAPS:]:
-        line = f"Revisions {gap.first} to {gap.last} were compacted before a backup saved them."
-        if gap.before:
-            line += f" To go back to before them, use --to {gap.before}"
-        elif gap.follows_recovery:
-            line += " They follow a recovery, so go back to the point that was restored then."
-        yield line
+def _describe_gap(gap: Gap, candidate: str) -> str:
+    """Return a gap's line. It suggests no backup of another history, whose state a restore may have discarded."""
+    line = f"Revisions {gap.first} to {gap.last} were compacted before a backup saved them."
+    if gap.before:
+        flags = f"--to {gap.before}" + f" --candidate {candidate}" * bool(candidate)
+        return f"{line} To go back to before them, use {flags}"
+    return line + " They follow a recovery, so go back to the point that was restored then." * gap.follows_recovery
 
 
 def _report_unsearched(plan: Plan, history: History, reached: int) -> None:

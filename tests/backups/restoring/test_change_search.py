@@ -70,6 +70,13 @@ def test_the_revisions_that_a_restore_skips_are_no_gap_and_a_later_gap_points_to
     assert "They follow a recovery, so go back to the point that was restored then.\n" in printed
 
 
+def test_the_point_before_a_gap_names_its_history_if_there_are_several(follow, tmp_path):
+    follow("put a 1; take; put b 1; del b; put c 1; compaction 5; take")
+    with dualmode.Member() as other:
+        run("backup", "take", tmp_path / "backups", "--endpoints", other.url, status=1)
+    assert re.search(r"To go back to before them, use --to 2 --candidate \S+-r5.db$", follow("get a"), re.MULTILINE)
+
+
 def test_a_search_of_a_compacted_cluster_suggests_the_backups():
     with dualmode.Member() as member:
         for step in ("put a 1", "put a 2"):
