@@ -200,11 +200,6 @@ class Deployment:
     def revoked_users(self) -> set[str]:
         return set(self.owners("users", with_revoked=True)) - set(self.users)
 
-    @property
-    def ended_passwords(self) -> dict[str, list[str]]:
-        """The earlier passwords of the users that have none now."""
-        return {name: ended for name, ended in self.state.ended_passwords.items() if name not in self.passwords}
-
     def new_password(self, name: str) -> str:
         """Return a user's password, after creating one if it has none that is still secret."""
         if name not in self.passwords or name in self.state.exposed_passwords:

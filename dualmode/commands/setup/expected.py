@@ -45,7 +45,7 @@ class Expected:
     is_adopted: bool
     #: The users whose passwords are known to a revoked holder, and how to replace each.
     exposed_passwords: dict[str, str]
-    #: The earlier passwords of the users that have none now. They must not log in.
+    #: By user, the earlier passwords, which must not log in.
     ended_passwords: dict[str, list[str]]
     #: What an unfinished new CA needs next.
     next_step: str

@@ -193,8 +193,6 @@ def user(
     with _job(dir) as job:
         deployment = job.deployment
         deployment.user_certificate(name)
-        password = deployment.new_password(name) if with_password or name in deployment.passwords else ""
-        job.files()  # Nothing may fail in the directory after the cluster has changed.
         cluster = job.connect(endpoints)
         _check_knows_revocations(deployment, cluster.reports())
         call = cluster.call
@@ -210,11 +208,16 @@ def user(
                 "authentication is off, so this certificate would have full access. Apply the hosts' files, or for "
                 "an adopted cluster see `dualmode help authentication`"
             )
+        if name in deployment.passwords and not _logs_in(call, name, [deployment.passwords[name]]):
+            deployment.expose_passwords([name])  # Another copy of the directory may have ended it, after a leak.
+        password = deployment.new_password(name) if with_password or name in deployment.passwords else ""
+        job.files()  # Nothing may fail in the directory after the cluster has changed.
         steps = accounts.user_steps(call, name, prefixes, password, is_root=kubernetes)
         if not (prefixes or kubernetes) and any(method == "auth/user/add" for _, method, _ in steps):
             raise UsageError(f"the new user {name} needs --read, --readwrite or --kubernetes")
         # A revocation may have reached no member, or a restore may have undone it.
-        if name in deployment.state.exposed_passwords or _logs_in(call, name, deployment.ended_passwords.get(name, ())):
+        ended = deployment.state.ended_passwords.get(name, ())
+        if not password and (name in deployment.state.exposed_passwords or _logs_in(call, name, ended)):
             steps.append(accounts.password_step(name, ""))
             deployment.set_password(name, "")
         kept = accounts.other_access(call, name, prefixes, is_root=kubernetes)
@@ -235,7 +238,7 @@ def user(
 
 
 def _check_knows_revocations(deployment: Deployment, reports: Mapping[str, Report]) -> None:
-    """Raise ValueError if the directory is a copy from before a revocation, whose passwords may have leaked."""
+    """Raise ValueError if the directory is a copy from before a revocation, whose files the hosts would refuse."""
     known = {serial for _, serial in deployment.revoked}
     for host, report in reports.items():
         if not known.issuperset(report.loaded.get("revoked_serials", ())):
@@ -386,7 +389,7 @@ def _accounts(cluster: RunningCluster, passwords: Mapping[str, str], ended: Mapp
             return Accounts("off")
         users = cluster.call("auth/user/list").get("users", ())
         differing = [one for one in users if one in passwords and not _logs_in(cluster.call, one, [passwords[one]])]
-        revived = [one for one in users if _logs_in(cluster.call, one, ended.get(one, ()))]
+        revived = [one for one in users if one not in passwords and _logs_in(cluster.call, one, ended.get(one, ()))]
         return Accounts("on", users, differing, revived)
     return Accounts()
 

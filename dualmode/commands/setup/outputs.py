@@ -129,7 +129,7 @@ def summarize(deployment: Deployment, wheels: Wheels) -> Expected:
             else f"run `dualmode setup user {name}`" + ", and apply the proxies' files" * (name in deployment.passwords)
             for name in state.exposed_passwords
         },
-        ended_passwords=deployment.ended_passwords,
+        ended_passwords=state.ended_passwords,
         next_step=deployment.next_step,
     )
 

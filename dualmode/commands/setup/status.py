@@ -26,7 +26,7 @@ class Accounts:
     users: Collection[str] = ()
     #: The users that the cluster has, but with another password than the directory.
     other_passwords: Collection[str] = ()
-    #: The users that should have no password, but with which one from before a revocation logs in.
+    #: The other users with which an earlier password logs in.
     revived_passwords: Collection[str] = ()
 
 
@@ -169,7 +169,7 @@ class Status:
             for name in accounts.other_passwords
         ]
         texts += [
-            f"A revoked password of {name} is valid again, as after a restore; run "
+            f"An earlier password of {name} is valid again, as after a restore; run "
             + (f"`dualmode setup user {name}`" if name in expected.users else f"`dualmode setup revoke {name}`")
             for name in accounts.revived_passwords
         ]

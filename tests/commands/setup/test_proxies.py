@@ -100,21 +100,30 @@ def test_an_older_copy_of_the_directory_does_not_bring_back_a_leaked_password(pr
     assert (setup("user bob --dir older"), proxied.passwords["bob"] == leaked) == (0, False)
 
 
-@pytest.mark.parametrize("is_admitted_again", [False, True])
-def test_status_fails_if_a_restore_has_brought_back_a_revoked_password(proxied, capsys, is_admitted_again):
-    backup = dict(proxied.passwords)
+def test_a_stored_password_that_the_cluster_refuses_is_never_set_again(proxied):
+    """No member knows of the revocation yet, so nothing shows that the copy is older."""
+    shutil.copytree("deployment", "older")
+    leaked = password()
+    assert (setup("revoke bob"), setup("user bob --dir older")) == (0, 0)
+    assert leaked != proxied.passwords["bob"] == Path("older/users/bob/password").read_text()
+
+
+@pytest.mark.parametrize("admission", ["", "user bob", "user bob --with-password"])
+def test_status_fails_if_a_restore_has_brought_back_a_revoked_password(proxied, capsys, admission):
+    backup, leaked = dict(proxied.passwords), password()
     setup("revoke bob")
-    if is_admitted_again:
-        setup("user bob")
+    if admission:
+        setup(admission)
     proxied.apply()
     assert status(capsys)[0] == 0
     proxied.passwords = backup
     code, printed = status(capsys)
-    remedy = "user bob" if is_admitted_again else "revoke bob"
+    remedy = "user bob" if admission else "revoke bob"
     assert (code, f"run `dualmode setup {remedy}`" in printed) == (1, True)
     assert setup("status --dir deployment/users/root") == 1
     setup(remedy)
-    assert (proxied.passwords["bob"], status(capsys)[0]) == ("", 0)
+    proxied.apply()
+    assert (proxied.passwords["bob"] == leaked, status(capsys)[0]) == (False, 0)
 
 
 def test_the_passwords_of_a_revoked_proxy_must_be_replaced(proxied, capsys):
@@ -128,11 +137,13 @@ def test_the_passwords_of_a_revoked_proxy_must_be_replaced(proxied, capsys):
     assert (status(capsys)[0], password() == proxied.passwords["bob"] != leaked) == (0, True)
 
 
-def test_a_password_that_a_restore_has_replaced_is_set_again(proxied, capsys):
+def test_a_user_whose_password_a_restore_has_replaced_gets_a_new_one(proxied, capsys):
     before, proxied.passwords["bob"] = password(), "earlier"
     code, printed = status(capsys)
     assert (code, "another password for bob" in printed) == (1, True)
-    assert (setup("user bob"), proxied.passwords["bob"], status(capsys)[0]) == (0, before, 0)
+    assert (setup("user bob"), "apply p1.pyz" in status(capsys)[1]) == (0, True)
+    proxied.apply()
+    assert (proxied.passwords["bob"], password() == before, status(capsys)[0]) == (password(), False, 0)
 
 
 def test_a_removed_proxy_is_revoked(proxied, capsys):

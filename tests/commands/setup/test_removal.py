@@ -132,6 +132,24 @@ def test_another_clusters_disk_in_an_installed_machine_is_neither_used_nor_delet
     assert host.files() == before
 
 
+def test_an_emptied_disk_of_another_cluster_does_not_disown_the_machines_backups(host):
+    machine.write(manifest.DEFAULT_BACKUPS / "a.db", b"kept", 0o600)
+    removal.RECORD.write_text(removal.RECORD.read_text().replace("ours", "theirs"))
+    host.run_file()
+    host.apply("good")
+    store_data()
+    assert "deleted the data" in host.run_file(WIPE)
+
+
+def test_a_removal_leaves_another_clusters_disk_to_that_cluster(host):
+    machine.write(manifest.DATA / "member", b"kept", 0o600)
+    removal.RECORD.write_text(removal.RECORD.read_text().replace("ours", "theirs"))
+    host.run_file("--uninstall --accept-other-cluster", ["theirs"])
+    with pytest.raises(ValueError, match="files of another cluster"):
+        host.run_file(WIPE)
+    host.run_file("", ["theirs"])
+
+
 def test_the_record_of_an_earlier_cluster_does_not_claim_the_data_of_a_first_start_that_failed(host):
     remove_by_hand(host)
     with pytest.raises(ValueError, match="cannot listen"):

@@ -53,13 +53,15 @@ def check_cluster(file: Manifest, is_uninstalling: bool) -> None:
         is_refused = set(recorded.authorities).isdisjoint(file.authorities)
     else:
         is_refused = is_uninstalling and not is_installed
-    places = ", ".join(dict.fromkeys(str(one.parent) for one in (*stored.data, *stored.backups)))
+    found = stored.data if is_installed else stored.data + stored.backups  # An installation owns its backups.
+    places = ", ".join(dict.fromkeys(str(one.parent) for one in found))
     if places and is_refused:
         whose = "another cluster" if recorded else "a cluster of which it has no record"
         raise ValueError(
             f"this machine still has files of {whose} in {places}. Check the machine and the file. If both are right, "
             f"move those files elsewhere or, to delete them for good, run this file with {UNINSTALL} {DELETE_DATA} "
-            f"{DELETE_BACKUPS} {ACCEPT_OTHER_CLUSTER}"
+            + f"{DELETE_BACKUPS} " * (not is_installed)
+            + ACCEPT_OTHER_CLUSTER
         )
 
 

@@ -105,11 +105,13 @@ class Removal:
         return _own_entries([DEFAULT_BACKUPS])
 
     def remember(self) -> None:
-        """Record whose data and backups are here, and where they are."""
-        if self.owner:
-            record = json.dumps(json.loads(self.owner.to_json()) | {"backup_location": self._location}).encode()
-            if record != machine.read(RECORD):
-                machine.write(RECORD, record, 0o600)
+        """Record whose data and backups are here, and where they are. Another cluster's data keeps its record."""
+        owner, recorded = self.owner, self.recorded_owner
+        if not owner or (recorded and self.data and set(recorded.authorities).isdisjoint(owner.authorities)):
+            return
+        record = json.dumps(json.loads(owner.to_json()) | {"backup_location": self._location}).encode()
+        if record != machine.read(RECORD):
+            machine.write(RECORD, record, 0o600)
 
     def uninstall(self, deletes_data: bool, deletes_backups: bool, is_dry_run: bool) -> list[str]:
         """Stop the units, and delete them with the program and the settings. Return the changes."""
@@ -127,6 +129,7 @@ class Removal:
             self.remember()
             for paths in steps.values():
                 delete(paths)
+            self.remember()  # Another cluster's data may be gone now.
             machine.run("systemctl", "daemon-reload")
             if not self._kept_directories():
                 RECORD.unlink(missing_ok=True)
