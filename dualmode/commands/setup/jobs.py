@@ -208,7 +208,7 @@ def user(
                 "authentication is off, so this certificate would have full access. Apply the hosts' files, or for "
                 "an adopted cluster see `dualmode help authentication`"
             )
-        if name in deployment.passwords and not _logs_in(call, name, [deployment.passwords[name]]):
+        if (earlier := deployment.passwords.get(name)) and not _logs_in(call, name, [earlier]):
             deployment.expose_passwords([name])  # Another copy of the directory may have ended it, after a leak.
         password = deployment.new_password(name) if with_password or name in deployment.passwords else ""
         job.files()  # Nothing may fail in the directory after the cluster has changed.
@@ -224,6 +224,8 @@ def user(
         if not dry_run:
             accounts.run_steps(call, steps)
         job.finish(dry_run, [description for description, _, _ in steps])
+        if earlier and earlier != password:
+            print(f"{name} has a new password. If its application reads that file, deliver users/{name} again.")
         if kept:
             print(f"{name} keeps: {', '.join(kept)}.")
         if deployment.settings.proxies and name != "root":

@@ -150,6 +150,15 @@ def test_a_removal_leaves_another_clusters_disk_to_that_cluster(host):
     host.run_file("", ["theirs"])
 
 
+def test_the_record_of_a_rehearsal_does_not_claim_a_cluster_that_was_set_up_by_hand_and_adopted(host):
+    store_data()
+    host.run_file("--uninstall --delete-data")
+    store_data()
+    machine.write(manifest.MEMBER_OPTIONS, b"by hand", 0o644)
+    host.apply("good", authorities=["adopted"])
+    host.run_file("", ["adopted"])
+
+
 def test_the_record_of_an_earlier_cluster_does_not_claim_the_data_of_a_first_start_that_failed(host):
     remove_by_hand(host)
     with pytest.raises(ValueError, match="cannot listen"):
