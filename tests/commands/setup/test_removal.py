@@ -1,5 +1,6 @@
 """What a removal deletes and keeps, and which files may remove or replace a machine's data."""
 
+import datetime
 import itertools
 import json
 import re
@@ -8,7 +9,10 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.serialization import Encoding
 
+from dualmode.commands.certs.certificates import make_ca
 from dualmode.commands.setup.host import (
     machine,
     manifest,
@@ -165,6 +169,30 @@ def test_the_record_of_an_earlier_cluster_does_not_claim_the_data_of_a_first_sta
         host.apply("exits", authorities=["theirs"])
     store_data()
     host.run_file("", ["theirs"])
+
+
+def test_only_a_machines_first_file_must_name_one_of_its_addresses(host, monkeypatch):
+    monkeypatch.setattr(machine, "has_address", lambda _: False)
+    host.run_file(WIPE)
+    with pytest.raises(ValueError, match="no address of this machine"):
+        host.run_file()
+
+
+def test_backups_stay_their_clusters_after_another_clusters_disk_is_emptied(host):
+    store_data()
+    removal.RECORD.write_text(removal.RECORD.read_text().replace("ours", "theirs"))
+    host.run_file("--uninstall --delete-data --accept-other-cluster")
+    with pytest.raises(ValueError, match="files of another cluster"):
+        host.run_file(WIPE, ["theirs"])
+    host.run_file()
+
+
+def test_a_member_that_was_set_up_by_hand_is_recognised_by_its_ca(tmp_path, monkeypatch):
+    host, ca = Host(tmp_path, monkeypatch), make_ca(datetime.datetime.now(datetime.UTC), 1).certificate
+    machine.write(manifest.TLS / "ca.pem", ca.public_bytes(Encoding.PEM), 0o644)
+    with pytest.raises(ValueError, match="no longer needed"):
+        host.run_file("", ["theirs"])
+    host.run_file("", [ca.fingerprint(SHA256()).hex()])
 
 
 def test_kept_data_serves_its_own_cluster_again_and_hinders_no_other_once_it_is_moved(host):
