@@ -143,7 +143,10 @@ class Status:
             )
             return f"{NOT_CHECKED} (see `systemctl --failed` there)"
         if problem := notes["backup_problem"]:
-            remedy = "See `journalctl -u dualmode-backup` there, and after a repair `systemctl restart dualmode-backup`"
+            remedy = (
+                f"See `journalctl -u dualmode-backup` there. Applying {host}.pyz starts a job that is stopped. After "
+                "another repair, `systemctl restart dualmode-backup` takes the next backup immediately"
+            )
             self.failures.append(Failure(f"The backup job on {host}: {problem}. {remedy}"))
         return "failing" if problem else "up to date"
 
