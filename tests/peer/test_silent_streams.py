@@ -75,6 +75,7 @@ async def test_the_other_direction_outlasts_the_end_of(tmp_path, ended_streams, 
         add_as_peers(a, b)
         await wait_until_connected(a, b)
         peer = b.transport.peers[A]
+        await until(lambda: peer._reading == 2)  # The sender attaches a stream before its reader has the response.
         before = dict(peer._attached)
         peer._attached_at = dict.fromkeys(before, trio.current_time() - age_seconds)
         for _ in range(ended_streams):
