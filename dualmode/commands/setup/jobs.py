@@ -224,8 +224,8 @@ def user(
         if not dry_run:
             accounts.run_steps(call, steps)
         job.finish(dry_run, [description for description, _, _ in steps])
-        if earlier and earlier != password:
-            print(f"{name} has a new password. If its application reads that file, deliver users/{name} again.")
+        if earlier and earlier != password and not dry_run:
+            print(f"{name} has a new password. If its application uses it, deliver users/{name} again.")
         if kept:
             print(f"{name} keeps: {', '.join(kept)}.")
         if deployment.settings.proxies and name != "root":

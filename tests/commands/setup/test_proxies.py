@@ -141,6 +141,7 @@ def test_a_user_whose_password_a_restore_has_replaced_gets_a_new_one(proxied, ca
     before, proxied.passwords["bob"] = password(), "earlier"
     code, printed = status(capsys)
     assert (code, "another password for bob" in printed) == (1, True)
+    assert (setup("user bob --dry-run"), "has a new password" in capsys.readouterr().out) == (0, False)
     assert (setup("user bob"), "has a new password" in capsys.readouterr().out) == (0, True)
     assert "apply p1.pyz" in status(capsys)[1]
     proxied.apply()

@@ -163,6 +163,16 @@ def test_the_record_of_a_rehearsal_does_not_claim_a_cluster_that_was_set_up_by_h
     host.run_file("", ["adopted"])
 
 
+def test_a_proxys_file_leaves_the_record_of_a_members_data(host):
+    store_data()
+    host.run_file("--uninstall")
+    machine.write(manifest.MEMBER_OPTIONS, b"by hand", 0o644)
+    host.steps_left = 1
+    with pytest.raises(Killed):
+        host.apply("good", authorities=["theirs"], is_proxy=True)
+    assert "ours" in removal.RECORD.read_text()
+
+
 def test_the_record_of_an_earlier_cluster_does_not_claim_the_data_of_a_first_start_that_failed(host):
     remove_by_hand(host)
     with pytest.raises(ValueError, match="cannot listen"):

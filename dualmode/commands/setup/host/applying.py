@@ -136,8 +136,10 @@ class Application:
         """Make the changes, and list them in `changes`."""
         if self.file.is_leaving and not _is_set_up():  # `APPLIED` would claim any data here for this cluster.
             return
-        if removal.RECORD.exists() and not removal.Removal(self.file, b"").recorded_owner:
-            removal.RECORD.unlink()  # The machine has been set up by hand since, which `APPLIED` would hide.
+        # `APPLIED` would hide that a member has been set up by hand since the record. Only a member's file has been
+        # compared with that member's CAs.
+        if not self.file.is_proxy and removal.RECORD.exists() and not removal.Removal(self.file, b"").recorded_owner:
+            removal.RECORD.unlink()
         if machine.read(APPLIED) != self.file.to_json():
             machine.write(APPLIED, self.file.to_json(), 0o644)  # From now on, older files are refused.
         if self.file.is_leaving:
