@@ -2,7 +2,7 @@
 
 from typing import Final
 
-__version__ = "0.13.0"
+__version__ = "0.14.0"
 #: The oldest release that may be a peer of this one.
 OLDEST_PEER: Final = "0.13.0"
 
