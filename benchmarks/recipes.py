@@ -28,6 +28,8 @@ from tests.harness.waiting import sleep, until
 _INTERFACES: Final = {"blocking": programs.blocking, "asyncio": programs.on_asyncio, "trio": programs.on_trio}
 _WORKERS: Final = (1, 100)
 _SMALL_SIZE: Final = 100
+#: A small mirror is loaded repeatedly, up to this many keys, because a sample of milliseconds is mostly noise.
+_LOADED_KEYS: Final = 20_000
 _DELAY_SECONDS: Final = 3600
 _TRANSACTION_OPERATIONS: Final = 128
 
@@ -53,15 +55,15 @@ class Meter:
         """Describe the cost of each of `count` operations."""
         client_ms = (time.process_time() - self._client_seconds) / count * 1000
         server_ms = (costs.cpu_seconds(self._server_pid) - self._server_seconds) / count * 1000
-        return f"{len(self.methods) / count:.2f} requests, client {client_ms:.2f} ms, server {server_ms:.2f} ms"
+        return f"{len(self.methods) / count:.2f} requests, client {client_ms:.3f} ms, server {server_ms:.3f} ms"
 
 
 Scenario = Callable[[dualmode.AsyncClient, Meter], Awaitable[str]]
 
 
-async def increments(count: int, client: dualmode.AsyncClient, meter: Meter, *, uses_counter: bool) -> str:
-    """Increment one key from `count` tasks or threads at once, with the default timeout."""
-    attempts, failures = [], []
+async def increments(count: int, total: int, client: dualmode.AsyncClient, meter: Meter, *, uses_counter: bool) -> str:
+    """Increment one key about `total` times, from `count` tasks or threads at once and with the default timeout."""
+    attempts, failures, rounds = [], [], max(1, total // count)
 
     async def increment(stm: dualmode.AsyncSTM) -> None:
         attempts.append(1)
@@ -74,11 +76,10 @@ async def increments(count: int, client: dualmode.AsyncClient, meter: Meter, *, 
         except (TimeoutError, dualmode.EtcdError) as error:
             failures.append(error)
 
-    await run_concurrently(*[call] * count)
-    tried = meter.methods.count("Txn") if uses_counter else len(attempts)
-    return (
-        f"{tried} attempts, {len(failures)} failed; each {meter.each(count)}; total {await client.counter('n').get()}"
-    )
+    for _ in range(rounds):
+        await run_concurrently(*[call] * count)
+    tried, each = meter.methods.count("Txn") if uses_counter else len(attempts), meter.each(count * rounds)
+    return f"{tried} attempts, {len(failures)} failed; each {each}; total {await client.counter('n').get()}"
 
 
 async def queue_items(
@@ -137,9 +138,9 @@ async def queue_delayed(waiting: int, items: int, client: dualmode.AsyncClient, 
     return await queue_backlog(0, items, client, meter)
 
 
-async def barrier(parties: int, client: dualmode.AsyncClient, meter: Meter) -> str:
-    """Form a group, and pass the barrier a few times."""
-    phases = 4
+async def barrier(parties: int, arrivals: int, client: dualmode.AsyncClient, meter: Meter) -> str:
+    """Form a group, and pass the barrier until there have been about `arrivals` arrivals."""
+    phases = max(1, arrivals // parties)
 
     async def party() -> None:
         async with client.barrier("phases", parties) as own:
@@ -155,9 +156,14 @@ async def mirror(keys: int, client: dualmode.AsyncClient, meter: Meter, *, has_l
     await _fill(client, [b"flags/%08d" % number for number in range(keys)])
     gc.collect()
     meter.restart()
+    loads = max(1, _LOADED_KEYS // keys)
+    for _ in range(loads - 1):
+        earlier = client.mirror("flags/")
+        await earlier.start()
+        earlier.close()
     flags = client.mirror("flags/")
     stall = await _longest_stall(flags.start, has_loop)
-    loaded, plain = meter.each(1), dict(flags.items())
+    loaded, plain = meter.each(loads), dict(flags.items())
     await flags.wait_for((await client.put("flags/0", "")).revision)
     ratio = _iteration_seconds(flags) / _iteration_seconds(plain)
     del plain
@@ -220,8 +226,8 @@ async def _fill(client: dualmode.AsyncClient, keys: list[bytes], value: str = "o
 def _scenarios(interface: str, size: int, items: int) -> dict[str, Scenario]:
     found: dict[str, Scenario] = {}
     for count in (1, 3, items):
-        found[f"transaction, {count} at once"] = partial(increments, count, uses_counter=False)
-        found[f"counter, {count} at once"] = partial(increments, count, uses_counter=True)
+        found[f"transaction, {count} at once"] = partial(increments, count, items, uses_counter=False)
+        found[f"counter, {count} at once"] = partial(increments, count, items, uses_counter=True)
     for workers in _WORKERS:
         found[f"queue, {workers} busy workers"] = partial(queue_items, workers, items, is_idle=False)
         found[f"queue, {workers} idle workers"] = partial(queue_items, workers, items, is_idle=True, priorities=10)
@@ -231,7 +237,7 @@ def _scenarios(interface: str, size: int, items: int) -> dict[str, Scenario]:
     found["none delayed"] = partial(queue_backlog, 0, items)
     found[f"{size:,} delayed"] = partial(queue_delayed, size, items)
     for parties in (2, 50):
-        found[f"barrier of {parties}"] = partial(barrier, parties)
+        found[f"barrier of {parties}"] = partial(barrier, parties, items)
     return found
 
 
@@ -259,7 +265,7 @@ async def _measure(title: str, scenario: Scenario, url: str, pid: int, open_clie
 @click.option("--interface", "interfaces", type=click.Choice(list(_INTERFACES)), multiple=True, help="Repeatable.")
 @click.option("--only", default="", help="Run only the rows whose names contain this.")
 @click.option("--size", type=click.IntRange(1), default=100_000, help="Keys of the large mirror and backlog.")
-@click.option("--items", type=click.IntRange(1), default=500, help="Items of a queue, and concurrent increments.")
+@click.option("--items", type=click.IntRange(1), default=500, help="Items, increments or arrivals in each row.")
 def main(server: str, interfaces: tuple[str, ...], only: str, size: int, items: int) -> None:
     """Measure the requests and the CPU time of the Python client's recipes."""
     for interface in interfaces or _INTERFACES:
