@@ -549,3 +549,10 @@ def test_a_put_whose_grant_of_the_stopwatch_fails_leaves_no_lease(client, url: s
     with dualmode.Client(url, namespace=namespace, trace=lose_grant) as unlucky, pytest.raises(dualmode.EtcdError):
         unlucky.queue("jobs").put("1", delay=HOUR)
     assert set(client.leases()) - leases == set()
+
+
+def test_finish_takes_as_many_operations_as_fit_beside_its_own_four(client) -> None:
+    queue = client.queue("jobs", ttl=LONG_TTL)
+    queue.put("1")
+    with queue.take(60) as item:
+        assert item.finish(*(Put(f"results/{number}", "") for number in range(128 - 4)))
