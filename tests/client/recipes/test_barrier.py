@@ -313,3 +313,18 @@ def test_an_attempt_whose_lease_could_not_be_revoked_is_no_party(url: str, monke
         assert client.count(PARTIES) == 1
         with pytest.raises(TimeoutError):
             (barrier if is_same_object else client.barrier("phases", 2, ttl=LONG_TTL, timeout=0.2)).__enter__()
+
+
+def test_a_party_does_not_revoke_the_leases_that_others_have_revoked_meanwhile(shared_member: dualmode.Member) -> None:
+    methods: list[str] = []
+
+    def let_the_others_finish(call: dualmode.Call) -> AbstractContextManager[None]:
+        methods.append(call.method.rpartition("/")[2])
+        leaving.clear()
+        return nullcontext()
+
+    with shared_member.client(namespace=unique("barriers"), trace=let_the_others_finish) as client:
+        leaving = barriers.state_of(client._inner.cluster).unrevoked_parties
+        leaving.update(leases.new_lease_id() for _ in range(5))
+        with client.barrier("phases", 1):
+            assert methods.count("LeaseRevoke") == 1
