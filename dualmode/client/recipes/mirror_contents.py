@@ -62,6 +62,9 @@ class _Keys(KeysView[Any]):
 class _Items(ItemsView[Any, Any]):
     _mapping: KeyDict
 
+    def __iter__(self) -> Iterator[Any]:
+        return iter(dict.items(self._mapping))
+
     def __reversed__(self) -> Iterator[Any]:
         return reversed(dict.items(self._mapping))
 

@@ -330,3 +330,12 @@ def test_a_copy_stores_new_keys_as_a_dict_does(shared_member, prefix: str) -> No
     del copy[b"b"]
     copy |= {"c": 3}
     assert (json.dumps(copy), copy["c"]) == ('{"a": 1, "b": 2, "c": 3}', 3)
+
+
+def test_iterating_over_the_items_of_a_copy_looks_up_no_key(shared_member, prefix: str, monkeypatch) -> None:
+    with shared_member.client(namespace=prefix) as client:
+        client.put("a", "1")
+        with client.mirror("", decode=int) as mirror:
+            copy = mirror.copy()
+    monkeypatch.delattr(type(copy), "_stored")
+    assert list(copy.items()) == [(b"a", 1)]
