@@ -1,6 +1,7 @@
 """What a removal deletes and keeps, and which files may remove or replace a machine's data."""
 
 import datetime
+import errno
 import itertools
 import json
 import re
@@ -259,3 +260,17 @@ def test_a_later_removal_still_knows_a_location_that_was_set_by_hand(host, capsy
         capsys.readouterr()
         host.run_file(WIPE)
         assert (backup.exists(), f"{backup.parent} has backups" in capsys.readouterr().err) == (True, True)
+
+
+def test_a_revocation_needs_no_space_on_the_data_disk(host, monkeypatch):
+    write = machine.write
+
+    def write_elsewhere(file, *arguments):
+        if file.is_relative_to(manifest.STATE_DIRECTORY):
+            raise OSError(errno.ENOSPC, "No space left on device")
+        write(file, *arguments)
+
+    store_data()
+    monkeypatch.setattr(machine, "write", write_elsewhere)
+    assert host.apply("good", crl="anna", built_at=1, history=["1"], revoked_serials=[7]) == ["certificates"]
+    assert host.apply("good", built_at=2, removed=["m1"]) == ["stopped the units", "deleted the keys"]

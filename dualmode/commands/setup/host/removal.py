@@ -109,7 +109,9 @@ class Removal:
         owner, recorded = self.owner, self.recorded_owner
         if not owner or (recorded and self.data and set(recorded.authorities).isdisjoint(owner.authorities)):
             return
-        record = json.dumps(json.loads(owner.to_json()) | {"backup_location": self._location}).encode()
+        # The disk may be full or broken, so a file that changes none of this must not write to it.
+        lasting = Manifest(owner.host, [], authorities=owner.authorities, directories=owner.directories)
+        record = json.dumps(json.loads(lasting.to_json()) | {"backup_location": self._location}).encode()
         if record != machine.read(RECORD):
             machine.write(RECORD, record, 0o600)
 
