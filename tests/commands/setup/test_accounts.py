@@ -105,3 +105,13 @@ def test_any_user_can_be_left_without_a_password_and_get_one_again(call, passwor
     assert all(accounts.login_error(call, "bob", one) for one in ("", "by hand"))
     accounts.run_steps(call, accounts.user_steps(call, "bob", {"b/": "READ"}, "new"))
     assert accounts.login_error(call, "bob", "new") == ""
+
+
+def test_repeating_a_users_command_asks_about_no_other_user():
+    asked = []
+
+    def call(method, name="", **_):
+        asked.extend([name] * (method == "auth/user/get"))
+        return {"users": ["anna", "bob"], "roles": ["anna"], "perm": [{"key": "YS8=", "range_end": "YTA="}]}
+
+    assert (accounts.user_steps(call, "anna", {"a/": "READ"}), asked) == ([], ["anna"])

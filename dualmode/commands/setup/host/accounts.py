@@ -62,13 +62,14 @@ def user_steps(
         steps.append((f"role root for {name}", "auth/user/grant", {"user": name, "role": "root"}))
     if not prefixes and name != "root":
         return steps
-    granted, holders = [], []
+    granted, others = [], []
     if name in call("auth/role/list").get("roles", ()):
         granted = _granted(call, name)
-        holders = [user for user in users if name in call("auth/user/get", name=user).get("roles", ())]
+        if any(_permission(*one) not in granted for one in prefixes.items()):  # This takes one call for each user.
+            others = [one for one in users if one != name and name in call("auth/user/get", name=one).get("roles", ())]
     else:
         steps.append((f"role {name}", "auth/role/add", {"name": name}))
-    if name not in holders:
+    if name not in roles:
         if name != "root" and not _covers(prefixes, granted):
             raise ValueError(
                 f"the role {name} exists and has other permissions, which the user would get too; choose another "
@@ -77,7 +78,7 @@ def user_steps(
         steps.append((f"roles of {name}", "auth/user/grant", {"user": name, "role": name}))
     for prefix, access in prefixes.items():
         if (permission := _permission(prefix, access)) not in granted:  # A grant replaces the one for its range.
-            if others := [user for user in holders if user != name]:
+            if others:
                 raise ValueError(
                     f"{others[0]} has the role {name} too, so its access to {prefix} would change; choose another "
                     "name or, if that is intended, use `dualmode ctl role grant-permission`"
