@@ -69,6 +69,7 @@ class SettingError(ValueError):
 
     def __init__(self, text: str, line: int | None = None) -> None:
         super().__init__(f"{NAME}: {f'line {line}: ' if line else ''}{text}")
+        self.text = text
 
 
 @dataclass(frozen=True)

@@ -16,7 +16,7 @@ from dualmode.commands.certs.certificates import CA_EXTRA_DAYS, DEFAULT_DAYS, lo
 from dualmode.commands.certs.hosts import hosts_of, parse_host
 from dualmode.commands.certs.renewal import MEMBER_NAMES, check_user
 from dualmode.commands.certs.revocations import read_lists
-from dualmode.commands.setup import cluster_file
+from dualmode.commands.setup import cluster_file, validation
 from dualmode.commands.setup.deployment import ADMINISTRATOR, REVOCATIONS, STATE, Deployment, pem
 from dualmode.commands.setup.host.manifest import PASSWORDS, TLS
 from dualmode.edge.tls.certificates import common_name, read_certificates
@@ -70,6 +70,8 @@ def adopt(old: Mapping[str, bytes], has_lost_key: bool, now: datetime.datetime) 
     if PASSWORDS in old:
         files[PASSWORDS] = re.sub(rb"(?m)^#.*\n", b"", old[PASSWORDS])
     deployment = Deployment(files, now)
+    if cluster_file.NAME not in old:
+        _check_options(deployment.settings)
     if deployment.settings.proxies and PASSWORDS not in old:
         raise ValueError(
             f"--adopt: copy {TLS}/{PASSWORDS} from a proxy into the directory, or its clients are locked out"
@@ -94,6 +96,15 @@ def _options(content: bytes) -> dict[str, Any]:
     if len({options[section].get("trusted-ca-file") for section in cluster_file.SECURITY}) != 1:
         raise ValueError("--adopt: both ports must have the same trusted-ca-file")
     return options
+
+
+def _check_options(settings: cluster_file.ClusterFile) -> None:
+    """Raise ValueError for a mistake in `settings`, which come from member.yml."""
+    try:
+        validation.check(settings)
+    except cluster_file.SettingError as error:
+        remedy = "Correct that in this copy, and in member.yml on each host"
+        raise ValueError(f"--adopt: member.yml: {error.text}. {remedy}") from None
 
 
 def _cluster_text(options: Mapping[str, Any], old: Mapping[str, bytes]) -> bytes:

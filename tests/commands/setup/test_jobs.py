@@ -464,6 +464,8 @@ def test_revoking_an_adopted_user_covers_the_certificates_that_members_have_seen
         ({"cluster-size": 5}, "", "cluster-hosts must list each member"),
         ({"peer-transport-security": None}, "", "TLS on both ports"),
         ({"peer-transport-security": {"trusted-ca-file": "other.pem"}}, "", "the same trusted-ca-file"),
+        ({"logger": "zap"}, "", "--adopt: member.yml: invalid options: logger is ignored"),
+        ({"audit-log": "audit.log"}, "", "Correct that in this copy, and in member.yml on each host"),
     ],
 )
 def test_a_cluster_that_would_lose_something_is_not_adopted(by_hand, capsys, change, missing, error):
