@@ -48,6 +48,15 @@ def test_a_protected_state_does_not_enter_an_open_cluster_unasked(site):
     assert keys_of(site.client) == BAD
 
 
+def test_members_whose_data_differs_keep_none_of_it(site):
+    site.client.UserAdd(name="app", options={"no_password": True})
+    site.client.Alarm(action="ACTIVATE", memberID=1, alarm="CORRUPT")
+    for flags in ((), ("--restore-users",), ("--restore-leases",)):
+        assert "add --restore-users and --restore-leases" in site.restore("--apply", *flags, status=1)
+    site.restore("--apply", "--restore-users", "--restore-leases")
+    assert (keys_of(site.client), site.client.UserList().users) == (GOOD, [])
+
+
 def test_the_preview_says_whether_authentication_changes(site):
     enable_authentication(site.client, "old")
     site.run("snapshot", "save", site.file, "--user=root:old")
