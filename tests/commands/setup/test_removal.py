@@ -262,15 +262,38 @@ def test_a_later_removal_still_knows_a_location_that_was_set_by_hand(host, capsy
         assert (backup.exists(), f"{backup.parent} has backups" in capsys.readouterr().err) == (True, True)
 
 
-def test_a_revocation_needs_no_space_on_the_data_disk(host, monkeypatch):
+def fill_data_disk(monkeypatch):
+    """Store data, and let writes to its disk fail for as long as it is there."""
     write = machine.write
 
-    def write_elsewhere(file, *arguments):
-        if file.is_relative_to(manifest.STATE_DIRECTORY):
+    def write_if_it_fits(file, *arguments):
+        if file.is_relative_to(manifest.STATE_DIRECTORY) and any(manifest.DATA.glob("*")):
             raise OSError(errno.ENOSPC, "No space left on device")
         write(file, *arguments)
 
     store_data()
-    monkeypatch.setattr(machine, "write", write_elsewhere)
+    monkeypatch.setattr(machine, "write", write_if_it_fits)
+
+
+def test_a_revocation_needs_no_space_on_the_data_disk(host, monkeypatch):
+    fill_data_disk(monkeypatch)
     assert host.apply("good", crl="anna", built_at=1, history=["1"], revoked_serials=[7]) == ["certificates"]
     assert host.apply("good", built_at=2, removed=["m1"]) == ["stopped the units", "deleted the keys"]
+
+
+def test_a_removed_host_deletes_its_keys_although_its_full_disk_has_no_record(host, monkeypatch):
+    removal.RECORD.unlink()
+    with monkeypatch.context() as patch:
+        fill_data_disk(patch)
+        with pytest.raises(OSError, match="No space"):
+            host.apply("good", built_at=2, removed=["m1"])
+    assert list(manifest.CONFIGURATION.glob("*/*-key.pem")) == []
+    assert host.apply("good", built_at=2, removed=["m1"]) == ["deleted the keys"]
+    assert (manifest.VARIABLES.exists(), removal.RECORD.exists()) == (False, True)
+
+
+def test_deleting_the_data_frees_a_full_disk_that_has_no_record(host, monkeypatch):
+    removal.RECORD.unlink()
+    fill_data_disk(monkeypatch)
+    assert "deleted the data" in host.run_file(WIPE)
+    assert list(manifest.DATA.glob("*")) == []

@@ -71,7 +71,7 @@ def secrets() -> list[Path]:
     return [*filter(Path.exists, files), TLS]
 
 
-def delete(paths: Iterable[Path]) -> None:
+def _delete(paths: Iterable[Path]) -> None:
     """Delete files, links and directories."""
     for path in paths:
         shutil.rmtree(path) if path.is_dir() and not path.is_symlink() else path.unlink(missing_ok=True)
@@ -115,6 +115,16 @@ class Removal:
         if record != machine.read(RECORD):
             machine.write(RECORD, record, 0o600)
 
+    def delete(self, paths: list[Path]) -> None:
+        """Delete `paths`, and record what stays.
+
+        The record needs space, so the data and the keys go first. It replaces client.env and the applied file, so it is
+        written before those go. A repeated run finds the rest through `TLS`.
+        """
+        _delete(path for path in paths if path not in (VARIABLES, TLS, APPLIED))
+        self.remember()
+        _delete(paths)
+
     def uninstall(self, deletes_data: bool, deletes_backups: bool, is_dry_run: bool) -> list[str]:
         """Stop the units, and delete them with the program and the settings. Return the changes."""
         if not APPLIED.exists() and (machine.UNITS / MEMBER_UNIT).exists():
@@ -128,10 +138,7 @@ class Removal:
             "program": _installed_files() if APPLIED.exists() else [],
         }
         if not is_dry_run:
-            self.remember()
-            for paths in steps.values():
-                delete(paths)
-            self.remember()  # Another cluster's data may be gone now.
+            self.delete([path for paths in steps.values() for path in paths])
             machine.run("systemctl", "daemon-reload")
             if not self._kept_directories():
                 RECORD.unlink(missing_ok=True)
