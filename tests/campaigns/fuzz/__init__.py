@@ -15,4 +15,5 @@ HARNESSES = (
     "grpc_framing",
     "restore_uploads",
     "small_formats",
+    "other_formats",
 )
