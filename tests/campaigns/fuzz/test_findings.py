@@ -25,6 +25,11 @@ FINDINGS = {
         "a member's state has an infinite number": b'\x00{"applied_index": 1e999}',
         "a count is infinite": b'\x00{"client":"","user":"","key":"","range_end":"","is_behind":0,"count":1e999}',
     },
+    "other_formats": {
+        "a backup's record ends after its first tag": b"\x02||||\x0a",
+        "a backup's record ends inside a number": b"\x02||||\x0a\x01k\x10\x80",
+        "a backup's record has no key": b"\x02||||\x10\x09\x18\x02",
+    },
     "bbolt_files": {
         "the meta page declares no pages": Meta(512, 3, NO_FREELIST, 0, 1).encode(0),
         "a record ends inside its key length": written({b"key": {bytes(8) + b"_" + bytes(8): b"\x0a\xff"}}, 512),
