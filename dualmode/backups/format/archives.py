@@ -17,10 +17,17 @@ from dualmode.backups.locations.interface import Progress
 from dualmode.backups.locations.scratch import private_file
 from dualmode.backups.locations.space import require_space
 
+try:
+    from lzma import LZMAError
+except ImportError:  # Python can be built without it, and `zipfile` then refuses that method.
+    from zlib import error as LZMAError  # type: ignore[assignment]  # noqa: N812
+
 #: A database begins with the number of its first page, which is 0.
 _GZIP_MAGIC: Final = b"\x1f\x8b"
 _ZIP_MAGIC: Final = b"PK\x03\x04"
 _CHUNK_BYTES: Final = 1 << 20
+#: The last two are for a ZIP archive's names and offsets.
+_DAMAGE: Final = (gzip.BadGzipFile, zipfile.BadZipFile, zlib.error, LZMAError, EOFError, ValueError, OverflowError)
 
 
 @contextmanager
@@ -41,7 +48,7 @@ def unpacked(path: Path, address: str, scratch: Path | None, progress: Progress)
         try:
             with _contents(path, address, is_zip=start == _ZIP_MAGIC) as source:
                 _copy(source, target, progress)
-        except (gzip.BadGzipFile, zipfile.BadZipFile, zlib.error, EOFError) as error:
+        except _DAMAGE as error:
             raise DamagedBackupError(f"{address} is damaged (it cannot be unpacked: {error})") from None
         except (OSError, RuntimeError) as error:  # The latter is for a password or an unknown method.
             raise LocationError(f"cannot unpack {address}: {error}") from None

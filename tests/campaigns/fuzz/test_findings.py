@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import importlib
+from zipfile import ZIP_LZMA, ZIP_STORED
 
 import pytest
 
 from dualmode.storage.bbolt.pages import NO_FREELIST, Meta
+from tests.campaigns.fuzz.other_formats import zipped
 from tests.storage.bbolt.trees import written
 
 FINDINGS = {
@@ -29,6 +31,8 @@ FINDINGS = {
         "a backup's record ends after its first tag": b"\x02||||\x0a",
         "a backup's record ends inside a number": b"\x02||||\x0a\x01k\x10\x80",
         "a backup's record has no key": b"\x02||||\x10\x09\x18\x02",
+        "a name in a ZIP archive is not UTF-8": b"\x03" + zipped(ZIP_STORED).replace("é".encode(), b"\xff\xff"),
+        "a ZIP archive has invalid LZMA options": b"\x03" + zipped(ZIP_LZMA).replace(b"\x05\x00]", b"\x05\x00\xff"),
     },
     "bbolt_files": {
         "the meta page declares no pages": Meta(512, 3, NO_FREELIST, 0, 1).encode(0),
