@@ -61,5 +61,5 @@ class Expected:
             values = json.loads(content)
             values["expiries"] = [Expiry(**one) for one in values["expiries"]]
             return cls(**{one.name: values[one.name] for one in fields(cls)})
-        except (LookupError, TypeError, ValueError):
+        except (LookupError, TypeError, ValueError, RecursionError):
             raise ValueError(f"{NAME} is damaged or from another release; copy root's directory again") from None

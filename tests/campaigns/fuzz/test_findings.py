@@ -33,6 +33,10 @@ FINDINGS = {
         "a backup's record has no key": b"\x02||||\x10\x09\x18\x02",
         "a name in a ZIP archive is not UTF-8": b"\x03" + zipped(ZIP_STORED).replace("é".encode(), b"\xff\xff"),
         "a ZIP archive has invalid LZMA options": b"\x03" + zipped(ZIP_LZMA).replace(b"\x05\x00]", b"\x05\x00\xff"),
+        "cluster.yml tags a word as a boolean": b"\x04a: !!bool b",
+        "cluster.yml tags a word as a time": b"\x04a: !!timestamp b",
+        "cluster.yml tags a list as a set": b"\x04a: !!set [b]",
+        "expected.json is nested too deeply": b"\x05" + b"[" * 100_000,
     },
     "bbolt_files": {
         "the meta page declares no pages": Meta(512, 3, NO_FREELIST, 0, 1).encode(0),
