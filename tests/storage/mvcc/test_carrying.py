@@ -81,3 +81,14 @@ def test_rounds_with_changes_between_them_give_the_same_rows_as_one(new_store, m
     assert all_rows(early) == untouched, "a switch that ends the leases undoes the copying"
     carrying.drop_notes(late.backend)
     assert not result.bucket_rows(b"displaced")
+
+
+def test_the_caller_can_end_the_work_before_a_batch_is_written(new_store):
+    def cancel(size_bytes):
+        raise InterruptedError
+
+    live, staged = new_store("live"), new_store("staged")
+    write(live, Random(0), KEYS, (1,))
+    with closing(live.backend.view()) as source, pytest.raises(InterruptedError):
+        carrying.carry_keys(source, staged.backend, b"salt", None, cancel)
+    assert not records(staged)
