@@ -164,6 +164,21 @@ def test_only_a_peers_current_token_may_name_another_password(auth: AuthHarness,
     assert error_of(access.check_root, make_call(token="token")) == (None if is_valid else errors.AUTH_OLD_REVISION)
 
 
+def test_a_token_lasts_until_its_password_changes(auth: AuthHarness) -> None:
+    claims: Any = SimpleNamespace(caller_of=lambda *_: caller)
+    data_dirs = KnownDataDirs(DataDir("own"))
+    access = Access(auth.accounts, claims, auth.harness.store.leases, trusts_certificates=False, data_dirs=data_dirs)
+    auth.must_change(requests.AUTH_USER_CHANGE_PASSWORD, name="root", hashedPassword="b2xk")
+    caller = access.logged_in("root", auth.accounts.revision)
+    auth.must_change(requests.AUTH_ROLE_ADD, name="another")
+    assert error_of(access.check_root, make_call(token="token")) is None
+    auth.must_change(requests.AUTH_USER_CHANGE_PASSWORD, name="root", hashedPassword="bmV3")
+    assert error_of(access.check_root, make_call(token="token")) == errors.AUTH_OLD_REVISION
+    caller = access.logged_in("root", auth.accounts.revision + 1)  # A restored cluster reaches that revision again.
+    auth.must_change(requests.AUTH_USER_CHANGE_PASSWORD, name="root", hashedPassword="b2xk")
+    assert error_of(access.check_root, make_call(token="token")) == errors.AUTH_OLD_REVISION
+
+
 @pytest.mark.parametrize("name", ["alice", "root", "unknown", None])
 def test_single_keys_are_checked_like_the_transaction_that_reads_them(harness: ApplierHarness, name) -> None:
     auth = AuthHarness(harness)

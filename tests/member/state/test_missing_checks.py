@@ -220,3 +220,19 @@ def test_missing_checks_persist_and_survive_a_snapshot_without_them(
     reloaded._rows = other_harness.store
     reloaded.load()
     assert (reloaded.checks, reloaded.is_kept) == (NESTED_SPACE, False)
+
+
+def test_an_entry_replaces_the_checks_that_were_assumed_for_an_imported_store(harness: ApplierHarness) -> None:
+    """A member proposes the disabled checks for as long as they do not count as kept."""
+
+    def before_and_after_a_restart() -> set[tuple[int, bool]]:
+        return {(one.checks, one.is_kept) for one in (harness.state.missing_checks, MissingChecks(harness.store))}
+
+    set_missing_checks(harness, NESTED_SPACE)
+    for checks in (missing_in("3.5.35"), 0, missing_in("3.5.36")):
+        harness.store.begin_batch()
+        harness.state.missing_checks.assume(checks)
+        harness.store.end_batch(harness.store.applied_index, harness.store.applied_term)
+        assert before_and_after_a_restart() == {(checks, False)}
+    set_missing_checks(harness, RANGES)
+    assert before_and_after_a_restart() == {(RANGES, True)}
