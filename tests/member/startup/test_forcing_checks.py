@@ -5,6 +5,7 @@ from __future__ import annotations
 import shutil
 from contextlib import nullcontext
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -15,8 +16,10 @@ from dualmode.errors import PeerError, StartError
 from dualmode.member.directory import origin_record
 from dualmode.member.directory.data_dir_record import new_record, write_record
 from dualmode.member.startup.forcing import is_flag_pending, set_flag_used
-from dualmode.member.startup.forcing_checks import refuse_if_clone, refuse_if_harmful
+from dualmode.member.startup.forcing_checks import find_refusal, refuse_if_clone, refuse_if_harmful
+from dualmode.member.startup.hosts import Hosts
 from dualmode.raft.log_end import LogEnd
+from dualmode.urls import parse_url
 from tests.member.directory.creation_times import needs_creation_times, wait_for_later_creation_times
 from tests.member.startup.fake_peers import Peers, etcd
 from tests.member.startup.reports import members, restarting_report, running_report
@@ -163,3 +166,21 @@ async def test_a_used_flag_stops_a_clone_although_no_peer_responds(
     with pytest.raises(StartError, match="snapshot export") if is_clone else nullcontext():
         await refuse_if_clone(settings, restarting_report(0, voters, peer_urls=(peer_url,)), Peers([]))
     assert not is_flag_pending(settings)
+
+
+async def test_a_longer_election_timeout_gives_a_leader_longer_to_notice_its_lost_quorum(tmp_path, autojump_clock):
+    flags = [f"--data-dir={tmp_path}", "--force-new-cluster", "--election-timeout=5000"]
+    settings = load("member", flags, {}).settings(Mode.MEMBER)
+    peers = Peers([running_report(1, 2, has_leader=True)], leads_seconds=15)
+    assert await find_refusal(settings, restarting_report(0, 2, size=0), Hosts(), peers) is None
+
+
+async def test_an_unattended_member_finds_a_leader_at_a_host_that_its_member_list_lacks(tmp_path, autojump_clock):
+    async def resolve(host, port):
+        return {("10.0.0.9", port)}
+
+    settings = load("member", [f"--data-dir={tmp_path}", "--force-new-cluster"], {}).settings(Mode.MEMBER)
+    hosts = Hosts([parse_url("http://etcd.test:2380")], [], "", resolve)
+    peers = Peers([running_report(3, peer_urls=("http://10.0.0.9:2380",), is_leader=True, has_leader=True)])
+    peers.dialer = SimpleNamespace(call_seconds=5)
+    assert "quorum" in (await find_refusal(settings, restarting_report(0), hosts, peers)).reason
