@@ -81,3 +81,9 @@ def test_a_copy_claims_nothing_beyond_its_end():
     ended = decode(ended_at(encode([Author(1, 2, 11), Author(5, 3, 22)]), 4), term=9)
     assert [author_of(ended, revision) for revision in (1, 4, 5, 6)] == [0, 11, 0, 0]
     assert ended_at(b"", 4) == ended_at(b"malformed", 4) == b""
+
+
+@pytest.mark.parametrize(("term", "expected"), [(3, [11, 22]), (4, [11, 0])])
+def test_a_copy_of_a_store_that_an_earlier_release_has_continued_omits_the_last_author(term, expected):
+    ended = decode(ended_at(encode([Author(1, 2, 11), Author(5, 3, 22)]), 9, term))
+    assert [author_of(ended, revision) for revision in (5, 9)] == expected
