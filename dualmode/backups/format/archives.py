@@ -62,7 +62,8 @@ def _contents(path: Path, address: str, *, is_zip: bool) -> Iterator[IO[bytes] |
             yield packed
         return
     with zipfile.ZipFile(path) as archive:
-        files = [one for one in archive.infolist() if not one.is_dir()]
+        # In Python 3.11, `is_dir` raises IndexError for an empty name.
+        files = [one for one in archive.infolist() if not one.filename.endswith("/")]
         if len(files) != 1:
             raise LocationError(f"{address} is an archive of {len(files)} files; unpack it, and name the snapshot")
         with archive.open(files[0]) as member:

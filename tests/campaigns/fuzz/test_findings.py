@@ -32,6 +32,7 @@ FINDINGS = {
         "a backup's record ends inside a number": b"\x02||||\x0a\x01k\x10\x80",
         "a backup's record has no key": b"\x02||||\x10\x09\x18\x02",
         "a name in a ZIP archive is not UTF-8": b"\x03" + zipped(ZIP_STORED).replace("é".encode(), b"\xff\xff"),
+        "a name in a ZIP archive is empty": b"\x03" + zipped(ZIP_STORED).replace("é".encode(), b"\0\0"),
         "a ZIP archive has invalid LZMA options": b"\x03" + zipped(ZIP_LZMA).replace(b"\x05\x00]", b"\x05\x00\xff"),
         "cluster.yml tags a word as a boolean": b"\x04a: !!bool b",
         "cluster.yml tags a word as a time": b"\x04a: !!timestamp b",
