@@ -32,20 +32,21 @@ def test_removal_keeps_the_data_and_the_backups_unless_asked(host, deletes_data,
     for file in kept:
         machine.write(file, b"kept", 0o600)
     before, stored = host.files(), removal.Removal(Manifest("m1", HOSTS), b"")
-    changes = stored.uninstall(deletes_data, deletes_backups, is_dry_run=True)
+    changes = list(stored.uninstall(deletes_data, deletes_backups, is_dry_run=True))
     assert (host.files(), len(host.units)) == (before, 2)
-    assert stored.uninstall(deletes_data, deletes_backups, is_dry_run=False) == changes
+    assert list(stored.uninstall(deletes_data, deletes_backups, is_dry_run=False)) == changes
     expected = sorted(file for file, is_kept in kept.items() if is_kept)
     record = set() if deletes_data and deletes_backups else {removal.RECORD}
     assert ({host.root / name for name in host.files()}, host.units) == ({*expected, *record}, set())
     assert sorted(Path(line.split()[1]) for line in stored.remaining()) == [file.parent for file in expected]
-    assert stored.uninstall(deletes_data, deletes_backups, is_dry_run=False) == []
+    assert list(stored.uninstall(deletes_data, deletes_backups, is_dry_run=False)) == []
 
 
 def test_backups_inside_the_data_directory_are_not_deleted_with_the_data(host):
     machine.write(manifest.DATA / "backups/a.db", b"kept", 0o600)
     manifest.VARIABLES.write_text(f"BACKUP_LOCATION={manifest.DATA}/backups\n")
-    removal.Removal(Manifest("m1", HOSTS), b"").uninstall(deletes_data=True, deletes_backups=False, is_dry_run=False)
+    stored = removal.Removal(Manifest("m1", HOSTS), b"")
+    list(stored.uninstall(deletes_data=True, deletes_backups=False, is_dry_run=False))
     assert {host.root / name for name in host.files()} == {manifest.DATA / "backups/a.db", removal.RECORD}
 
 
@@ -297,3 +298,12 @@ def test_deleting_the_data_frees_a_full_disk_that_has_no_record(host, monkeypatc
     fill_data_disk(monkeypatch)
     assert "deleted the data" in host.run_file(WIPE)
     assert list(manifest.DATA.glob("*")) == []
+
+
+def test_an_uninstallation_that_cannot_write_its_record_reports_what_it_has_deleted(host, monkeypatch):
+    removal.RECORD.unlink()
+    fill_data_disk(monkeypatch)
+    changes = []
+    with pytest.raises(OSError, match=r"client\.env, which may have a bucket's credentials, is still there"):
+        changes += removal.Removal(Manifest("m1", HOSTS), b"").uninstall(False, False, is_dry_run=False)
+    assert changes == ["stopped the units", "deleted the keys", "deleted the program"]

@@ -461,8 +461,7 @@ class Application:
         self._wait(self._wait_before_leaving)
         stored, secrets = removal.Removal(self.file, b""), removal.secrets()
         self.changes += ["stopped the units"] * removal.stop([*reversed(BACKUP_UNITS), MEMBER_UNIT])
-        stored.delete(secrets)
-        self.changes += ["deleted the keys"] * bool(secrets)
+        self.changes += stored.delete({"keys": secrets})
         for line in stored.remaining():
             self._report(line)
 

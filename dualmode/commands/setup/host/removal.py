@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import pwd
 import shutil
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
@@ -115,34 +115,43 @@ class Removal:
         if record != machine.read(RECORD):
             machine.write(RECORD, record, 0o600)
 
-    def delete(self, paths: list[Path]) -> None:
-        """Delete `paths`, and record what stays.
+    def delete(self, steps: Mapping[str, list[Path]]) -> Iterator[str]:
+        """Delete the paths of each named step, and record what stays. Yield each change once it is made.
 
         The record needs space, so the data and the keys go first. It replaces client.env and the applied file, so it is
         written before those go. A repeated run finds the rest through `TLS`.
         """
-        _delete(path for path in paths if path not in (VARIABLES, TLS, APPLIED))
-        self.remember()
-        _delete(paths)
+        for name, paths in steps.items():
+            _delete(path for path in paths if path not in (VARIABLES, TLS, APPLIED))
+            yield from [f"deleted the {name}"] * bool(paths)
+        try:
+            self.remember()
+        except OSError as error:
+            raise OSError(
+                f"cannot write {RECORD} ({error}), so {VARIABLES}, which may have a bucket's credentials, is still "
+                "there. Make that disk writable, and repeat this command"
+            ) from error
+        _delete(path for paths in steps.values() for path in paths)
 
-    def uninstall(self, deletes_data: bool, deletes_backups: bool, is_dry_run: bool) -> list[str]:
-        """Stop the units, and delete them with the program and the settings. Return the changes."""
+    def uninstall(self, deletes_data: bool, deletes_backups: bool, is_dry_run: bool) -> Iterator[str]:
+        """Stop the units, and delete them with the program and the settings. Yield each change once it is made."""
         if not APPLIED.exists() and (machine.UNITS / MEMBER_UNIT).exists():
             raise ValueError("`setup` has not set up this machine, so remove its units yourself")
         units = [*reversed(BACKUP_UNITS), MEMBER_UNIT]
-        changes = ["stopped the units"] * bool(active_units(units) if is_dry_run else stop(units))
+        yield from ["stopped the units"] * bool(active_units(units) if is_dry_run else stop(units))
         steps = {
             "data": self.data * deletes_data,
             f"backups in {DEFAULT_BACKUPS}": self.backups * deletes_backups,
             "keys": secrets(),
             "program": _installed_files() if APPLIED.exists() else [],
         }
-        if not is_dry_run:
-            self.delete([path for paths in steps.values() for path in paths])
-            machine.run("systemctl", "daemon-reload")
-            if not self._kept_directories():
-                RECORD.unlink(missing_ok=True)
-        return changes + [f"deleted the {name}" for name, paths in steps.items() if paths]
+        if is_dry_run:
+            yield from (f"deleted the {name}" for name, paths in steps.items() if paths)
+            return
+        yield from self.delete(steps)
+        machine.run("systemctl", "daemon-reload")
+        if not self._kept_directories():
+            RECORD.unlink(missing_ok=True)
 
     def remaining(self) -> list[str]:
         """Return a line for each place that may still have secrets."""
