@@ -28,7 +28,7 @@ _FAILURES: Final = {
     "Outage if the leader is killed (etcd: {})": "leader killed",
     "Outage if the leader freezes (etcd: {})": "leader frozen",
 }
-_REQUEST_COSTS: Final = {"CPU time of requests, median of all loads": "Median"}
+_REQUEST_COSTS: Final = {"CPU time of requests, median of the basic loads": "Median"}
 _KUBERNETES_COSTS: Final = {
     "CPU time under a small Kubernetes control plane": CPU_ROW,
     "Memory under that load (etcd: {} MiB)": MEMORY_ROW,

@@ -33,7 +33,7 @@ def test_a_ratio_is_described_with_its_direction(ratio: float, words: str) -> No
 
 def test_each_build_gets_its_own_ratio() -> None:
     benchmarks = re.sub(r"(\| \*\*Median\*\* \|).*", r"\1  |  | **2.00** |  | **0.25** |", BENCHMARKS)
-    assert "all loads | 50% less | 300% more |" in with_comparison(README, benchmarks)
+    assert "basic loads | 50% less | 300% more |" in with_comparison(README, benchmarks)
 
 
 def test_a_speed_is_given_beside_etcds_figure_for_the_same_disk() -> None:
