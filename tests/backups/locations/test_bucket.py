@@ -140,7 +140,7 @@ def test_pruning_reads_every_page_and_deletes_only_backups(s3, member):
     remaining = {str(path.relative_to(s3.files)) for path in s3.files.rglob("*") if path.is_file()}
     new = newest_backup(open_location(s3.url))
     expected = {*others, *names[2:], new.name, f"uploaded-{new.size_bytes}-bytes-{new.name}"}
-    assert {name for name in remaining if not name.startswith(".record")} == expected
+    assert {name for name in remaining if not name.startswith((".record", ".ancestry", ".claim"))} == expected
 
 
 def test_an_interrupted_upload_is_hidden_and_removed_a_day_later(s3, tmp_path):
