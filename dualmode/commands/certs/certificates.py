@@ -146,6 +146,18 @@ def is_issued_by(authority: x509.Certificate, certificate: x509.Certificate) -> 
     return True
 
 
+def intermediates(certificate: x509.Certificate, authorities: Sequence[x509.Certificate]) -> list[x509.Certificate]:
+    """Return the `authorities` between a certificate and its root. Of a renewed one, the latest counts."""
+    issuer = max(
+        (one for one in authorities if is_issued_by(one, certificate)),
+        key=lambda one: one.not_valid_after_utc,
+        default=None,
+    )
+    if issuer is None or issuer.subject == issuer.issuer:
+        return []
+    return [issuer, *intermediates(issuer, [one for one in authorities if one != issuer])]
+
+
 def describe(certificate: x509.Certificate, now: datetime.datetime) -> list[tuple[str, str]]:
     """Return the main properties of a certificate as (label, text) rows."""
     rows = [

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding
 
 from dualmode.commands.certs.certificates import (
     CA_EXTRA_DAYS,
@@ -25,6 +26,7 @@ from dualmode.commands.certs.certificates import (
     MAX_DAYS,
     SERVER,
     Pair,
+    intermediates,
     is_issued_by,
     issue,
     load_pair,
@@ -139,8 +141,8 @@ class _Files:
         except ValueError as error:
             raise ValueError(f"{file}: not a certificate revocation list, or a damaged one; restore it") from error
 
-    def write(self, name: str, pair: Pair, reason: str, intermediate: bytes = b"") -> None:
-        """Store a pair with any `intermediate` CA, and keep a copy of the files that it replaces."""
+    def write(self, name: str, pair: Pair, reason: str, chain: Sequence[x509.Certificate] = ()) -> None:
+        """Store a pair with the intermediate CAs in `chain`, and keep a copy of the files that it replaces."""
         certificate, key = self.paths(name)
         note = ""
         if earlier := {file.name: file.read_bytes() for file in (certificate, key) if file.exists()}:
@@ -150,7 +152,9 @@ class _Files:
                 write_durably(copies / file, content, 0o600)
             note = f"; the previous one {reason}, and is in {copies}"
         write_durably(key, pair.key_pem, 0o600)
-        write_durably(certificate, pair.certificate_pem + intermediate, 0o644)
+        write_durably(
+            certificate, b"".join(one.public_bytes(Encoding.PEM) for one in (pair.certificate, *chain)), 0o644
+        )
         print(f"made {certificate} and {key}{note}")
 
 
@@ -219,6 +223,8 @@ class _Issuer:
         try:
             certificate = self._files.pair(name).certificate
             reason = reason_to_replace(certificate, hosts, self._trusted, self._revoked, self._now)
+            if not reason and not {*intermediates(certificate, self._trusted)} <= {*self._files.certificates(name)}:
+                reason = "lacked an intermediate CA"
         except ValueError:
             reason = "had no matching certificate and key"
         if reason:
@@ -227,7 +233,6 @@ class _Issuer:
             ]
             days = self._days or min(MAX_DAYS, max([DEFAULT_DAYS, *earlier]))
             pair = issue(self._authority, subject, hosts, SERVER if hosts else CLIENT, self._now, days)
-            ca = self._authority.certificate
-            self._files.write(name, pair, reason, self._authority.certificate_pem if ca.subject != ca.issuer else b"")
+            self._files.write(name, pair, reason, intermediates(pair.certificate, self._trusted))
         else:
             print(f"kept {self._files.paths(name)[0]}")
