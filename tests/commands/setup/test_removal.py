@@ -4,6 +4,7 @@ import datetime
 import errno
 import itertools
 import json
+import os
 import re
 import shutil
 from contextlib import suppress
@@ -307,3 +308,25 @@ def test_an_uninstallation_that_cannot_write_its_record_reports_what_it_has_dele
     with pytest.raises(OSError, match=r"client\.env, which may have a bucket's credentials, is still there"):
         changes += removal.Removal(Manifest("m1", HOSTS), b"").uninstall(False, False, is_dry_run=False)
     assert changes == ["stopped the units", "deleted the keys", "deleted the program"]
+
+
+def test_an_uninstallation_that_fails_within_the_data_reports_a_change(host, monkeypatch):
+    machine.write(manifest.DATA / "member/wal/0.wal", b"data", 0o600)
+    host.units.clear()
+    rmdir = os.rmdir
+
+    def refuse_mount_point(path, **options):
+        if Path(path).name == "wal":
+            raise OSError(errno.EBUSY, "Device or resource busy", path)
+        rmdir(path, **options)
+
+    def uninstall():
+        return removal.Removal(Manifest("m1", HOSTS), b"").uninstall(True, False, is_dry_run=False)
+
+    changes = []
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "rmdir", refuse_mount_point)
+        with pytest.raises(OSError, match=r"cannot delete the data \(.*wal'\), so keys may still be there"):
+            changes += uninstall()
+    assert changes == ["began to delete the data"]
+    assert list(uninstall()) == ["deleted the data", "deleted the keys", "deleted the program"]

@@ -122,7 +122,14 @@ class Removal:
         written before those go. A repeated run finds the rest through `TLS`.
         """
         for name, paths in steps.items():
-            _delete(path for path in paths if path not in (VARIABLES, TLS, APPLIED))
+            try:
+                _delete(path for path in paths if path not in (VARIABLES, TLS, APPLIED))
+            except OSError as error:
+                yield f"began to delete the {name}"
+                raise OSError(
+                    f"cannot delete the {name} ({error}), so keys may still be there. Unmount any disk that is in the "
+                    "way, or make it writable, and repeat this command"
+                ) from error
             yield from [f"deleted the {name}"] * bool(paths)
         try:
             self.remember()
