@@ -152,9 +152,8 @@ class _Files:
                 write_durably(copies / file, content, 0o600)
             note = f"; the previous one {reason}, and is in {copies}"
         write_durably(key, pair.key_pem, 0o600)
-        write_durably(
-            certificate, b"".join(one.public_bytes(Encoding.PEM) for one in (pair.certificate, *chain)), 0o644
-        )
+        appended = b"".join(one.public_bytes(Encoding.PEM) for one in chain)
+        write_durably(certificate, pair.certificate_pem + appended, 0o644)
         print(f"made {certificate} and {key}{note}")
 
 
@@ -223,8 +222,6 @@ class _Issuer:
         try:
             certificate = self._files.pair(name).certificate
             reason = reason_to_replace(certificate, hosts, self._trusted, self._revoked, self._now)
-            if not reason and not {*intermediates(certificate, self._trusted)} <= {*self._files.certificates(name)}:
-                reason = "lacked an intermediate CA"
         except ValueError:
             reason = "had no matching certificate and key"
         if reason:
@@ -233,6 +230,7 @@ class _Issuer:
             ]
             days = self._days or min(MAX_DAYS, max([DEFAULT_DAYS, *earlier]))
             pair = issue(self._authority, subject, hosts, SERVER if hosts else CLIENT, self._now, days)
-            self._files.write(name, pair, reason, intermediates(pair.certificate, self._trusted))
+            unexpired = [ca for ca in self._trusted if self._now <= ca.not_valid_after_utc]
+            self._files.write(name, pair, reason, intermediates(pair.certificate, unexpired))
         else:
             print(f"kept {self._files.paths(name)[0]}")

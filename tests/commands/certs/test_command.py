@@ -411,38 +411,3 @@ def test_a_certificate_is_followed_by_its_ca_unless_that_is_a_root(tmp_path: Pat
     for name in ("server", "peer", "client-anna"):
         chain = x509.load_pem_x509_certificates((tmp_path / f"{name}.pem").read_bytes())
         assert chain[1:] == [ca.certificate] * is_intermediate
-
-
-def _use_ca(directory: Path, *chain: Issued) -> None:
-    (directory / "ca.pem").write_bytes(b"".join(one.pem for one in chain))
-    (directory / "ca-key.pem").write_bytes(chain[0].key_pem)
-
-
-def _servers_chain(directory: Path) -> list[x509.Certificate]:
-    return x509.load_pem_x509_certificates((directory / "server.pem").read_bytes())
-
-
-def test_a_renewed_intermediate_ca_replaces_the_one_that_was_appended(tmp_path: Path) -> None:
-    root = issue("root", None, IS_CA)
-    _use_ca(tmp_path, ca := issue("ca", root, IS_CA), root)
-    assert _create(tmp_path) == 0
-    _use_ca(tmp_path, renewed := issue("ca", root, IS_CA, key=ca.key, valid=datetime.timedelta(1000)), root)
-    assert _create(tmp_path) == 0
-    assert _servers_chain(tmp_path)[1:] == [renewed.certificate]
-
-
-def test_a_file_without_its_intermediate_ca_gets_it(tmp_path: Path) -> None:
-    root = issue("root", None, IS_CA)
-    _use_ca(tmp_path, ca := issue("ca", root, IS_CA), root)
-    assert _create(tmp_path) == 0
-    (tmp_path / "server.pem").write_bytes(_servers_chain(tmp_path)[0].public_bytes(serialization.Encoding.PEM))
-    assert _create(tmp_path) == 0
-    assert _servers_chain(tmp_path)[1:] == [ca.certificate]
-
-
-def test_a_certificate_is_followed_by_every_intermediate_ca(tmp_path: Path) -> None:
-    root = issue("root", None, IS_CA)
-    upper = issue("upper", root, IS_CA)
-    _use_ca(tmp_path, ca := issue("ca", upper, IS_CA), upper, root)
-    assert _create(tmp_path) == 0
-    assert _servers_chain(tmp_path)[1:] == [ca.certificate, upper.certificate]
