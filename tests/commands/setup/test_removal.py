@@ -328,5 +328,5 @@ def test_an_uninstallation_that_fails_within_the_data_reports_a_change(host, mon
         patch.setattr(os, "rmdir", refuse_mount_point)
         with pytest.raises(OSError, match=r"cannot delete the data \(.*wal'\), so keys may still be there"):
             changes += uninstall()
-    assert changes == ["began to delete the data"]
+    assert changes == ["may have deleted part of the data"]
     assert list(uninstall()) == ["deleted the data", "deleted the keys", "deleted the program"]

@@ -125,7 +125,7 @@ class Removal:
             try:
                 _delete(path for path in paths if path not in (VARIABLES, TLS, APPLIED))
             except OSError as error:
-                yield f"began to delete the {name}"
+                yield f"may have deleted part of the {name}"
                 raise OSError(
                     f"cannot delete the {name} ({error}), so keys may still be there. Unmount any disk that is in the "
                     "way, or make it writable, and repeat this command"
