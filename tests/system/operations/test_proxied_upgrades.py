@@ -109,7 +109,8 @@ def test_no_write_or_event_is_lost(tmp_path, programs):
                 keys = check_server(writers.ledger, cluster.connect(member).log_in("root", ROOT_PASSWORD))
             assert restored_keys(after, location) == keys
         with continuous_backup(cluster, previous, location):
-            pass
-        assert restored_keys(current, location) == keys
+            client = cluster.connect(cluster.members[NAMES[0]]).log_in("root", ROOT_PASSWORD)
+            client.Put(key=PREFIX + b"after the rollback")
+        assert restored_keys(current, location) == client.Range(key=PREFIX, range_end=PREFIX_END).kvs
     # A restart may fail the write that is in flight, but the cluster keeps serving.
     assert writers.errors.total() <= writers.ledger.acknowledged // 20, writers.errors
