@@ -27,6 +27,7 @@ class TlsSession:
     __slots__ = (
         "_incoming",
         "_outgoing",
+        "_peer_certificate",
         "_peer_chain",
         "_pending",
         "_records",
@@ -55,6 +56,8 @@ class TlsSession:
         #: so `_tls` itself, which has the same methods since Python 3.13, stands in if it is missing.
         self._records: Any = getattr(self._tls, "_sslobj", self._tls)
         self._pending: list[bytes] = []
+        #: Recorded at the handshake. OpenSSL withholds it after an error, which includes a missing close_notify.
+        self._peer_certificate: bytes | None = None
         self._peer_chain: PeerChain | None = None
         self.is_established = False
         #: On a server: what the client's chain has last been checked against.
@@ -133,16 +136,18 @@ class TlsSession:
     def certificate(self) -> dict[str, Any]:
         """The peer's verified certificate in the form of `getpeercert()`. It is empty if none was verified.
 
-        Raises PeerError if it cannot be decoded.
+        Raises PeerError if it cannot be decoded, or if the session has failed or is in another handshake.
         """
         try:
             return dict(self._tls.getpeercert() or {})
         except (ssl.SSLError, UnicodeError) as error:
             raise _unreadable(error) from None
+        except ValueError:
+            raise TlsError("TLS: the peer has broken off the session, or has begun another handshake") from None
 
     def peer_certificate(self) -> bytes | None:
-        """Return the peer's certificate in DER form, or None if it sent none."""
-        return self._tls.getpeercert(binary_form=True)
+        """Return the peer's certificate in DER form, or None if it sent none or the handshake is unfinished."""
+        return self._peer_certificate
 
     @property
     def is_resumed(self) -> bool:
@@ -179,6 +184,7 @@ class TlsSession:
         except UnicodeError as error:  # from a client's check of the host name
             raise _unreadable(error) from None
         self.is_established = True
+        self._peer_certificate = self._tls.getpeercert(binary_form=True)
         # Such a server issues no tickets, without which TLS 1.3 cannot resume.
         if self._verified is not None and self._tls.version() != "TLSv1.3":
             with suppress(PeerError):  # A check that needs the chain raises this again.

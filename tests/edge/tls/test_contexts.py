@@ -1,5 +1,6 @@
 """TLS contexts and sessions, with both ends in memory."""
 
+import contextlib
 import dataclasses
 import datetime
 import mmap
@@ -542,3 +543,21 @@ def test_a_session_works_without_the_internals_of_ssl(certs: Certificates, monke
     with_internals, wrap_bio = exchange_and_get_chain(), ssl.SSLContext.wrap_bio
     monkeypatch.setattr(ssl.SSLContext, "wrap_bio", lambda *arguments: PublicSslObject(wrap_bio(*arguments)))
     assert exchange_and_get_chain() == with_internals
+
+
+@pytest.mark.parametrize("end", [b"", b"\x17\x03\x03\x00\x20" + bytes(32)], ids=["no close_notify", "damaged record"])
+def test_a_session_that_has_failed_can_still_be_asked_about_its_client(certs: Certificates, end: bytes) -> None:
+    """OpenSSL then claims that the handshake is unfinished, while periodic checks may still find the connection."""
+    client, server = session_pair(
+        certs,
+        server_settings(certs, trusted_ca_file=certs.ca),
+        client_settings(certs, cert_file=certs.client_cert, key_file=certs.client_key),
+    )
+    client.start()
+    exchange(client, server)
+    with contextlib.suppress(PeerError):
+        server.receive(end)
+    assert server.peer_certificate() == ssl.PEM_cert_to_DER_cert(Path(certs.client_cert).read_text())
+    assert server.peer_chain().certificates
+    with contextlib.suppress(PeerError):  # Its callers close the connection.
+        assert server.common_name == "alice"
